@@ -16,11 +16,11 @@ class BenchmarkProgramTests(SynchronousTestCase):
         return module.Popen.call_args.kwargs["env"].get("PYTHONPATH")
 
     def test_checkout(self):
-        """Without a program, the agent imports this checkout."""
+        """A benchmark agent without a given program has this checkout as its C{PYTHONPATH}."""
         self.assertEqual(self.python_path(), str(ROOT))
 
     def test_otherProgram(self):
-        """Another program imports only its own installation."""
+        """A benchmark agent that runs another program gets no C{PYTHONPATH}, not even the inherited one."""
         self.assertIsNone(self.python_path(program="old/txconsul"))
 
     def test_profile(self):

@@ -19,7 +19,10 @@ class CallTests(SynchronousTestCase):
         self.assertEqual(run.returncode, 0, f'{run.stderr}See "Count calls" in docs/internals/tools.md')
 
     def test_excesses(self) -> None:
-        """A workload fails with a tenth more calls, and if it has no recorded number."""
+        """
+        C{find_excesses} reports a workload that needs at least 10 % more calls than recorded, and one that has no
+        recorded number.
+        """
         self.assertEqual(
             find_excesses({"near": 109, "above": 110, "new": 1}, {"near": 100, "above": 100}),
             ["above needs 110 calls; recorded: 100", "new needs 1 calls; recorded: none"],

@@ -140,7 +140,10 @@ class ImageTests(SynchronousTestCase):
             self.assertEqual((ended.returncode, ended.stdout.splitlines()), (0, arguments))
 
     def test_variablesOfConsulsImage(self) -> None:
-        """No agent starts with a variable that only Consul's image makes settings of."""
+        """
+        The entry point exits with status 1 and names the variable if one is set that only Consul's image supports, such
+        as C{CONSUL_LOCAL_CONFIG}.
+        """
         for name in ("CONSUL_LOCAL_CONFIG", "CONSUL_BIND_INTERFACE", "CONSUL_CLIENT_INTERFACE"):
             command = ["sh", str(CONTRIB / "docker-entrypoint.sh"), "consul", "agent"]
             ended = run_in_image(self.directory, command, **{name: "x"})
@@ -173,7 +176,11 @@ class ServerStartTests(SynchronousTestCase):
 
     @slow
     def test_onlyOneFounder(self) -> None:
-        """Only the first server founds a cluster, and only while the invitation's place has the word for that."""
+        """
+        Only the first server founds a cluster, and only if the invitation file says C{new-cluster}. With a real
+        invitation, all servers join. Otherwise a server without data waits, and one with data starts without either
+        flag.
+        """
         founds, joins = ["-secure"], ["-invitation-file"]
         table = [  # the file; with an empty volume: the first server, another one; another one with its data
             (None, None, None, []),
@@ -197,7 +204,10 @@ class ServerStartTests(SynchronousTestCase):
             self.assertIn("-ui", self.start(command_of, "txconsul-0", "new-cluster"))
 
     def test_settings(self) -> None:
-        """The agent accepts the flags. Servers find each other by name, and keep their votes when they are replaced."""
+        """
+        The flags of the three servers in the Kubernetes and Compose files give a secured configuration that joins all
+        three by name and has a C{min_quorum} of 3.
+        """
         names = [f"txconsul-{number}" for number in range(3)]
         self.assertEqual(documents("kubernetes.yaml")[-1]["spec"]["replicas"], len(names))
         self.assertEqual(list(documents("compose.yaml")[0]["services"]), names)

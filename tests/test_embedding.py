@@ -72,7 +72,10 @@ class ValidationTests(SynchronousTestCase):
     """C{make_agent} refuses what a normal start refuses."""
 
     def test_securedInRunDirectory(self) -> None:
-        """A secured directory is not opened with settings that were validated before twistd's change of directory."""
+        """
+        If the working directory changes after C{make_agent}, so that a relative C{data_dir} now names a secured agent's
+        directory, starting the service raises L{ConfigurationError}.
+        """
         for name, content in (("secure/env.json", "{}"), ("protection", '{"secured_key": "ab"}')):
             directory = Path(self.mktemp()).resolve()
             (path := directory / "run/data" / name).parent.mkdir(parents=True)
@@ -84,7 +87,10 @@ class ValidationTests(SynchronousTestCase):
                 self.assertIn("secured agent", str(self.assertRaises(ConfigurationError, service.startService)))
 
     def test_refused(self) -> None:
-        """Each error is a ConfigurationError that names the cause."""
+        """
+        C{make_agent} raises a L{ConfigurationError} that names the cause for invalid settings, flags, plugins or
+        networks.
+        """
         for text, configuration, arguments in [
             ("invalid config key colour", {"colour": 1}, {}),
             ("Invalid log level", {"log_level": "loud"}, {}),
@@ -109,7 +115,7 @@ class ValidationTests(SynchronousTestCase):
             self.assertIn(text, str(error))
 
     def test_otherEventLoop(self) -> None:
-        """In an event loop that the reactor does not use, waiting would never end."""
+        """Awaiting an agent's methods in an asyncio event loop that the reactor does not use raises L{RuntimeError}."""
         agent, loop = make_agent({}, flags=["-dev"]), asyncio.new_event_loop()
         self.addCleanup(loop.close)
         for method in (agent.when_ready, agent.when_listening, agent.when_stopped, agent.reload, agent.stopService):
@@ -117,7 +123,10 @@ class ValidationTests(SynchronousTestCase):
             self.assertIn("reactor does not use this asyncio event loop", str(error))
 
     def test_neverStarted(self) -> None:
-        """An agent that was not started holds nothing, and can be stopped."""
+        """
+        An agent that was never started has created no file and no thread. Reloading it fails, and stopping it succeeds
+        and fails a pending C{when_ready}.
+        """
         directory, threads = Path(self.mktemp()), set(threading.enumerate())
         agent = make_agent({**SERVER, "data_dir": directory, "bind_addr": "127.0.0.1"})
         verifyObject(IService, agent)
@@ -150,7 +159,10 @@ class RunningTests(TestCase):
         return agent
 
     async def test_secured(self) -> None:
-        """When a secured server is ready, it can invite. A refused invitation stops the agent with its cause."""
+        """
+        A secured server keeps its secret files private, and issues an invitation with which a client agent starts. A
+        second agent with the same invitation stops with an error that says it is refused.
+        """
         directory = Path(self.mktemp())
         server = await self.start({"server": True, "secure": True, "data_dir": directory})
         token = directory / "management.token"
@@ -183,7 +195,10 @@ class RunningTests(TestCase):
 
     @slow
     async def test_registrationsEndFirst(self) -> None:
-        """In each order of an application's services, the agent keeps no instance for its next start."""
+        """
+        Stopping an application removes its L{RegisteredServer} from the embedded agent's data directory, whichever of
+        the two services was added first.
+        """
         for order in (list, reversed):
             agent = self.make({**SERVER, "data_dir": (directory := self.mktemp())})
             client = Client(agent.addresses["http"][0], idle_max=0)
@@ -193,7 +208,10 @@ class RunningTests(TestCase):
 
     @slow
     async def test_meshRegistrationEndsFirst(self) -> None:
-        """In each order of an application's services, the agent keeps no instance of a mesh port for its next start."""
+        """
+        Stopping an application removes the service of its L{MeshServerEndpoint} from the embedded agent's data
+        directory, whichever of the two services was added first.
+        """
         for order in (list, reversed):
             agent = self.make({**SERVER, "data_dir": (directory := self.mktemp())})
             client = Client(agent.addresses["http"][0], idle_max=0, network=DirectNetwork(reactor))
@@ -213,7 +231,10 @@ class RunningTests(TestCase):
 
     @slow
     async def test_openRegistration(self) -> None:
-        """An open registration ends with its own agent, not with another one, and returns at the next start."""
+        """
+        A service that is registered in an open C{registered} block is removed when its own agent stops, but not when
+        another agent does. The service is registered again when its agent restarts, until the block ends.
+        """
         directory = self.mktemp()
         agent, other = await self.start({**SERVER, "data_dir": directory}), await self.start(SERVER)
         async with Client(agent.addresses["http"][0]) as client, client.services.registered("web", 80, drain=0):
@@ -226,7 +247,10 @@ class RunningTests(TestCase):
         self.assertEqual(self.stored_services(directory), 0)
 
     async def test_twoAgents(self) -> None:
-        """A server and a client agent work in one process, change nothing in it, and leave nothing behind."""
+        """
+        A server and a client agent in one process serve requests without changing the process's signals, limits,
+        garbage collector or log observers. Stopping them closes idle connections and leaves no thread.
+        """
         before, threads = process_state(), set(threading.enumerate())
         plugin = Recording()
         server = await self.start({**SERVER, "transports": {"rpc": "twisted"}})
@@ -247,8 +271,8 @@ class RunningTests(TestCase):
 
     async def test_restart(self) -> None:
         """
-        A stopped agent starts again, with its ports and its data. A running one refuses that. Its stores are the
-        application's: those of the example package.
+        An agent with the example's SQLite backend can be stopped and started again, and still has its keys. Starting it
+        while it runs raises L{RuntimeError}.
         """
         names = runpy.run_path(str(ROOT / "examples" / "txconsul-example" / "txconsul_example" / "sqlite.py"))
         directory = Path(self.mktemp())
@@ -288,7 +312,9 @@ class RunningTests(TestCase):
         await application.stopService()
 
     async def test_unusableDirectory(self) -> None:
-        """An error of the data directory is reported in the same way."""
+        """
+        If the data directory has an invalid format file, C{when_ready} fails with an error that names the directory.
+        """
         directory = Path(self.mktemp())
         agent = self.make({**SERVER, "data_dir": directory})
         (directory / "format").write_text("of another program")
@@ -297,7 +323,10 @@ class RunningTests(TestCase):
 
     @slow
     async def test_leave(self) -> None:
-        """A leave over HTTP stops the service. A client agent also leaves when the application stops it."""
+        """
+        A client agent leaves the cluster and stops after a leave over HTTP, after C{leave()}, and after C{stopService}
+        with C{leave_on_terminate}.
+        """
         fast = {"gossip_lan": {"gossip_interval": "10ms"}}
         server = await self.start({**SERVER, **fast})
         keys = {"retry_join": server.addresses["serf_lan"], **fast}
@@ -347,7 +376,7 @@ class RunningTests(TestCase):
         self.assertEqual(json.loads(await self.ask(client, "GET", "/v1/status/leader")), before["server"][0])
 
     def test_portZero(self) -> None:
-        """As in files, it turns a listener off."""
+        """An HTTP port of 0 in the settings of C{make_agent} turns the HTTP listener off."""
         agent = make_agent({"ports": {"http": 0}}, flags=["-dev"])
         self.assertEqual(agent.addresses["http"], [])
 
@@ -371,13 +400,16 @@ class SecuredDirectoryTests(SynchronousTestCase):
         self.directory.mkdir()
 
     def test_protectionFile(self) -> None:
-        """The protection file counts only if it is readable and has the key of a secured agent."""
+        """
+        A data directory looks secured if its file C{protection} has a C{secured_key}, but not if the file lacks it or
+        is damaged.
+        """
         for content, expected in (('{"secured_key": "ab"}', True), ("{}", False), ("damaged", False)):
             (self.directory / "protection").write_text(content)
             self.assertEqual(_looks_secured(str(self.directory)), expected, content)
 
     def test_noDataDirectory(self) -> None:
-        """An empty path does not stand for the working directory."""
+        """An empty C{data_dir} does not look secured, even if the working directory does."""
         (self.directory / "secure").mkdir()
         with chdir(self.directory):
             self.assertEqual((_looks_secured("."), _looks_secured("")), (True, False))

@@ -27,7 +27,10 @@ class ReferenceTests(SynchronousTestCase):
         self.document = make_document()
 
     def test_everyRoute(self) -> None:
-        """A new route needs a row in L{http_reference.operations}."""
+        """
+        The reference of the HTTP API lists exactly the paths and methods in C{ROUTES}. A new route needs a row in
+        L{http_reference.operations}.
+        """
         listed = {(path.partition("{")[0], verb) for path, verbs in self.document["paths"].items() for verb in verbs}
         declared = {
             ("/v1/txconsul/kv/" if action is WRITE else path, "get" if verb == "*" else verb.lower())
@@ -68,7 +71,7 @@ class PageTests(SynchronousTestCase):
         self.assertEqual(sorted(differing), [], "run script/generate")
 
     def test_example(self) -> None:
-        """A route has its permission, a command and its response."""
+        """The reference of C{GET /v1/kv/{key}} shows the required permission, a curl command and its response."""
         section = make_pages(with_examples())["keys.md"].partition("## `GET /v1/kv/{key}`")[2].partition("## ")[0]
         self.assertRegex(section, r'(?s)`key:read`.*\$ curl localhost:8500/v1/kv/shop/a\n.*"Value": "MQ=="')
 

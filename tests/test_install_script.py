@@ -36,6 +36,10 @@ class ValidationTests(SynchronousTestCase):
         return result.returncode, result.stdout + result.stderr
 
     def test_variables(self):
+        """
+        The script resolves references in the configuration with the variables from the unit's C{Environment} and
+        C{EnvironmentFile}.
+        """
         (self.folder / "variables").write_text('# a comment\nPORT_B="8601"')
         drop_in = f'{START}Environment="X=a b" PORT_A=8501\nEnvironmentFile=-{self.folder}/variables'
         result = self.validate(drop_in, 'ports { http = "${env:PORT_A}" dns = "${env:PORT_B}" }')
@@ -49,17 +53,26 @@ class ValidationTests(SynchronousTestCase):
         self.assertEqual(self.validate(f"{START}Environment=TOKEN=secret", settings), (0, "Configuration is valid!\n"))
 
     def test_unresolved(self):
+        """If a referenced variable is not set, the script says that the files are not validated, and succeeds."""
         status, output = self.validate(START)
         self.assertEqual((status, "the files are not validated" in output), (0, True))
 
     def test_otherError(self):
+        """
+        An invalid setting makes the script fail with its error, even if the file also has an unresolved reference.
+        """
         status, output = self.validate(START, 'ports { http = "${env:PORT_A}" dns = true }')
         self.assertEqual((status, "'ports.dns' expected type" in output), (1, True))
 
     def test_releaseWithoutFlag(self):
+        """The script fails if the unit has C{-config-expand} but the program's usage does not list that flag."""
         status, output = self.validate(START, program="echo Usage")
         self.assertEqual((status, "The unit has -config-expand" in output), (1, True))
 
     def test_unitWithoutFlag(self):
+        """
+        If C{-config-expand} is only in a comment or is set to false, the script validates with a program that lacks the
+        flag.
+        """
         for drop_in in ("# ExecStart=txconsul agent -config-expand", "ExecStart=txconsul agent -config-expand=false"):
             self.assertEqual(self.validate(drop_in, program="echo valid"), (0, "valid\n"))

@@ -38,6 +38,8 @@ class LastItemsTests(SynchronousTestCase):
         return folder, paths
 
     def test_logFiles(self):
+        """Opening a log file deletes its oldest archives beyond the configured number."""
+
         def keep(numbers, limit):
             folder, paths = self.files(f"audit-{10**18 + number}.json" for number in numbers)
             file = LogFile(str(folder / "audit.json"), archives=limit)
@@ -48,6 +50,8 @@ class LastItemsTests(SynchronousTestCase):
         self.assertKeepsLast(keep)
 
     def test_backups(self):
+        """Cleaning a directory of backups keeps only the configured number of the newest ones."""
+
         def keep(numbers, limit):
             names = ArchiveNames("dc1")
             folder, paths = self.files(map(names.name, numbers))
@@ -57,6 +61,8 @@ class LastItemsTests(SynchronousTestCase):
         self.assertKeepsLast(keep)
 
     def test_outputOfChecks(self):
+        """L{OutputTail} keeps the last bytes of a check's output, up to its limit."""
+
         def keep(numbers, limit):
             tail = OutputTail(limit)
             tail.add(bytes(numbers))
@@ -65,6 +71,8 @@ class LastItemsTests(SynchronousTestCase):
         self.assertKeepsLast(keep)
 
     def test_bodyOfResponse(self):
+        """The HTTP client keeps the last C{body_size_max} bytes of a response's body."""
+
         def keep(numbers, limit):
             client = HTTPClientProtocol()
             client.makeConnection(StringTransport())
@@ -75,6 +83,8 @@ class LastItemsTests(SynchronousTestCase):
         self.assertKeepsLast(keep)
 
     def test_mergedTimeline(self):
+        """Merging timelines keeps the newest events, up to the limit."""
+
         def keep(numbers, limit):
             own = tuple(TimelineEvent(kind=RESTORE, time=pack_time(number)) for number in numbers)
             return [unpack_time(event.time) for event in merge([ServerTimeline(own=own)], limit, 10).events]
@@ -82,6 +92,8 @@ class LastItemsTests(SynchronousTestCase):
         self.assertKeepsLast(keep)
 
     def test_goneMembers(self):
+        """Reaping keeps only the C{GONE_MAX} members that were marked as gone last."""
+
         def keep(numbers, limit):
             self.patch(MemberStates, "GONE_MAX", limit)
             members = MemberStates("own", 1)
@@ -94,6 +106,8 @@ class LastItemsTests(SynchronousTestCase):
         self.assertKeepsLast(keep)
 
     def test_broadcasts(self):
+        """Pruning a queue of unsent broadcasts keeps the newest ones, up to the limit."""
+
         def keep(numbers, limit):
             broadcasts = Broadcasts()
             for number in numbers:

@@ -208,7 +208,7 @@ class LayerTests(SynchronousTestCase):
         self.assertEqual(found, {("hpack", "txconsul.http2.header_compression")})
 
     def test_foldersAreSmall(self) -> None:
-        """A folder with more modules gets subpackages."""
+        """No folder has more than C{MODULES_MAX} modules, not counting C{__init__.py}."""
         sizes = Counter(path.parent for path in modules().values() if path.name != "__init__.py")
         self.assertEqual([folder for folder, size in sizes.items() if size > MODULES_MAX], [])
 
@@ -253,7 +253,7 @@ class LayerTests(SynchronousTestCase):
         self.assertEqual(wrong, [])
 
     def test_thePluginImportsNothingOfOurs(self) -> None:
-        """Every run of twist reads the plugin's file: it must be cheap."""
+        """The plugin file that C{twist} reads on every run imports no module of txconsul."""
         plugin = PACKAGE.parent / "twisted" / "plugins" / "txconsul_plugin.py"
         self.assertEqual([name for name, _ in imports(plugin) if name.startswith("txconsul")], [])
 
@@ -303,7 +303,10 @@ class LayerTests(SynchronousTestCase):
         self.assertEqual(renewing & {"cli", "client"}, {"client"})
 
     def test_oneWayToJoinAddresses(self) -> None:
-        """L{join_address} puts an IPv6 host in brackets before its port. Accepting a connection saves that call."""
+        """
+        Only C{language.host_port} and C{net.remote_address} have code that puts an IPv6 host in brackets before its
+        port.
+        """
         joining = {module for module, path in modules().items() if "}]:{" in path.read_text()}
         self.assertEqual(joining, {"txconsul.language.host_port", "txconsul.net.remote_address"})
 
@@ -313,7 +316,7 @@ class LayerTests(SynchronousTestCase):
         self.assertEqual(wrong, [])
 
     def test_noShapelessNames(self) -> None:
-        """No module has a name that fits everything."""
+        """No module's name contains a vague word such as C{util}, C{common} or C{helper}."""
         shapeless = ("util", "common", "misc", "helper", "manager", "handler")
         wrong = [module for module in modules() if any(word in module.rpartition(".")[2] for word in shapeless)]
         self.assertEqual(wrong, [])

@@ -18,17 +18,22 @@ class CallMethodTests(SynchronousTestCase):
     request = METHODS["KVS.Get"].request()
 
     def test_notWrapped(self) -> None:
-        """The door runs the declared function itself, apart from the check that the tests add."""
+        """
+        The function that is registered for C{KVS.Get} is C{keys.get} itself, once the tests' own wrapper is removed.
+        """
         self.assertIs(unwrap(METHODS["KVS.Get"].function), keys.get)
 
     def test_name(self) -> None:
-        """The caller gets the method's name, and its result comes in a Deferred."""
+        """
+        L{call_method} calls the given callable with the method's name, the request and the context, and returns its
+        result in a Deferred.
+        """
         context = Context(token="secret")
         result = call_method(lambda *arguments: arguments, keys.get, self.request, context)
         self.assertEqual(self.successResultOf(result), ("KVS.Get", self.request, context))
 
     def test_error(self) -> None:
-        """An error that the caller raises at once fails the Deferred."""
+        """If the callable given to L{call_method} raises an error, the returned Deferred fails with it."""
 
         def refuse(*arguments: object) -> None:
             raise PermissionDenied()

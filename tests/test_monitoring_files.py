@@ -32,7 +32,9 @@ class MonitoringFilesTests(SynchronousTestCase):
     """One server, as it is after its start."""
 
     def test_series(self) -> None:
-        """Every series of every query exists."""
+        """
+        A running server exports each metric, with its labels, that the Grafana dashboard or the alert rules query.
+        """
         telemetry = {"prometheus_retention_time": "1m", "disable_hostname": True}
         folder = self.mktemp()
         os.makedirs(folder)

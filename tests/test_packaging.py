@@ -16,7 +16,7 @@ class PackagingTests(SynchronousTestCase):
     """C{setup.cfg} beside the tree."""
 
     def test_everyFileOfTheUIIsInstalled(self) -> None:
-        """A folder that is not listed is missing only once it is installed."""
+        """The package data patterns in C{setup.cfg} match exactly the files below C{txconsul/ui/web}."""
         configuration = ConfigParser()
         configuration.read(ROOT / "setup.cfg")
         package = ROOT / "txconsul" / "ui"

@@ -31,7 +31,10 @@ class SelectionTests(SynchronousTestCase):
     """Which tests are in which suite."""
 
     def test_marks(self) -> None:
-        """A mark of a class holds for its tests, and a long search is never only slow."""
+        """
+        Marking a class as slow moves its unmarked tests to the suite C{slow}. Tests that are marked as long searches or
+        planted errors stay in their own suites.
+        """
 
         class Plain(SynchronousTestCase):
             def test_plain(self) -> None: ...
@@ -67,18 +70,23 @@ class TinyThresholdTests(SynchronousTestCase):
     """The source and the tests of the stage C{tiny}."""
 
     def test_values(self) -> None:
-        """Constants and defaults are replaced, and nothing else."""
+        """
+        C{with_values} replaces the values of the named module constants and parameter defaults in source code, and
+        changes nothing else.
+        """
         source = b"A = %b  # A\nB, C = %b, %b\nAB = 9\nclass K:\n    def f(self, d=%b, e=9): A = 9\n"
         changed = with_values(source % ((b"1 << 9",) * 4), {"A": "1", "B": "2", "C": "3", "d": "4"})
         self.assertEqual(changed, source % (b"1", b"2", b"3", b"4"))
 
     def test_gone(self) -> None:
-        """A name without exactly one definition is an error."""
+        """C{with_values} raises L{LookupError} if the name is not assigned in the source, or is assigned twice."""
         for source in (b"B = 1", b"from b import A", b"A = 1\nA = 2"):
             self.assertRaises(LookupError, with_values, source, {"A": "0"})
 
     def test_classes(self) -> None:
-        """A test is chosen if a base of its class has a cluster."""
+        """
+        C{uses_cluster} is true for a test whose base class sets C{self.cluster}, and false for one without a cluster.
+        """
 
         class Part(SynchronousTestCase): ...
 
@@ -92,12 +100,12 @@ class TinyThresholdTests(SynchronousTestCase):
 
     @slow
     def test_listed(self) -> None:
-        """Each line of the list changes its module."""
+        """Each source that C{tiny_sources} returns differs from the module in the checkout."""
         self.assertEqual([path for path, source in tiny_sources() if source == (ROOT / path).read_bytes()], [])
 
     @slow
     def test_modules(self) -> None:
-        """Tests of clusters are chosen, and those of Raft alone are not."""
+        """C{modules_with_agents} includes the tests in C{tests/agent/cluster}, but not those in C{tests/raft}."""
         folders = {path.parent.as_posix() for path in modules_with_agents()}
         self.assertEqual(folders & {"tests/agent/cluster", "tests/raft"}, {"tests/agent/cluster"})
 
@@ -162,7 +170,10 @@ class StageTests(SynchronousTestCase):
         self.assertIn(f"&& {str(error).partition('run: ')[2]}\n", (ROOT / "README.md").read_text("utf-8"))
 
     def test_tally(self) -> None:
-        """A missing program fails the run, and so does a stage that has failed or has not ended."""
+        """
+        C{.ci/tally} passes a run with an allowed skip. The run fails if a test was skipped for a missing program, or if
+        a stage has failed or has not ended.
+        """
         allowed, failed = "TXCONSUL_TEST_CONSUL is not set", (1, "2 passed, 1 failed, 1 skipped")
         self.assertEqual(self.tally(allowed, "0 1"), (0, "2 passed, 0 failed, 1 skipped"))
         self.assertEqual(self.tally("dig is not installed", "0 1"), (1, "2 passed, 1 failed, 0 skipped"))

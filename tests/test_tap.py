@@ -84,14 +84,17 @@ class OptionsTests(SynchronousTestCase):
             self.assertEqual({section.ca_file for section in sections}, {str(directory / "ca.pem")})
 
     def test_filesInRunDirectory(self) -> None:
-        """The files that an earlier release has written below the new directory stay in use, with a warning."""
+        """
+        If the relative data directory already has an agent's files below twistd's run directory, the agent uses that
+        one and logs its path.
+        """
         with capturedLogs() as events:
             directory, options = self.startElsewhere("run/data/protection")
         self.assertEqual(options.configuration.data_dir, "data")
         self.assertIn(str(directory / "run/data"), "".join(map(formatEvent, events)))
 
     def test_registrationInRunDirectory(self) -> None:
-        """A file in one of the agent's folders is enough for that."""
+        """A single stored service below twistd's run directory makes the agent use the data directory there."""
         self.assertEqual(self.startElsewhere("run/data/services/1")[1].configuration.data_dir, "data")
 
     def test_foreignFilesInRunDirectory(self) -> None:
@@ -100,18 +103,21 @@ class OptionsTests(SynchronousTestCase):
         self.assertEqual(options.configuration.data_dir, str(directory / "data"))
 
     def test_watchedFiles(self) -> None:
-        """auto_reload_config polls the files in the first directory."""
+        """
+        After twistd has changed the working directory, the configuration lists its files by their absolute paths in the
+        original directory.
+        """
         directory, options = self.startElsewhere()
         self.assertEqual(options.configuration.files, (str(directory / "a.hcl"),))
 
     def test_dataDir(self) -> None:
-        """A data directory that is named is taken; in development there is none."""
+        """C{-data-dir} sets the data directory, and with C{-dev} there is none."""
         path = self.mktemp()
         self.assertEqual(self.options("-server", f"-data-dir={path}").configuration.data_dir, path)
         self.assertEqual(self.options("-dev").configuration.data_dir, "")
 
     def test_file(self) -> None:
-        """Where a file is given, nothing is chosen for it."""
+        """A C{data_dir} from a configuration file is not replaced by the default directory."""
         path = Path(self.mktemp()).with_suffix(".hcl")
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_text('server = true\nbootstrap_expect = 1\ndata_dir = "elsewhere"\n')
@@ -149,7 +155,10 @@ class OptionsTests(SynchronousTestCase):
             self.assertEqual(str(error), f"{option} is an option of Twisted: put it before 'txconsul'")
 
     def test_refused(self) -> None:
-        """What cannot be used ends twist with a message that names flag or key, an unknown flag as a usage error."""
+        """
+        An unknown flag raises L{UsageError} with a suggestion. An invalid setting raises L{SystemExit} with a message
+        that names it.
+        """
         self.assertIn('-sever; did you mean "-server"?', str(self.assertRaises(UsageError, self.options, "--sever")))
         for arguments, word in (
             (["--server", "-hcl", "colour = 1"], "colour"),

@@ -37,7 +37,10 @@ class LzwTests(SynchronousTestCase):
         self.assertEqual(decompress(bytes.fromhex("00c3080c1310"), ENOUGH), b"aaaa")
 
     def test_tableRunsFull(self) -> None:
-        """For every length around a full code table, the compressed data is decompressed again."""
+        """
+        Random data of each length around the point where the code table becomes full is compressed and decompressed to
+        the original.
+        """
         for size in [*range(3825, 3850), 20_000]:
             data = Random(size).randbytes(size)
             self.assertEqual(decompress(compress(data), ENOUGH), data, size)
@@ -55,7 +58,10 @@ class LzwTests(SynchronousTestCase):
         self.assertEqual(len(decompress(bomb, 1 << 20)), 1 << 20)
 
     def test_undefinedCode(self) -> None:
-        """The next free code is refused directly after a clear code, and a higher one always."""
+        """
+        Decompressing raises L{BadCompression} for a code that is not defined yet: the next free code directly after a
+        clear code, or a code above the next free one.
+        """
         for codes in ((256, 258, 257), (256, 97, 259, 257)):
             data = sum(code << 9 * position for position, code in enumerate(codes)).to_bytes(5, "little")
             self.assertRaises(BadCompression, decompress, data, ENOUGH)

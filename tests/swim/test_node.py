@@ -135,7 +135,7 @@ class BeliefTests(NodeCase):
     """The precedence of messages: docs/internals/wire/gossip.md, section 3.1."""
 
     def test_newMember(self) -> None:
-        """A new member has joined, and this is broadcast."""
+        """An alive message about an unknown member is reported as a join, and the node passes it on by gossip."""
         changed = self.of(self.hear(alive(meta=b"m")), MemberChanged)
         self.assertEqual(
             [(one.change, one.member.name, one.member.meta) for one in changed], [(MemberChange.JOINED, "b", b"m")]
@@ -180,7 +180,10 @@ class BeliefTests(NodeCase):
         self.assertEqual(self.state(), (MemberState.ALIVE, 3))
 
     def test_comesBack(self) -> None:
-        """A dead member that returns has joined again; a suspected one has not."""
+        """
+        A member that was declared dead and is alive again is reported as gone and then as joined. A suspected member
+        that is alive again is not reported.
+        """
         self.hear(alive(), Suspect(from_="c", incarnation=1, node="b"))
         self.assertEqual(self.of(self.hear(alive(incarnation=2)), MemberChanged), [])
         gone = self.of(self.hear(Dead(from_="c", incarnation=2, node="b")), MemberChanged)
@@ -217,7 +220,7 @@ class BeliefTests(NodeCase):
         self.assertEqual((len(self.of(outputs, LogLine)), self.state()), (2, None))
 
     def test_refused(self) -> None:
-        """The layer above can refuse a member."""
+        """If the hook C{refuse_alive} gives a reason, the alive message is ignored and the reason is logged."""
 
         class Picky(SwimHooks):
             def refuse_alive(self, member: SwimMember) -> str:
@@ -241,7 +244,10 @@ class DefenceTests(NodeCase):
         return sorted(set(broadcast))
 
     def test_suspected(self) -> None:
-        """If it is suspected or declared dead, it refutes this with a higher incarnation."""
+        """
+        A node that hears that it is suspected or dead, or hears a wrong alive message about itself, broadcasts that it
+        is alive with a higher incarnation. Each refutation raises its health score by one.
+        """
         for said, incarnation in (
             (Suspect(from_="b", incarnation=1, node="a"), 2),
             (Suspect(from_="b", incarnation=9, node="a"), 10),
@@ -256,7 +262,10 @@ class DefenceTests(NodeCase):
             self.assertEqual(self.node.health_score, 1)
 
     def test_nothingToDefend(self) -> None:
-        """Old suspicions, and its own returning messages, are ignored."""
+        """
+        A node keeps its incarnation and health score if it hears an outdated suspicion of itself, or one of its own
+        alive messages.
+        """
         self.node.change_meta(b"other", self.now)
         for said in (Suspect(from_="b", incarnation=1, node="a"), alive("a", 2, HOME, b"other"), alive("a", 1, HOME)):
             self.hear(said)
@@ -269,7 +278,10 @@ class DefenceTests(NodeCase):
         self.assertEqual(self.state("a"), (MemberState.ALIVE, INCARNATION_MAX))
 
     def test_leaving(self) -> None:
-        """When it leaves, it broadcasts this, refutes nothing, and reports when the broadcast is complete."""
+        """
+        A leaving node broadcasts its departure, does not refute an alive message about itself, and reports when the
+        broadcast is complete.
+        """
         self.hear(alive())
         self.node.leave(self.now, "gone")
         outputs = self.hear(alive("a", 9, HOME)) + self.until(5.0)
@@ -293,7 +305,9 @@ class ProbeTests(NodeCase):
                 self.hear(Ack(seq_no=ping.seq_no))
 
     def test_answered(self) -> None:
-        """A direct response is reported with its round trip time and the payload from the other node's layer above."""
+        """
+        A direct response to a ping is reported with its round trip time and payload, and no indirect ping follows.
+        """
         self.hear(alive())
         ping, sent = self.pinged()
         self.assertEqual((ping.node, ping.source_node, ping.source_addr, ping.source_port), ("b", "a", *HOME))
@@ -303,7 +317,10 @@ class ProbeTests(NodeCase):
         self.assertEqual(self.messages(self.until(0.7), IndirectPing), [])
 
     def test_helpers(self) -> None:
-        """Without a response, other members send pings, and a stream is tried. An indirect response ends the probe."""
+        """
+        If a ping gets no response, the node asks three other members to ping the target, and also pings it over a
+        stream. A late response keeps the target alive, but is not reported as a round trip.
+        """
         self.hear(alive("b"), *(alive(name, 1, (b"\x0a\0\1" + name.encode(), 8301)) for name in "cdefg"))
         ping, _ = self.pinged()
         outputs = self.until(0.5)
@@ -320,7 +337,7 @@ class ProbeTests(NodeCase):
         self.assertEqual(self.state(), (MemberState.ALIVE, 1))
 
     def test_suspected(self) -> None:
-        """Without any response, the member is suspected, and dead after the suspicion timeout."""
+        """A member that answers no ping is suspected, and is declared dead after the suspicion timeout of 4 seconds."""
         self.hear(alive())
         self.pinged()
         self.until(1.0)
@@ -351,7 +368,10 @@ class ProbeTests(NodeCase):
         self.assertEqual(self.state(), (MemberState.ALIVE, 1))
 
     def test_nacks(self) -> None:
-        """Missing nacks raise this node's own health score, which extends its timeouts."""
+        """
+        If a probe fails and only one of the two helping members sends a nack (negative response), the node's health
+        score rises to 1. The next unanswered probe then does not lead to a suspicion within 1.9 seconds.
+        """
         self.hear(alive("b"), *(alive(name, 1, (b"\x0a\0\1" + name.encode(), 8301)) for name in "cd"))
         ping, _ = self.pinged()
         self.until(0.6)
@@ -398,7 +418,10 @@ class ProbeTests(NodeCase):
         self.assertEqual(self.messages(self.until(2.0), Nack), [])
 
     def test_helpsInVain(self) -> None:
-        """Without a response, it sends a nack if requested; a late response is still forwarded."""
+        """
+        If a node pings a member for another node and gets no response, it sends a nack only if one was requested. A
+        late response is still forwarded.
+        """
         ping, _ = self.ask()
         self.assertEqual(self.messages(self.until(0.6), Nack), [(THERE, Nack(seq_no=77))])
         self.assertEqual(len(self.messages(self.hear(Ack(seq_no=ping.seq_no)), Ack)), 1)
@@ -415,7 +438,7 @@ class ProbeTests(NodeCase):
         self.assertEqual(len(self.node._prober._relays), 0)
 
     def test_forgets(self) -> None:
-        """Dead members get gossip for a while, then they are removed."""
+        """A dead member is still in the list of members after 25 seconds, and is removed by 55 seconds."""
         self.hear(alive("b"), alive("c", 1, ELSEWHERE), Dead(from_="c", incarnation=1, node="b"))
         self.until(25.0)
         self.assertIsNot(self.state("b"), None)
@@ -455,7 +478,10 @@ class ExchangeTests(NodeCase):
         self.assertEqual(turns[-1], [UserState(b"above", True, number), Exchanged(number, THERE, "")])
 
     def test_tooManyLarge(self) -> None:
-        """Only some large states wait. Requests are accepted again when these are merged."""
+        """
+        While C{MERGES_MAX} large states wait to be merged, another state exchange is answered with an error. Once they
+        are merged, exchanges are accepted again.
+        """
         request = PushPull(False, [state_of(alive(f"n{number}")) for number in range(STEP_NODES + 1)], b"")
         responses = [type(self.node.serve(request, self.now)) for _ in range(MERGES_MAX + 1)]
         self.assertEqual(responses, [PushPull] * MERGES_MAX + [ErrorMessage])
@@ -475,7 +501,9 @@ class ExchangeTests(NodeCase):
             self.assertTrue(ended.problem)
 
     def test_serves(self) -> None:
-        """The other side gets the state from before the exchange, and its own state is merged after that."""
+        """
+        A node answers a state exchange with the members that it knew before, and then adds the members of the request.
+        """
         self.hear(alive("c", 4, ELSEWHERE))
         answer = self.node.serve(PushPull(False, [state_of(alive("b"))], b""), self.now)
         assert isinstance(answer, PushPull)
@@ -483,7 +511,10 @@ class ExchangeTests(NodeCase):
         self.assertEqual(self.state("b"), (MemberState.ALIVE, 1))
 
     def test_theirDead(self) -> None:
-        """A member that is dead for the other side is only suspected; one that left has left."""
+        """
+        In a state exchange, a member that the other side lists as dead becomes only suspected, while one that it lists
+        as left is marked as left.
+        """
         self.hear(alive("b"), alive("c", 1, ELSEWHERE))
         broadcast = [state_of(alive("b"), MemberState.DEAD), state_of(alive("c", 1, ELSEWHERE), MemberState.LEFT)]
         self.node.serve(PushPull(False, broadcast, b""), self.now)
@@ -498,7 +529,9 @@ class ExchangeTests(NodeCase):
         self.assertIs(self.state("b"), None)
 
     def test_refused(self) -> None:
-        """The layer above can refuse a join, but not an exchange between members."""
+        """
+        The hook C{refuse_merge} can refuse the state of a joining node, but has no effect on a regular state exchange.
+        """
 
         class Picky(SwimHooks):
             def refuse_merge(self, nodes: Sequence[NodeState]) -> Steps[str]:
@@ -519,7 +552,10 @@ class ExchangeTests(NodeCase):
         self.assertTrue(1 <= len(asked) <= 3)
 
     def test_otherStreams(self) -> None:
-        """Pings and messages of the layer above also arrive over streams."""
+        """
+        Over a stream, a ping for this node is answered with its address, a ping for another node gets no answer, and a
+        user message is delivered.
+        """
         own = pack_address(self.node.members.get("a").address)
         self.assertEqual(self.node.serve(Ping(node="a", seq_no=3), self.now), Ack(seq_no=3, payload=own))
         self.assertIs(self.node.serve(Ping(node="z", seq_no=3), self.now), None)
@@ -531,7 +567,7 @@ class TellingTests(NodeCase):
     """Packets, and the broadcasts in them."""
 
     def test_quiet(self) -> None:
-        """A node without broadcasts is woken only for probes and exchanges."""
+        """A node with nothing to broadcast wakes fewer than 40 times in 10 seconds."""
         self.hear(alive())
         self.until(10.0)
         wakes = 0
@@ -544,7 +580,10 @@ class TellingTests(NodeCase):
         self.assertLess(wakes, 40)
 
     def test_layerAbove(self) -> None:
-        """The layer above may use the remaining space, in gossip and in responses."""
+        """
+        The response to a ping also carries the messages from the hook C{broadcasts}, which is offered less room than a
+        whole packet.
+        """
 
         class Talking(SwimHooks):
             rooms: list[int] = []
@@ -582,14 +621,14 @@ class TellingTests(NodeCase):
         self.assertGreater(max(sizes), LAN.packet_bytes - 300)
 
     def test_users(self) -> None:
-        """Messages of the layer above are sent and received."""
+        """C{send_user} sends its payload in a packet, and a received user message is reported as a L{UserMessage}."""
         self.node.send_user(THERE, b"one")
         outputs = self.out()
         self.assertEqual([message for _, message in self.messages(outputs, User)], [User(payload=b"one")])
         self.assertEqual(self.of(self.hear(User(payload=b"three")), UserMessage), [UserMessage(b"three")])
 
     def test_metaIsBounded(self) -> None:
-        """The size of a member's metadata is limited."""
+        """Setting a node's metadata to 513 bytes, one more than the limit, raises L{ValueError}."""
         self.assertRaises(ValueError, self.node.change_meta, bytes(513), self.now)
 
 
@@ -601,10 +640,13 @@ class AloneTests(NodeCase):
         self.node = self.make(replace(LAN, probe_interval=0, push_pull_interval=0))
 
     def test_noTick(self) -> None:
-        """While it knows no other member, it has no timer."""
+        """A node that knows no other member has no timer, although it has a broadcast queued."""
         self.assertEqual((self.node.queued, self.node.next_deadline()), (1, None))
 
     def test_firstMember(self) -> None:
-        """The first other member gets the message, also if it counts as dead."""
+        """
+        A node gossips its queued alive message to the first other member that it learns of, even if that member is
+        declared dead.
+        """
         self.hear(alive(), Dead(from_="c", incarnation=1, node="b"))
         self.assertIn((THERE, self.node.me.alive()), self.messages(self.until(LAN.gossip_interval), Alive))

@@ -59,7 +59,10 @@ class RecordedTests(SynchronousTestCase):
             self.assertEqual([fields(one) for one in opened.messages], messages_of(layer), vector["name"])
 
     def test_written(self) -> None:
-        """The same messages in the same layers give the same bytes."""
+        """
+        Encoding the messages of each recorded packet with the same compression, checksum and encryption gives the
+        recorded bytes.
+        """
         for vector in recorded():
             layer, ring, nonce = vector["decoded"], None, b""
             if layer.get("layer") == "encrypted":
@@ -72,7 +75,10 @@ class RecordedTests(SynchronousTestCase):
             self.assertEqual(written, vectors.data(vector), vector["name"])
 
     def test_layersAlone(self) -> None:
-        """Separate compound messages (one of them truncated), compression and checksums."""
+        """
+        Compression and checksums give the bytes recorded from memberlist. Recorded compound messages are split into
+        their parts, and truncated parts are reported as damage.
+        """
         for vector in vectors.load("memberlist"):
             said, data, name = vector["decoded"], vectors.data(vector), vector["name"]
             if name.startswith("compress-"):
@@ -132,7 +138,10 @@ class LayerTests(SynchronousTestCase):
             self.assertEqual(len(pool.seal(bytes(100))), 100 + pool.overhead_bytes)
 
     def test_label(self) -> None:
-        """A packet with another label, a missing one, or an unexpected one belongs to another pool."""
+        """
+        A pool refuses a packet whose label is not its own, or is missing. With C{skip_inbound_label_check}, it accepts
+        an unlabelled packet and refuses a labelled one. A label of 256 bytes is invalid.
+        """
         data = write_message(Nack(seq_no=4))
         sealed = wrapping(label=b"us").seal(data)
         for pool in (wrapping(), wrapping(label=b"them"), wrapping(label=b"us", skip_inbound_label_check=True)):
@@ -168,7 +177,10 @@ class HostileTests(SynchronousTestCase):
     """Harmful packets are refused, or decoded in part, with limited effort."""
 
     def test_impossible(self) -> None:
-        """Numbers out of range, addresses of a wrong length, fields of a wrong type, unknown messages."""
+        """
+        C{read_message} raises L{BadGossip} for numbers out of range, addresses of a wrong length, fields of a wrong
+        type, and unknown or malformed messages.
+        """
         for kind, said in (
             (0, {"SeqNo": 1 << 32}),
             (0, {"SeqNo": -1}),
@@ -198,7 +210,10 @@ class HostileTests(SynchronousTestCase):
         self.assertEqual(wrapping().open(b"\x0d\x81\xa5Error\xa1x"), ([], ["an error message outside of a stream"]))
 
     def test_depth(self) -> None:
-        """The nesting of layers is limited."""
+        """
+        A message inside C{DEPTH_MAX} nested compound messages is decoded. With one more level, it is reported as
+        damage.
+        """
         data = write_message(Nack(seq_no=4))
         for _ in range(packets.DEPTH_MAX):
             data = compound([data])
@@ -229,7 +244,10 @@ class HostileTests(SynchronousTestCase):
         self.assertEqual(wrapping().open(data), ([], ["unknown compression algorithm 1"]))
 
     def test_mutated(self) -> None:
-        """Changed packets, encrypted again so that they reach the decoders, raise no other exception."""
+        """
+        Opening packets with randomly changed bytes raises no exception other than L{BadGossip}, and none at all if
+        their encryption and checksum are valid.
+        """
         random, pool = Random(11), wrapping(Keyring([KEY]))
         parts = [
             write_message(Ping(node="node-b", seq_no=70000, source_addr=b"1234", source_node="a", source_port=8301)),

@@ -22,7 +22,10 @@ class PoolTests(SynchronousTestCase):
 
     @slow
     def test_death(self) -> None:
-        """A killed member is dead for all within the suspicion timeout, and no other is."""
+        """
+        All members declare a killed member dead within 30 seconds, and have removed it a minute later. The others stay
+        alive.
+        """
         pool = SwimPool(20)
         pool.join_all()
         pool.kill("n7")
@@ -32,7 +35,10 @@ class PoolTests(SynchronousTestCase):
         self.assertEqual({len(view) for view in pool.views().values()}, {19})
 
     def test_leave(self) -> None:
-        """A member that leaves has left for all, and is never dead."""
+        """
+        All members mark a member that leaves as left within 3 seconds, and still do so 30 seconds after its process has
+        ended.
+        """
         pool = SwimPool(20)
         pool.join_all()
         node = pool.nodes["n7"]
@@ -77,7 +83,10 @@ class PoolTests(SynchronousTestCase):
         self.assertEqual([one for name in pool.nodes for one in pool.outputs(name, LogLine)], [])
 
     def test_packetsCut(self) -> None:
-        """A member that gets no packets, but streams, is not dead, and a warning is reported."""
+        """
+        A member that receives streams but no packets stays alive for all others, and a warning that mentions TCP is
+        logged.
+        """
         pool = SwimPool(6)
         pool.join_all()
         pool.cut |= {(None, "n2")}

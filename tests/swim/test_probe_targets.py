@@ -72,7 +72,10 @@ class ProbeTargetTests(SynchronousTestCase):
         self.assertEqual((waiting - set(probed), len(set(probed))), (set(), len(probed)))
 
     def test_boundWhileOthersComeAndGo(self) -> None:
-        """Members that stay are probed within two rounds, also if others make the pool outgrow the order."""
+        """
+        Each of 60 permanent members is probed within 120 probe periods, although two other members join and leave in
+        each period.
+        """
         waiting = set(self.add("old", 60))
         for _ in range(2 * 60):
             self.leave(self.add(f"new-{self.now}", 2))
@@ -90,6 +93,6 @@ class ProbeTargetTests(SynchronousTestCase):
         self.assertIsNone(self.node.members.get("old-0"))
 
     def test_sampleWithoutGoneMembers(self) -> None:
-        """A sample pings no member that has left."""
+        """C{ping_sample} pings only one of three members if the other two have left."""
         self.leave(self.add("app", 3)[1:])
         self.assertEqual(len(self.node.ping_sample(self.now).pings), 1)

@@ -95,7 +95,7 @@ class RecordedTests(SynchronousTestCase):
                 self.assertEqual(read(pool, data, size), got, vector["name"])
 
     def test_written(self) -> None:
-        """The same message gives the same bytes."""
+        """Encoding the message of each recorded stream again gives the recorded bytes."""
         for vector, data, _, pool, compress in recorded():
             message = read(pool, data)
             assert message is not None

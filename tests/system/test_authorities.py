@@ -12,7 +12,10 @@ from txconsul.system import authorities
 
 class AuthoritiesTests(SynchronousTestCase):
     def test_userDecides(self) -> None:
-        """The system's file is not trusted if the user has named other authorities."""
+        """
+        C{extra_authorities_file} returns the system's bundle of CA certificates only if neither C{SSL_CERT_FILE} nor
+        C{SSL_CERT_DIR} is set.
+        """
         self.patch(authorities, "IS_LINUX", False)
         self.patch(authorities, "BUNDLE", __file__)
         for variables, expected in (({}, __file__), ({"SSL_CERT_FILE": "a"}, None), ({"SSL_CERT_DIR": "a"}, None)):
@@ -28,6 +31,9 @@ class AuthoritiesTests(SynchronousTestCase):
             self.assertEqual(authorities.system_authorities().strip(), certificate_pem(CA[0]).strip())
 
     def test_noneNamed(self) -> None:
-        """If the user's places have no authority, none is trusted: a library must not use its own list instead."""
+        """
+        C{system_authorities} returns no certificates if C{SSL_CERT_FILE} and C{SSL_CERT_DIR} name paths that do not
+        exist.
+        """
         with patch.dict(os.environ, SSL_CERT_FILE="none", SSL_CERT_DIR="none"):
             self.assertEqual(authorities.system_authorities(), b"")

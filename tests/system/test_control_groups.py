@@ -20,13 +20,19 @@ class ControlGroupTests(SynchronousTestCase):
         return limits.millicores, limits.memory_max, limits.memory_used
 
     def test_version2(self):
-        """A parent's limit counts, but only if it has throttled."""
+        """
+        With cgroups v2, the memory limit and usage come from the process's group. The CPU limit of a parent group is
+        reported only if that group has been throttled.
+        """
         files = {"a/b/cpu.max": "max 1000", "a/cpu.max": "100 1000", "a/b/memory.max": "9", "a/b/memory.current": "7"}
         self.assertEqual(self.limits("0::/a/b", files | {"a/cpu.stat": "nr_throttled 3"}), (100, 9, 7))
         self.assertEqual(self.limits("0::/a/b", files | {"a/cpu.stat": "nr_throttled 0"}), (0, 9, 7))
 
     def test_version1(self):
-        """A container has its own group at the top. A huge limit is none."""
+        """
+        With cgroups v1 in a container, the limits are read from the top of the hierarchy. A memory limit of 2**62 bytes
+        is reported as no limit.
+        """
         files = {"cpu/cpu.cfs_quota_us": "250", "cpu/cpu.cfs_period_us": "1000", "cpu/cpu.stat": "nr_throttled 1"}
         files |= {"memory/memory.limit_in_bytes": str(1 << 62), "memory/memory.usage_in_bytes": "7"}
         self.assertEqual(self.limits("2:cpu:/docker/a\n1:memory:/docker/a", files), (250, 0, 0))

@@ -33,27 +33,30 @@ class FullSyncTests(SynchronousTestCase):
             raise OSError(self.error, os.strerror(self.error))
 
     def test_flushesTheDrive(self) -> None:
-        """Each kind of sync uses it."""
+        """C{sync}, C{sync_data} and C{sync_directory} each use C{F_FULLFSYNC} where the system has it."""
         for sync in self.syncs:
             sync()
         self.assertEqual(self.calls, ["fcntl 51"] * 3)
 
     def test_unsupported(self) -> None:
-        """A file system without it gets an fsync."""
+        """If the file system does not support C{F_FULLFSYNC}, each kind of sync falls back to C{fsync}."""
         self.error = errno.ENOTSUP
         for sync in self.syncs:
             sync()
         self.assertEqual(self.calls, ["fcntl 51", "fsync"] * 3)
 
     def test_failure(self) -> None:
-        """No fsync hides an error of the disk."""
+        """
+        If C{F_FULLFSYNC} fails with an I/O error, each kind of sync raises that error and does not fall back to
+        C{fsync}.
+        """
         self.error = errno.EIO
         for sync in self.syncs:
             self.assertEqual(self.assertRaises(OSError, sync).errno, errno.EIO)
         self.assertNotIn("fsync", self.calls)
 
     def test_allocate(self) -> None:
-        """A file gets its size although no space can be reserved."""
+        """Without C{posix_fallocate}, C{allocate} still extends the file to the requested size with zeros."""
         with open(self.mktemp(), "w+b") as file:
             Files().allocate(file.fileno(), 100)
             self.assertEqual(file.read(), bytes(100))

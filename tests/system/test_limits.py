@@ -26,13 +26,16 @@ class FileLimitTests(SynchronousTestCase):
             return processes.best_file_limit()
 
     def test_unlimited(self) -> None:
-        """An unlimited hard limit stands for C{OPEN_MAX}, or for a higher soft limit."""
+        """
+        C{best_file_limit} returns the hard limit of open files. If that is unlimited, it returns 10,240, or a finite
+        soft limit that is higher.
+        """
         unlimited = resource.RLIM_INFINITY
         found = [self.best(soft, unlimited) for soft in (256, 50000, unlimited)]
         self.assertEqual([*found, self.best(256, 99999)], [10240, 50000, 10240, 99999])
 
     def test_select(self) -> None:
-        """The limit stays within what select(2) can wait for."""
+        """With the select reactor, C{best_file_limit} returns the hard limit of open files, but at most 1,024."""
         self.assertEqual([self.best(256, hard, "SelectReactor") for hard in (512, 99999)], [512, 1024])
 
 
@@ -50,7 +53,10 @@ class StrictSocket(socket.socket):
 
 class SocketTests(SynchronousTestCase):
     def test_buffers(self) -> None:
-        """A refused size is reduced, and a small send buffer is enlarged. Linux reports twice the size."""
+        """
+        C{set_datagram_buffers} reduces a receive buffer size that the system refuses until it is accepted, and enlarges
+        a small send buffer. The expected sizes are doubled, since Linux reports twice the size that was set.
+        """
         self.patch(sockets, "IS_LINUX", False)
         with StrictSocket(type=socket.SOCK_DGRAM) as udp:
             udp.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 9216)
@@ -59,7 +65,9 @@ class SocketTests(SynchronousTestCase):
         self.assertEqual(sizes, [2 * 65536] * 2)
 
     def test_refusedSource(self) -> None:
-        """The response is sent although its source cannot be chosen."""
+        """
+        C{send_from} still sends a datagram if the system refuses C{sendmsg}, which would choose the source address.
+        """
         with StrictSocket(type=socket.SOCK_DGRAM) as udp:
             udp.bind(("127.0.0.1", 0))
             udp.settimeout(DEADLINE_SECONDS)
@@ -76,7 +84,7 @@ class SocketTests(SynchronousTestCase):
             self.assertTrue(os.path.exists(longest))
 
     def test_fullUnixSocket(self) -> None:
-        """Messages wait for a receiver that is reported full by C{ENOBUFS}."""
+        """If sending to a Unix socket fails with C{ENOBUFS} a few times, the messages are still delivered, in order."""
         refusals = [OSError(errno.ENOBUFS, "No buffer space available")] * 3
 
         def send(sender: socket.socket, data: bytes, flags: int) -> int:

@@ -27,7 +27,10 @@ class LargeBlockTests(SynchronousTestCase):
 
     @slow
     def test_outsideOfHeap(self):
-        """Only with the setting, a large block gets pages of its own also after a larger one was freed."""
+        """
+        After C{map_large_blocks}, a block of 4 MiB is allocated outside the heap even if a larger one was freed before.
+        Without that call, it is in the heap.
+        """
         for arguments, is_in_heap in (([], "True"), (["map"], "False")):
             output = subprocess.check_output([sys.executable, "-c", PROGRAM, *arguments], text=True)
             self.assertEqual(output.strip(), is_in_heap)

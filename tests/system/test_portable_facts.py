@@ -14,7 +14,10 @@ class AgreementTests(SynchronousTestCase):
         skip = "compares with Linux's /proc"
 
     def test_interfaces(self) -> None:
-        """The loopback addresses, which do not change meanwhile, have the same names, networks and flags."""
+        """
+        The portable way to read network interfaces finds the same loopback addresses, names and flags as the way for
+        Linux.
+        """
         by_kernel = {replace(interface, default=False) for interface in network_interfaces.read_interfaces()}
         self.patch(network_interfaces, "IS_LINUX", False)
         loopback = {interface for interface in network_interfaces.read_interfaces() if interface.loopback}
@@ -22,10 +25,12 @@ class AgreementTests(SynchronousTestCase):
         self.assertEqual(loopback, {interface for interface in by_kernel if interface.loopback})
 
     def test_host(self) -> None:
+        """The portable functions report the same total memory and number of CPU times as those for Linux."""
         self.assertEqual(portable_facts.memory()["total"], host.memory()["total"])
         self.assertEqual(len(portable_facts.cpu_times()), len(host.CPUTimes().look()))
 
     def test_process(self) -> None:
+        """The portable function reports the same initial C{PATH} of the process as the one for Linux."""
         self.assertEqual(portable_facts.initial_environment()[b"PATH"], processes.initial_environment()[b"PATH"])
 
     def test_route(self) -> None:

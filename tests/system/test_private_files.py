@@ -12,7 +12,10 @@ from txconsul.system.private_files import private_file
 
 class PrivateFileTests(SynchronousTestCase):
     def test_ends(self) -> None:
-        """Other users cannot reach the file, and it ends with its block."""
+        """
+        C{private_file} puts its content into a directory that other users cannot access, and the file is gone after the
+        C{with} block.
+        """
         with private_file(b"key") as path:
             self.assertEqual((Path(path).read_bytes(), Path(path).parent.stat().st_mode & 0o077), (b"key", 0))
         self.assertFalse(Path(path).exists())

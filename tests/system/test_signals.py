@@ -12,7 +12,10 @@ from txconsul.system import signals
 
 class HeldSignalTests(SynchronousTestCase):
     def test_firstProcess(self):
-        """Only the first process of a container gets a handler for SIGTERM, which ends it."""
+        """
+        C{hold_signals} installs a handler for SIGTERM only if the process ID is 1, as in a container. The handler exits
+        with status 143.
+        """
         handlers, statuses = {}, []
         self.patch(signals, "signal", SimpleNamespace(**vars(signal) | {"signal": handlers.__setitem__}))
         for pid in (2, 1):

@@ -181,6 +181,11 @@ class MistakeTests(SynchronousTestCase):
         self.assertEqual((len(result.failures), result.errors), (1, []), test)
 
     def test_transports(self) -> None:
+        """
+        Each of five tests of the transport contract fails for a transport with the mistake that it is meant to find,
+        such as a wrong sender address or a leftover timer.
+        """
+
         def listen_with_timer(network: Any, description: str, factory: object) -> object:
             network.clock.callLater(60, lambda: None)
             return network.original.listen(description, factory)
@@ -195,6 +200,10 @@ class MistakeTests(SynchronousTestCase):
             self.assert_fails(DirectTests, test, make_provider=lambda _, provider=provider: provider)
 
     def test_connections(self) -> None:
+        """
+        The transport contract fails for a connection whose C{getPeer}, C{loseConnection}, C{abortConnection} or flow
+        control is broken.
+        """
         for test, method, replacement in (
             ("test_connectionMethods", "getPeer", lambda _: None),
             ("test_loseConnection", "loseConnection", lambda wrapper: wrapper.abortConnection()),
@@ -210,6 +219,10 @@ class MistakeTests(SynchronousTestCase):
         below.listen("tcp:1", Factory())
 
     def test_checks(self) -> None:
+        """
+        The contract of check kinds fails for a check that always passes, one that never ends, and one that leaves a
+        timer.
+        """
         for test, run in {
             "test_followsServer": lambda check: succeed(CheckResult(status=PASSING)),
             "test_timeout": lambda check: Deferred(),
@@ -222,12 +235,15 @@ class MistakeTests(SynchronousTestCase):
             self.assert_fails(RedisTests, test, make_kind=lambda _, names=names: names["redis"])
 
     def test_addresses(self) -> None:
+        """The contract of address providers fails for a provider that always returns the same single address."""
         provider = example("addresses")["inventory"]
         provider.addresses = lambda settings, network: succeed(["10.0.0.1"])
         for test in ("test_addresses", "test_badSettings", "test_brokenServer"):
             self.assert_fails(InventoryTests, test, make_provider=lambda _: provider)
 
     def test_stateMachines(self) -> None:
+        """The contract of state machines fails for a machine that takes its snapshot lazily and restores nothing."""
+
         class Lazy(StateMachine):
             def freeze(self) -> Any:
                 yield from super().freeze()

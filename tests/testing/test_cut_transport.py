@@ -52,7 +52,9 @@ class CutTests(SynchronousTestCase):
         return self.network.connect(f"tcp:127.0.0.1:{port}", Factory.forProtocol(Protocol))
 
     def test_datagrams(self):
-        """Only those for the port with a file are lost."""
+        """
+        Datagrams to a port are dropped while a file with that port's number exists. Those to other ports are sent.
+        """
         self.network.datagrams("udp:0", sender := DatagramProtocol())
         self.file.touch()
         for port in 8301, 8302:
@@ -60,7 +62,10 @@ class CutTests(SynchronousTestCase):
         self.assertEqual(self.below.sent, [8301])
 
     def test_connections(self):
-        """Open ones break in either direction, and new ones fail until the file is deleted."""
+        """
+        While a file with a port's number exists, open connections to that port are closed at their next read or write,
+        and new ones fail. Other ports are not affected, and deleting the file allows connections again.
+        """
         writer, reader, other = (self.successResultOf(self.connect(port)).transport for port in (8302, 8302, 8301))
         self.file.touch()
         writer.writeSequence([b"call"])

@@ -142,14 +142,16 @@ class RegisterTests(SynchronousTestCase):
         self.refused(op(1, 2, ("write", 1), True), op(3, inf, ("cas", 9, 2), None), op(4, 5, ("read",), 2))
 
     def test_keys(self) -> None:
-        """Keys are independent; the one with a violation is named."""
+        """
+        The checker treats each key separately, and its report begins with the key whose history is not linearizable.
+        """
         self.accepted(op(1, 2, ("write", 1), True, "a"), op(3, 4, ("read",), None, "b"))
         text = self.refused(op(1, 2, ("write", 1), True, "a"), op(3, 4, ("read",), 1, "b"))
         self.assertTrue(text.startswith("b: not linearizable"))
 
     @slow
     def test_definition(self) -> None:
-        """The result is the same as by trying all orders."""
+        """For random histories of up to five operations, the checker gives the same verdict as trying all orders."""
         inputs = st.one_of(
             st.tuples(st.just("read")),
             st.tuples(st.just("delete")),

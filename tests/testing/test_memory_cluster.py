@@ -23,6 +23,10 @@ class ProgramTests(SynchronousTestCase):
     """What a user's program finds after the start."""
 
     def test_datacentersHaveJoined(self):
+        """
+        After a cluster of two datacenters has started on a slow network, each server knows both members of the WAN
+        pool.
+        """
         with MemoryCluster(datacenters=("dc1", "dc2"), conditions=Conditions(delay=0.2)) as cluster:
             self.assertEqual([len(server.agent.pools.wan.node.members) for server in cluster.servers], [2, 2])
 
@@ -32,15 +36,23 @@ class ProgramTests(SynchronousTestCase):
         self.assertLess(cluster.start().clock.now, limit)
 
     def test_startEndsWithJoin(self):
+        """Starting a cluster of two datacenters returns before the time limit C{START_SECONDS}."""
         self.assert_starts_early(MemoryCluster(datacenters=("dc1", "dc2")))
 
     def test_noWaitWithoutRetryJoin(self):
+        """
+        Starting two datacenters that have no C{retry_join_wan} does not wait until the time limit for them to join.
+        """
         cluster = MemoryCluster(datacenters=("dc1", "dc2"))
         for server in cluster.servers:
             server.configuration["retry_join_wan"] = []
         self.assert_starts_early(cluster)
 
     def test_noWaitForServersThatHaveRun(self):
+        """
+        Starting a cluster does not wait until the time limit for a WAN join of servers that already run and cannot
+        reach each other.
+        """
         cluster = MemoryCluster(datacenters=("dc1", "dc2"))
         cluster.wire.part(["server1"], ["dc2-server1"])
         for server in cluster.servers:
@@ -48,6 +60,7 @@ class ProgramTests(SynchronousTestCase):
         self.assert_starts_early(cluster)
 
     def test_serverDiesDuringStart(self):
+        """Starting a cluster does not wait until the time limit for a server that is killed during the start."""
         cluster = MemoryCluster(3)
         cluster["server3"].configuration["retry_join_wan"] = ["10.0.0.1"]
         cluster["server3"].configuration["ports"] = {}
@@ -57,16 +70,22 @@ class ProgramTests(SynchronousTestCase):
         self.assert_starts_early(cluster)
 
     def test_nameWithDatacenter(self):
+        """In a L{MemoryCluster}, C{dc1-server1} is another name for C{server1}."""
         cluster = MemoryCluster()
         self.assertIs(cluster["dc1-server1"], cluster["server1"])
 
     def test_nameWithoutDatacenter(self):
+        """In a L{ProcessCluster}, C{server1} is another name for C{dc1-server1}."""
         cluster = ProcessCluster()
         agent = cluster.agents["dc1-server1"] = object()
         self.assertIs(cluster["server1"], agent)
 
     @slow
     def test_clientOfSecuredAgent(self):
+        """
+        The Python client can write a key to a secured cluster with its management token, over the server's
+        C{host_network}.
+        """
         with MemoryCluster(secure=True) as cluster:
             client = Client("127.0.0.1:8500", network=cluster["server1"].host_network, token=cluster.management_token)
             self.assertTrue(cluster.result(client.kv.put("colour", "blue")))
@@ -76,7 +95,10 @@ class ContextManagerTests(SynchronousTestCase):
     """C{with MemoryCluster() as cluster}."""
 
     def test_startsAndStops(self) -> None:
-        """The agents run inside the block only, also one that is paused or was added."""
+        """
+        The cluster has a leader inside the C{with} block, and all agents are stopped after it, including a paused one
+        and an added one.
+        """
         with MemoryCluster(servers=3) as cluster:
             self.assertIsNotNone(cluster.leader())
             cluster.add(server=False).start()
@@ -84,7 +106,7 @@ class ContextManagerTests(SynchronousTestCase):
         self.assertEqual([agent.is_up for agent in cluster.agents.values()], [False] * 4)
 
     def test_error(self) -> None:
-        """An error of the block passes, and the agents end."""
+        """An exception in the C{with} block propagates, and the agent is stopped."""
         with self.assertRaises(KeyError), MemoryCluster().start() as cluster:
             cluster["server2"]
         self.assertFalse(cluster["server1"].is_up)
@@ -131,14 +153,17 @@ class LoneServerTests(SynchronousTestCase):
 
     @slow
     def test_hour(self) -> None:
-        """An hour takes a moment, and a session without renewal ends."""
+        """After an hour of virtual time, a session with a TTL of 10 seconds has ended."""
         session = self.server.ask("PUT", "/v1/session/create", {"TTL": "10s"}).json()["ID"]
         self.assertTrue(self.server.ask("GET", f"/v1/session/info/{session}").json())
         self.cluster.advance(3600)
         self.assertFalse(self.server.ask("GET", f"/v1/session/info/{session}").json())
 
     def test_killed(self) -> None:
-        """Confirmed writes survive a kill, also with another address; the test can see why an agent ended."""
+        """
+        Killing a server breaks its connections and refuses new ones. After a restart, also with another address, it
+        still has a confirmed write. Starting a running server raises L{ValueError}.
+        """
         self.server.ask("PUT", "/v1/kv/a", "1")
         waiting = self.server.request("GET", "/v1/kv/a?index=99")
         self.cluster.advance(1)
@@ -188,12 +213,17 @@ class LoneServerTests(SynchronousTestCase):
         self.assertNotEqual(self.server.ask("GET", "/v1/status/leader").headers["date"][:16], before[:16])
 
     def test_patience(self) -> None:
-        """Waiting for a condition has a timeout."""
+        """
+        C{result} and C{until} raise L{TimeoutError} if their Deferred does not fire or their condition stays false.
+        """
         self.assertRaises(TimeoutError, self.cluster.result, Deferred(), 5)
         self.assertRaises(TimeoutError, self.cluster.until, lambda: False, 5)
 
     def test_names(self) -> None:
-        """Agents are found by name, and have a description."""
+        """
+        A cluster of one server lists C{server1} as its only agent and its leader. The agent's C{repr} has its name,
+        address and state.
+        """
         self.assertEqual(([*self.cluster.agents], self.cluster.clients), (["server1"], []))
         self.assertIs(self.cluster.leader(), self.server)
         self.assertIn("server1 at 10.0.0.1, up", repr(self.server))
@@ -277,7 +307,7 @@ class CostTests(SynchronousTestCase):
     """The resources of a cluster."""
 
     def test_start(self) -> None:
-        """A server starts with little work, and so do three with their elections."""
+        """Starting a cluster executes at most 200,000 lines of Python with one server, and 1,500,000 with three."""
         for servers, limit in ((1, 200_000), (3, 1_500_000)):
             MemoryCluster(servers).start().stop()  # imports, caches
             with at_most_lines(limit):
@@ -285,7 +315,7 @@ class CostTests(SynchronousTestCase):
             cluster.stop()
 
     def test_forgotten(self) -> None:
-        """An unused cluster leaves nothing in memory, even if its agents were killed."""
+        """A killed agent is garbage collected once its cluster is no longer referenced."""
         cluster = MemoryCluster().start()
         gone = ref(cluster["server1"].agent)
         cluster["server1"].kill()
@@ -327,7 +357,10 @@ class ConfigurationTests(SynchronousTestCase):
     """The configuration."""
 
     def test_keys(self) -> None:
-        """Keys are those of configuration files."""
+        """
+        The C{configuration} of a L{MemoryCluster} takes the keys of configuration files, such as C{node_meta} and
+        C{datacenter}.
+        """
         cluster = MemoryCluster(configuration={"node_meta": {"rack": "1"}, "datacenter": "east"}).start()
         nodes = cluster["server1"].ask("GET", "/v1/catalog/nodes").json()
         self.assertEqual((nodes[0]["Meta"]["rack"], nodes[0]["Datacenter"]), ("1", "east"))

@@ -51,7 +51,10 @@ class ReadCheckTests(SynchronousTestCase):
         return ""
 
     def test_everyReadIsChecked(self):
-        """In the tests, each read fails without its watch keys."""
+        """
+        Each read method that is stripped of its watch keys is reported as having an undeclared dependency. Only the
+        methods in C{WITHOUT_INDEX} are not checked.
+        """
         for method, request in requests():
             complaint = self.undeclared(method, request, watch=lambda request: (), watch_state=None)
             self.assertIn(f"{method} does not declare", complaint)
@@ -74,7 +77,10 @@ class ReadCheckTests(SynchronousTestCase):
         self.assertEqual(complaints, set())
 
     def test_missingTable(self):
-        """The UI's list of services reads the entries of gateways."""
+        """
+        If C{UI.Services} declared only the tables of nodes, services and checks, its use of the gateways would be
+        reported as undeclared. With its real declaration, nothing is reported.
+        """
         catalog = (table("nodes"), table("services"), table("checks"))
         self.assertEqual(self.undeclared("UI.Services", DCSpecificRequest()), "")
         self.assertIn(
@@ -82,20 +88,29 @@ class ReadCheckTests(SynchronousTestCase):
         )
 
     def test_narrowKey(self):
-        """The key of another service is not enough, nor the one that ignores checks."""
+        """
+        A read of a service's health is reported if it declares only the watch key of another service, or a key that
+        does not cover checks.
+        """
         request = ServiceSpecificRequest(service_name="web")
         for key, part in ((watches.service("db"), "services_by_name['web']"), (watches.instances("web"), "checks")):
             self.assertIn(part, self.undeclared("Health.ServiceNodes", request, watch=lambda _, key=key: (key,)))
 
     def test_prefix(self):
-        """A prefix covers the keys below it, and no others."""
+        """
+        Listing the keys below C{a/} is covered by a declared watch on that prefix or a shorter one, but not by a longer
+        or different prefix.
+        """
         for prefix, is_covered in ((b"", True), (b"a/", True), (b"a/b", False), (b"b", False)):
             keys = (watches.kv_prefix(prefix),)
             complaint = self.undeclared("KVS.List", KeyRequest(key=b"a/"), watch=lambda _, k=keys: k, watch_state=None)
             self.assertEqual(not complaint, is_covered, prefix)
 
     def test_partWithoutWatchKeys(self):
-        """Nothing covers a table without watch keys, or an unknown part of the state."""
+        """
+        A read is reported if it uses a part of the state that has no watch keys, such as the system metadata or the
+        expiring keys.
+        """
         for name, function in (
             ("system-metadata", lambda store, *_: (1, [store.virtual_ips.enabled])),
             ("expiring_keys", lambda store, *_: (1, [store.tables.expiring_keys])),
@@ -115,6 +130,6 @@ class ReadCheckTests(SynchronousTestCase):
 
     @slow
     def test_notForUsers(self):
-        """The clusters in the tests of users do not even load it, and so neither do their agents."""
+        """Importing C{txconsul.testing.memory_cluster} does not load C{txconsul.state.recording}."""
         script = "import sys, txconsul.testing.memory_cluster; sys.exit('txconsul.state.recording' in sys.modules)"
         self.assertEqual(subprocess.run([sys.executable, "-c", script], check=False).returncode, 0)

@@ -77,7 +77,10 @@ class TestServerTests(TestCase):
 
     @inlineCallbacks
     def test_resetUnfinishedRequest(self) -> Any:
-        """A reset does not wait for the rest of a request, however long a stop would."""
+        """
+        Resetting a test server finishes although a client has sent only part of a request, and that request's key is
+        not written.
+        """
         self.patch(listeners, "STOP_SECONDS", 1e6)
         self.patch(http_server, "BODY_PAUSE_SECONDS_MAX", 1e6)
         server = yield TestServer(reactor).start()

@@ -14,10 +14,12 @@ class ReleaseTests(SimulatedHosts, SynchronousTestCase):
         self.wire.host(name, "10.0.0.2").connect("tcp:server:80", Factory.forProtocol(Protocol))
 
     def test_connectionOfPlugin(self):
+        """C{assert_released} fails if the plugin's host, C{test}, still has an open connection."""
         self.connect_from("test")
         self.assertRaises(self.failureException, self.assert_released)
 
     def test_connectionOfOtherHosts(self):
+        """C{assert_released} ignores an open connection between other hosts than the plugin's."""
         self.connect_from("relay")
         self.assert_released()
 

@@ -115,6 +115,10 @@ class VerdictTests(SynchronousTestCase):
 
     @slow
     def test_sameVerdict(self):
+        """
+        Each transport in C{TRANSPORTS} passes the contract's test of streams exactly if two datacenters can forward a
+        write with it.
+        """
         for name, (provider, links, works) in TRANSPORTS.items():
             verdicts = not self.complaint(provider, links), self.federates(provider, links)
             self.assertEqual(verdicts, (works, works), name)
@@ -140,31 +144,56 @@ class VerdictTests(SynchronousTestCase):
 
     @slow
     def test_oneDatacenter(self):
+        """
+        A transport that encodes its bytes on the links C{lan} and C{rpc} passes the contract, and a client agent can
+        write with it.
+        """
         self.assert_verdicts(Wrapping(Encoded), ("lan", "rpc"), True)
 
     @long_search
     def test_allLinks(self):
+        """
+        For each combination of links, a plain, an encoding and a single-port transport pass the contract exactly if a
+        client agent can write with them.
+        """
         for links, (encoded, single_port) in LINKS.items():
             self.assert_verdicts(Wrapping(), links, True)
             self.assert_verdicts(Wrapping(Encoded), links, encoded)
             self.assert_verdicts(SinglePortEncoding(), links, single_port)
 
     def test_emptyWrite(self):
+        """The contract fails a transport on the link C{rpc} that closes the connection on an empty write."""
         self.assertIn("skip empty data", self.complaint(Layered(EndsWhenEmpty), ["rpc"], "test_emptyWrite"))
 
     def test_noEmptyWriteInGossip(self):
+        """
+        The contract accepts a transport that closes the connection on an empty write if it is only for the gossip link
+        C{lan}.
+        """
         self.assertEqual(self.complaint(Layered(EndsWhenEmpty), ["lan"], "test_emptyWrite"), "")
 
     def test_callsNeedCertificate(self):
+        """
+        The contract fails a mutual TLS transport on C{rpc} or C{wan} for a caller without a certificate, and advises
+        setting C{needs_certificate_files}.
+        """
         for link in ("rpc", "wan"):
             complaint = self.complaint(Mutual(), [link], "test_callerWithoutCertificate")
             self.assertIn("set needs_certificate_files = True", complaint)
             self.assertEqual(len(self.flushLoggedErrors(TLSUnusable)), 1)
 
     def test_gossipNeedsCertificate(self):
+        """
+        The contract's test of a caller without a certificate accepts a mutual TLS transport that is only for the link
+        C{lan}.
+        """
         self.assertEqual(self.complaint(Mutual(), ["lan"], "test_callerWithoutCertificate"), "")
 
     def test_onlyCertificateFiles(self):
+        """
+        With C{needs_certificate_files}, the contract's test of a caller without a certificate accepts a mutual TLS
+        transport on C{rpc} and C{wan}.
+        """
         self.patch(TransportContract, "needs_certificate_files", True)
         self.assertEqual(self.complaint(Mutual(), ["rpc", "wan"], "test_callerWithoutCertificate"), "")
 
@@ -181,9 +210,13 @@ class VerdictTests(SynchronousTestCase):
             self.assertIn("set changes_bytes = True", complaint)
 
     def test_defaultLinks(self):
+        """A L{Layered} transport passes the contract's C{test_resolve} if the test case keeps the default C{links}."""
         self.assertEqual(self.complaint(Layered(), TransportContract.links, "test_resolve"), "")
 
     def test_ownLinks(self):
+        """
+        A L{Layered} transport fails the contract's C{test_resolve} if the test case lists all the default links itself.
+        """
         self.assertIn("between agents", self.complaint(Layered(), list(TransportContract.links), "test_resolve"))
 
     def test_forgottenTunnel(self):
@@ -208,6 +241,7 @@ class VerdictTests(SynchronousTestCase):
         self.assertIn("is not replaced", self.complaint(provider, ["lan"], "test_forgottenConnections"))
 
     def test_noFirewallWithReactor(self):
+        """The contract skips its test of forgotten connections if the test case has a reactor of its own."""
         self.patch(TransportContract, "reactor", Clock())
         self.assertIn("SkipTest", self.complaint(Wrapping(), [], "test_forgottenConnections"))
 
@@ -216,16 +250,19 @@ class VerdictTests(SynchronousTestCase):
         self.assertEqual(self.complaint(Wrapping(Encoded), ["rpc", "wan"], "test_stop"), "")
 
     def test_service(self):
-        """A service runs while it is used."""
+        """
+        The contract's C{test_stop} starts each network that is a service before using it, and stops it afterwards.
+        """
         provider = Serving()
         self.assertEqual(self.complaint(provider, ["lan", "rpc"], "test_stop"), "")
         self.assertEqual([one.events for one in provider.networks], [["start", "use", "stop"]] * 4)
 
     def test_stopHangs(self):
+        """The contract fails a transport whose service does not stop within 5 seconds."""
         self.assertIn("within 5 s", self.complaint(Serving(stop=Deferred), ["rpc"], "test_stop"))
 
     def test_listensOnce(self):
-        """An agent never listens again on a network that it has stopped."""
+        """The contract's C{test_stop} accepts a network that can listen only once."""
 
         class Network(WrappedNetwork):
             def listen(self, description, factory):
@@ -238,6 +275,10 @@ class VerdictTests(SynchronousTestCase):
 
     @slow
     def test_namesBothWays(self):
+        """
+        If a transport encodes its bytes only on C{wan}, the contract's error names both remedies:
+        C{ISinglePortNetwork}, or the link C{rpc}.
+        """
         for test in ("test_streams", "test_cluster"):
             self.assertRegex(self.complaint(Wrapping(Encoded), ["wan"], test), "ISinglePortNetwork, or .* link rpc")
 

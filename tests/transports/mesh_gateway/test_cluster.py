@@ -86,7 +86,10 @@ class ThreeServersTests(FederationTestCase):
         self.until_all_alive()
 
     def test_gatewayLostSilently(self) -> None:
-        """Each datacenter loses one of two gateways without a reset, and the catalog does not know. Nobody fails."""
+        """
+        If each datacenter loses one of its two gateways without a connection reset, all servers stay alive, and writes
+        still work in both directions.
+        """
         for datacenter in ("dc1", "dc2"):
             self.add_gateway(datacenter, 2)
         self.cluster.advance(60)
@@ -164,7 +167,10 @@ class SingleServerTests(FederationTestCase):
             self.assertEqual(self.ask(server, "GET", "kv/?keys").json(), [f"from/{source}"])
 
     def test_order(self) -> None:
-        """Own healthy gateways that expose the servers come first. The primary's have their WAN addresses."""
+        """
+        A server prefers its own datacenter's healthy gateways that are marked for WAN federation. To reach the primary
+        datacenter, it then tries the WAN addresses of that one's gateways, and last C{primary_gateways}.
+        """
         self.federate()
         self.register_gateway("dc2", "critical", "10.8.0.1", "critical")
         self.register_gateway("dc2", "for-services", "10.8.0.2", Meta={})
@@ -188,7 +194,10 @@ class SingleServerTests(FederationTestCase):
 
     @slow
     def test_staleState(self) -> None:
-        """All of the primary's gateways have moved. The provider in C{primary_gateways} finds the new one."""
+        """
+        If the primary's only known gateway is gone, a secondary datacenter finds the new one through the address
+        provider in C{primary_gateways}. A later failure of the provider is logged, and writes still work.
+        """
         cloud = Cloud()
         self.cluster.plugins = (cloud,)
         self.secondary.configuration |= {"primary_gateways": ["provider=cloud"], "primary_gateways_interval": "7s"}
@@ -214,7 +223,10 @@ class SingleServerTests(FederationTestCase):
         self.assertTrue(self.can_write("dc2", "dc1"))
 
     def test_withoutPrimaryGateways(self) -> None:
-        """The log names the setting, and C{retry_max_wan} ends the agent."""
+        """
+        A secondary server without C{primary_gateways} logs a hint to that setting, and stops once C{retry_max_wan} is
+        exhausted.
+        """
         self.secondary.configuration |= {"primary_gateways": [], "retry_max_wan": 1}
         self.cluster.start()
         self.cluster.advance(40)
@@ -231,7 +243,10 @@ class SingleServerTests(FederationTestCase):
         )
 
     def test_certificateWithoutNode(self) -> None:
-        """A server without its node's name is not trusted, and both sides say why."""
+        """
+        If a server's certificate lacks its node name, the other datacenter cannot write to it, and both sides log the
+        missing name.
+        """
         self.give_certificate(self.primary, ["server.dc1.consul"])
         self.cluster.start()
         self.add_gateway("dc1")
@@ -294,7 +309,10 @@ class TopologyTests(FederationTestCase):
 
     @slow
     def test_gatewayBesideLeader(self) -> None:
-        """A call that comes from a gateway on the leader's machine is not taken for one of the leader."""
+        """
+        A write from another datacenter succeeds if it reaches a follower through a gateway that has the leader's
+        address.
+        """
         self.prepare()
         self.federate()
         leader, gateway = self.cluster.leader("dc1"), self.gateways["dc1-gateway1"]

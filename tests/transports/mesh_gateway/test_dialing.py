@@ -100,17 +100,20 @@ class DialingTests(DialingTestCase):
         self.assertEqual(self.below.streams, {})
 
     def test_noGateway(self) -> None:
-        """The error names what a gateway needs."""
+        """Dialing without any known gateway fails with an error that names the metadata C{consul-wan-federation=1}."""
         self.assertIn("consul-wan-federation=1", self.failureResultOf(self.dial(), NoRoute).getErrorMessage())
 
     def test_invalidName(self) -> None:
-        """A member's name need not be a valid server name."""
+        """Dialing a node whose name is not a valid TLS server name fails with L{NoRoute}."""
         self.gateway()
         for node in ("caf\udce9", "a\0b", "x" * 300):
             self.failureResultOf(self.dial(server=ServerName(node, "dc2")), NoRoute)
 
     def test_cancel(self) -> None:
-        """No further gateway is tried."""
+        """
+        Cancelling a dial while the first gateway is silent fails it with L{CancelledError}, and the second gateway gets
+        no connection.
+        """
         self.gateway().kill(silent=True)
         other = self.gateway()
         dialing = self.dial(NEXT_GATEWAY_SECONDS - 0.1)
@@ -120,7 +123,7 @@ class DialingTests(DialingTestCase):
         self.assertEqual(other.streams, {})
 
     def test_noAddresses(self) -> None:
-        """The network does not connect to an address."""
+        """Connecting to a plain address through the mesh gateway transport fails with L{NoRoute}."""
         self.gateway()
         network = MeshGatewayTransport().network({}, self.below, self.context)
         self.failureResultOf(network.connect("tcp:10.9.0.1:8443", factory_for(Protocol)), NoRoute)
@@ -134,7 +137,10 @@ class PacketTests(DialingTestCase):
         self.sender = PacketSender(self.dialer)
 
     def test_waiting(self) -> None:
-        """The newest packets wait for the connection, which is closed when it is idle."""
+        """
+        While a connection is being opened, only the newest C{WAITING_MAX} packets are kept and then delivered. The
+        connection is closed once it is idle.
+        """
         host = self.gateway()
         sent = [b"%d" % number for number in range(packets.WAITING_MAX + 5)]
         for data in sent:
@@ -145,7 +151,10 @@ class PacketTests(DialingTestCase):
         self.assertEqual((self.sender.connections, host.streams), ({}, {}))
 
     def test_stale(self) -> None:
-        """A packet that has waited too long is dropped."""
+        """
+        If silent gateways delay the connection by 7 seconds, a packet from the start is dropped, and one sent 5 seconds
+        later is delivered.
+        """
         for _ in range(round(7 / NEXT_GATEWAY_SECONDS)):
             self.gateway().kill(silent=True)
         self.gateway()
@@ -156,7 +165,7 @@ class PacketTests(DialingTestCase):
         self.assertEqual(self.received, [b"new"])
 
     def test_manyServers(self) -> None:
-        """The least recently used connection makes room."""
+        """When the limit of connections is reached, the least recently used one is closed for a new server."""
         self.patch(packets, "CONNECTIONS_MAX", 2)
         host = self.gateway()
         for node in "abac":
@@ -165,7 +174,7 @@ class PacketTests(DialingTestCase):
         self.assertEqual(([server.node for server in self.sender.connections], len(host.streams)), (["a", "c"], 2))
 
     def test_receiverDoesNotRead(self) -> None:
-        """Packets do not pile up."""
+        """If a gateway stops reading while many large packets are sent, the sender gives up that connection."""
         host = self.gateway()
         self.sender.send(ONE, b"x")
         self.clock.advance(1)

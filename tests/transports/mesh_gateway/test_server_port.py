@@ -64,7 +64,10 @@ class ServerPortTests(FederationTestCase):
         self.assertTrue(self.logged(why), self.logged("WAN federation"))
 
     def test_certificates(self) -> None:
-        """Only the certificate of a server counts."""
+        """
+        The server port accepts a connection with a server's certificate. A connection with none, with a client agent's,
+        with one of an unknown CA or with one of the mesh is closed, and the log says why.
+        """
         self.assertTrue(self.connect(MULTIPLEX).connected)
         for identity, why in (
             (shown(issue(CA, SERVER), CA)._replace(chain=(), key=None), "peer did not return a certificate"),
@@ -81,13 +84,19 @@ class ServerPortTests(FederationTestCase):
             self.assertClosed(self.connect(alpn, own), "it asks for no protocol that is served here")
 
     def test_grpc(self) -> None:
-        """Consul's servers send gRPC to other datacenters."""
+        """
+        A connection with the ALPN protocol C{consul/rpc-grpc} is served as gRPC: an unknown method gets the status
+        C{UNIMPLEMENTED}.
+        """
         call = SingleCall("/unknown.Service/Method", "server", lambda call: None)
         self.connect(b"consul/rpc-grpc", protocol=call)
         self.assertEqual(self.failureResultOf(call.ended, CallFailed).value.status, StatusCode.UNIMPLEMENTED)
 
     def test_connectionLimit(self) -> None:
-        """Each server has its own limit, although all come from one address."""
+        """
+        The limit of three connections applies to each remote server by its certificate's name, although all come from
+        one address. Closing a connection makes room for a new one.
+        """
         first = [self.connect(MULTIPLEX) for _ in range(3)]
         self.assertClosed(self.connect(MULTIPLEX), "one.server.dc3.consul through 10.255.0.1")
         other = self.connect(MULTIPLEX, shown(issue(CA, ["server.dc3.consul", "two.server.dc3.consul"]), CA))
@@ -97,7 +106,7 @@ class ServerPortTests(FederationTestCase):
         self.assertTrue(self.connect(MULTIPLEX).connected)
 
     def test_slowHandshake(self) -> None:
-        """C{limits.rpc_handshake_timeout} applies."""
+        """A connection that does not finish its TLS handshake within 5 seconds is closed, and the log says why."""
         client = Client()
         self.open(client)
         client.transport.write(b"\x16\x03\x01")
@@ -117,21 +126,27 @@ class ServerPortTests(FederationTestCase):
         self.assertFalse(client.connected)
 
     def test_packetSize(self) -> None:
-        """The length alone closes the connection."""
+        """
+        A connection that announces a gossip packet of 0 bytes, or of more than C{PACKET_BYTES_MAX}, is closed before
+        any content arrives.
+        """
         for size in (0, PACKET_BYTES_MAX + 1):
             client = self.connect(PACKETS)
             client.transport.write(LENGTH.pack(size))
             self.assertClosed(client, f"a gossip packet has {size} bytes")
 
     def test_withoutWANPool(self) -> None:
-        """Gossip is refused."""
+        """A server whose WAN gossip port is disabled closes a connection for gossip packets, and logs why."""
         self.server.kill()
         self.server.configuration["ports"] = {"serf_wan": -1}
         self.cluster.start()
         self.assertClosed(self.connect(PACKETS), "the WAN pool is not open")
 
     def test_withoutCertificate(self) -> None:
-        """The log says what is missing."""
+        """
+        A server without TLS settings closes a TLS connection from another datacenter, and logs that it has no
+        certificate or no CA.
+        """
         self.server.kill()
         del self.server.configuration["tls"]
         self.cluster.start()

@@ -26,20 +26,29 @@ class SettingsTests(Files):
         return str(self.assertRaises(ConfigurationError, self.start, **configuration))
 
     def test_selectsTransport(self) -> None:
-        """The setting selects the transport. Secrets of providers are not shown."""
+        """
+        C{enable_mesh_gateway_wan_federation} selects the WAN transport C{mesh-gateway}. C{/v1/agent/self} hides a
+        provider's secret in C{primary_gateways}.
+        """
         gateways = ["provider=unknown secret_access_key=s3cret"]
         shown = self.start(**ENABLED, primary_datacenter="dc0", primary_gateways=gateways)
         self.assertEqual(shown["Stats"]["transports"]["wan"], "mesh-gateway")
         self.assertEqual(shown["DebugConfig"]["PrimaryGateways"], ["provider=unknown secret_access_key=hidden"])
 
     def test_transports(self) -> None:
-        """The setting and the block C{transports} must agree."""
+        """
+        A server does not start if mesh gateway federation is enabled with another WAN transport, or if the transport
+        C{mesh-gateway} is named without that setting or for the LAN.
+        """
         self.assertIn("transports.wan: tls is incompatible with", self.refusal(**ENABLED, transports={"wan": "tls"}))
         self.assertIn("mesh-gateway requires 'connect.enable_", self.refusal(transports={"wan": "mesh-gateway"}))
         self.assertIn("it is only for the link wan", self.refusal(transports={"lan": "mesh-gateway"}))
 
     def test_noCertificate(self) -> None:
-        """Gateways route only TLS. Without it, the server starts as in earlier releases, and warns."""
+        """
+        A server without a certificate starts with mesh gateway federation turned off and a warning. If C{transports}
+        names C{mesh-gateway} explicitly, it does not start.
+        """
         shown = self.start(**ENABLED, tls={})
         self.assertIs(shown["DebugConfig"]["ConnectMeshGatewayWANFederationEnabled"], False)
         self.assertIn(
@@ -49,7 +58,7 @@ class SettingsTests(Files):
         self.assertIn("mesh-gateway: the agent has no certificate", refusal)
 
     def test_gatewaysAlone(self) -> None:
-        """C{primary_gateways} does not turn it on."""
+        """C{primary_gateways} without the setting for mesh gateway federation gives a warning that it has no effect."""
         self.start(primary_datacenter="dc0", primary_gateways=["10.9.0.1"])
         warnings = self.cluster["server1"].agent.reloading.current.warnings  # type: ignore[union-attr]
         self.assertIn("'primary_gateways' has no effect without", " ".join(warnings))

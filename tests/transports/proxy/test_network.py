@@ -96,7 +96,10 @@ class ProxiedNetworkTests(SynchronousTestCase):
         self.assertEqual(len(self.accepted.made), 1)
 
     def test_timeout(self) -> None:
-        """The timeout of the endpoint string includes the proxy's response."""
+        """
+        If the proxy never completes its response, connecting fails after the timeout in the endpoint string, and the
+        connection is closed.
+        """
         self.proxy.refusal = b"HTTP/1.1 200 OK\r\n"
         connecting = self.connect("tcp:10.2.0.1:8300:timeout=3")
         self.assertNoResult(connecting)
@@ -167,7 +170,10 @@ class ClusterTests(Files):
         cluster.stop()
 
     def test_withTLSTransport(self) -> None:
-        """One side may use C{tls}, if it can connect directly."""
+        """
+        Two datacenters reach each other if one uses the WAN transport C{tls} and the other C{proxy}. Only the latter's
+        connections go through the proxy.
+        """
         cluster = self.make_cluster(1, 0, ("dc1", "dc2"), wan="tls")
         cluster["dc2-server1"].configuration["transports"] = {"wan": HTTP}
         cluster.start()
@@ -180,7 +186,10 @@ class ClusterTests(Files):
 
     @slow
     def test_insideDatacenter(self) -> None:
-        """With C{lan} and C{rpc}, no agent needs to reach another. A killed one is detected."""
+        """
+        With the transport C{proxy} on the links C{lan} and C{rpc}, agents that cannot reach each other directly accept
+        writes, detect a killed leader, and accept writes again.
+        """
         cluster = self.make_cluster(3, 1, ("dc1",), lan=SOCKS, rpc=HTTP)
         cluster.wire.part(*([name] for name in cluster.agents))
         cluster.start()
@@ -191,7 +200,10 @@ class ClusterTests(Files):
         cluster.stop()
 
     def test_refusedJoin(self) -> None:
-        """The user sees the proxy's response, or that it has sent none."""
+        """
+        The error of a WAN join through a proxy has the proxy's refusal, or says that no tunnel was opened in time. The
+        proxy's credentials are not shown.
+        """
         cluster = self.make_cluster(1, 0, ("dc1", "dc2"), wan="proxy url=http://me:secret@proxy:3128")
         self.proxy.refusal = b"HTTP/1.1 407 Proxy Authentication Required\r\n\r\n"
         response = cluster.start()["server1"].ask("PUT", "/v1/agent/join/dc2-server1?wan=1")
@@ -203,7 +215,10 @@ class ClusterTests(Files):
         cluster.stop()
 
     def test_refusedStart(self) -> None:
-        """The error names what is missing or wrong."""
+        """
+        An agent does not start with the transport C{proxy} on the link C{clients}, with an unknown option, or without
+        the TLS that it needs. The error names the cause.
+        """
         for link, transport, tls, problem in (
             ("clients", HTTP, None, "clients has only listeners"),
             ("wan", f"{HTTP} accept_plaintext=true", None, "unknown option 'accept_plaintext'"),

@@ -21,7 +21,7 @@ class OptionsTests(SynchronousTestCase):
         return str(path)
 
     def test_urls(self) -> None:
-        """Both schemes, IPv6, and percent-encoded credentials."""
+        """C{read_proxy} parses HTTP and SOCKS5 URLs, including IPv6 hosts and percent-encoded credentials."""
         for url, proxy in (
             ("http://proxy.test:3128", TunnelProxy("http", "proxy.test", 3128)),
             ("HTTP://me@proxy:80/", TunnelProxy("http", "proxy", 80, b"me")),
@@ -43,13 +43,19 @@ class OptionsTests(SynchronousTestCase):
         self.assertIn("url is required", str(self.assertRaises(ValueError, read_proxy, {})))
 
     def test_passwordFile(self) -> None:
-        """The password is the file's line as it is, without its end."""
+        """
+        The password from C{password_file} is the file's line without its line ending. Spaces and percent signs are
+        kept.
+        """
         for content in b" a%20b", b" a%20b\n", b" a%20b\r\n":
             proxy = read_proxy({"url": "socks5://me@proxy:1", "password_file": self.write_file(content)})
             self.assertEqual((proxy.user, proxy.password), (b"me", b" a%20b"))
 
     def test_invalidPasswordFile(self) -> None:
-        """The file must exist, have one line, and be the only password of a user."""
+        """
+        C{password_file} is refused if the file is missing or does not have exactly one line of text, or if the URL has
+        no user or already has a password.
+        """
         for url, path, problem in (
             ("http://me@proxy:1", self.mktemp(), "No such file"),
             ("http://me@proxy:1", self.write_file(b"\n"), "one line"),
@@ -60,7 +66,10 @@ class OptionsTests(SynchronousTestCase):
             self.assertIn(problem, str(self.assertRaises(ValueError, read_proxy, {"url": url, "password_file": path})))
 
     def test_direct(self) -> None:
-        """Networks and addresses, but no names, and no network with host bits, which may be a typing error."""
+        """
+        The option C{direct} accepts networks and single addresses. An empty value, a host name and a network with host
+        bits are refused.
+        """
         networks = parse_direct_networks({"direct": "10.1.0.0/16,fd00::1"})
         self.assertEqual([str(network) for network in networks], ["10.1.0.0/16", "fd00::1/128"])
         for text in "", "example.test", "10.1.0.1/2":
