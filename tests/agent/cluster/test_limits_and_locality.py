@@ -68,7 +68,10 @@ class LocalityTests(LimitsTestCase):
     """Where localities come from, and what a proxy gets."""
 
     def test_inherited(self) -> None:
-        """Proxies and instances have the locality of their node, unless they have their own. Changes arrive."""
+        """
+        A proxy prefers instances in its own zone, then those in its region. Proxies and instances without a locality
+        take their node's. The priorities follow changes of localities and of the resolver's mode.
+        """
         self.start(locality={"region": "eu", "zone": "a"})
         self.write("proxy-defaults", "global", **NEAR)
         for port, own, of_node in ((1, None, A), (2, B, A), (3, None, FAR), (4, None, None)):
@@ -115,7 +118,10 @@ class LocalityTests(LimitsTestCase):
 
     @slow
     def test_orderOfDatacenters(self) -> None:
-        """Datacenters are sorted by the regions of their instances. Their clusters keep their names."""
+        """
+        With C{order-by-locality}, a proxy fails over first to the datacenter in its own region, unless C{Regions} gives
+        another order. With C{sequential}, C{Regions} has no effect, which is logged.
+        """
         self.start(("dc1", "dc2", "dc3"), **FEDERATED, locality={"region": "eu"})
         self.cluster.advance(30)
         self.instance(2, FAR, Datacenter="dc2")
@@ -144,7 +150,10 @@ class LocalityTests(LimitsTestCase):
         self.assertEqual(failover_order(self.connect()[0]), "01234")
 
     def test_orderOfPeers(self) -> None:
-        """A peer has the region of its servers, also if the peering comes after the entry."""
+        """
+        With C{order-by-locality}, a cluster peer moves ahead in the failover order once its peering has the proxy's
+        region.
+        """
         self.start(locality={"region": "eu"})
         targets = [{"Peer": "west"}, {"Peer": "east"}]
         self.write(
@@ -172,7 +181,10 @@ class LocalityTests(LimitsTestCase):
         self.assertEqual(self.ask("GET", "catalog/node/client1").json()["Node"]["Locality"], A)
 
     def test_olderServerIgnoresChange(self) -> None:
-        """While a server would ignore a new locality, all do, so that their states stay equal."""
+        """
+        While an older server would ignore a changed locality, a registration leaves the locality of the node and
+        service unchanged.
+        """
         self.start(("dc1", "dc2"), **FEDERATED)
         self.instance(1, A, A)
         self.restart(self.cluster["dc2-server1"], older=True)
@@ -192,7 +204,10 @@ class OlderAgentTests(LimitsTestCase):
 
     @slow
     def test_refused(self) -> None:
-        """A server of another datacenter would ignore the settings. They can be kept and removed, but not added."""
+        """
+        While another datacenter has an older server, rate limits and locality settings can be kept or removed, but not
+        added. After the upgrade they are accepted and replicated.
+        """
         self.start(("dc1", "dc2"), **FEDERATED)
         self.write("service-defaults", "web", **LIMITED)
         self.restart(self.cluster["dc2-server1"], older=True)
@@ -216,7 +231,10 @@ class OlderAgentTests(LimitsTestCase):
 
     @slow
     def test_doctor(self) -> None:
-        """An older client agent is named only while one of its proxies is affected; an older server in any case."""
+        """
+        The doctor reports that an older client agent ignores rate limits and locality only while they apply to one of
+        its proxies. An older server is reported even without proxies.
+        """
         self.start(acl={**ACL, "tokens": {**ACL["tokens"], "default": SECRET}})
         self.restart(self.cluster["client1"], older=True)
         self.web()
@@ -240,7 +258,10 @@ class RateLimitTests(LimitsTestCase):
     """Entries with C{RateLimits}."""
 
     def test_invalid(self) -> None:
-        """Each error names the field."""
+        """
+        Invalid C{RateLimits} in C{service-defaults} are refused with an error that names the field, and so are limits
+        with the protocol TCP.
+        """
         self.start()
         route = {"PathPrefix": "/a", "RequestsPerSecond": 2}
         for limits, error in (
@@ -261,7 +282,7 @@ class RateLimitTests(LimitsTestCase):
         self.assertIn("RateLimits need the protocol http", self.ask("PUT", "config", entry, 500).text)
 
     def test_gateways(self) -> None:
-        """The log names the limits of a gateway, and those of a service behind a terminating gateway."""
+        """The log says that rate limits have no effect at a gateway, or for a service behind a terminating gateway."""
         self.start()
         for name in ("db", "terminating-gateway"):
             self.write("service-defaults", name, **LIMITED)
@@ -272,7 +293,10 @@ class RateLimitTests(LimitsTestCase):
         self.assertEqual(self.logged("the RateLimits of db have no effect"), 1)
 
     def test_protocolOfProxyDefaults(self) -> None:
-        """While the service uses TCP by default, the log names the limits. With HTTP they follow the intentions."""
+        """
+        Rate limits of a TCP service are logged as having no effect. When C{proxy-defaults} switch to HTTP, the proxy
+        gets the rate limit filter, after the filter for intentions.
+        """
         self.start()
         routes = [{"PathRegex": "/a.*", "RequestsPerSecond": 2}]
         self.write("service-defaults", "web", RateLimits={"InstanceLevel": {"Routes": routes}})

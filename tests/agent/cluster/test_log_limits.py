@@ -86,7 +86,10 @@ class StrangerTests(LoggingTestCase, Files):
         self.assertEqual([text for text in expected if not self.lines(text)], [])
 
     def test_streams(self):
-        """Random bytes after the first bytes of each protocol, at each TCP port."""
+        """
+        Random bytes from many hosts at each TCP port cause a limited number of log lines of each kind, and no
+        traceback.
+        """
         starts = {port: [b"", b"\x16\x03\x01\x00\x20"] for port in PORTS.values()}
         starts[8300] += [bytes([first]) for first in range(10)] + [rpc("No.Such", {}), rpc("KVS.Apply", {"Op": 1})]
         starts[8300] += [b"\x08" + HTTP2]
@@ -101,7 +104,10 @@ class StrangerTests(LoggingTestCase, Files):
         self.assertLimited("gossip stream from", "RPC with", "gRPC with")
 
     def test_datagrams(self):
-        """Random bytes and failing DNS queries at each UDP port."""
+        """
+        Random packets and failing DNS queries from many hosts cause a limited number of log lines of each kind, and no
+        traceback.
+        """
         for number, host in enumerate(self.hosts):
             udp = DatagramProtocol()
             udp.noisy, udp.datagramReceived = False, lambda data, address: None
@@ -116,7 +122,9 @@ class StrangerTests(LoggingTestCase, Files):
         self.assertLimited("gossip packet from", "DNS lookup of", "recursor", "similar lines left out")
 
     def test_envoys(self):
-        """Envoys without a token, for a proxy that exists and for others."""
+        """
+        Many Envoys without a token, for existing and unknown proxies, cause a limited number of log lines of each kind.
+        """
         server = self.cluster["server1"]
         ask(server, "PUT", "agent/service/register", {"Name": "web", "Port": 80, "Connect": {"SidecarService": {}}})
         for number, host in enumerate(self.hosts):
@@ -127,7 +135,10 @@ class StrangerTests(LoggingTestCase, Files):
         self.assertLimited("Envoy connected", "Envoy gets no configuration")
 
     def test_routes(self):
-        """The sample of every route, without a token and with invented ones."""
+        """
+        Repeated requests to every HTTP route, without a token or with invented ones, cause a limited number of log
+        lines of each kind.
+        """
         server = self.cluster["server1"]
 
         def send(sample):

@@ -252,7 +252,10 @@ class ExampleTests(SynchronousTestCase):
         self.assertEqual(declared - given, {"OIDCClientAssertion"})
 
     def test_emptyFields(self) -> None:
-        """The fields of authorities that would need files or keys in a cluster are read in each form too."""
+        """
+        The CA settings that are empty in the other examples, such as files and keys, are read equally in each form when
+        they have a value.
+        """
         given = {name: "4711" if value == "" else value for name, value in VAULT.items()}
         for name, form in FORMS.items():
             if not form.only_mesh:
@@ -260,7 +263,7 @@ class ExampleTests(SynchronousTestCase):
                 self.assertEqual(read_vault_config(form.of(given)).valid(), read_vault_config(given).valid(), name)
 
     def test_valid(self) -> None:
-        """Each key of a proxy is valid, and is read."""
+        """The example settings of proxies and upstreams have no invalid or unused keys."""
         for read in (*map(proxy_settings, PROXIES.values()), upstream_settings(UPSTREAM)):
             self.assertEqual((read.problems, read.unused), ([], []))
 
@@ -323,21 +326,30 @@ class FormTests(MeshTestCase):
 
     @slow
     def test_mesh(self) -> None:
-        """Proxies, upstreams, gateways and C{property-override}."""
+        """
+        Settings of proxies, upstreams, gateways and C{property-override} mean the same in each of C{FORMS}, also after
+        the restore of a snapshot.
+        """
         self.start()
         self.sidecar("4711", "other")
         self.check(self.write_mesh, self.meaning_of_mesh, is_mesh=True)
 
     @slow
     def test_authMethods(self) -> None:
-        """The providers are not contacted."""
+        """
+        The C{Config} of auth methods means the same in each form that applies to it, also after the restore of a
+        snapshot.
+        """
         self.patch(VerifiedMethod, "check", lambda method: succeed(None))
         self.start(acl=ACL)
         self.check(self.write_methods, self.meaning_of_methods)
 
     @slow
     def test_authorities(self) -> None:
-        """The built-in one and Vault. C{SkipValidate} allows the short lifetime."""
+        """
+        The C{Config} of the built-in CA and of Vault means the same in each form that applies to it, also after the
+        restore of a snapshot.
+        """
         self.start()
         self.leaves = 0
         MockVault(self.cluster.wire.host("vault", "10.9.0.1"), lambda: BEGAN_UTC + self.cluster.clock.now)
@@ -365,7 +377,9 @@ class MergeTests(SynchronousTestCase):
         return proxy_settings(proxy.config), upstream_settings(proxy.upstreams[0].config)
 
     def test_priority(self) -> None:
-        """The registration wins, but an empty value does not hide a default."""
+        """
+        In each form, a proxy's own setting overrides the default from config entries, unless the own value is empty.
+        """
         given = {**PROXY, **CUSTOM, **GATEWAY, **UPSTREAM}
         expected = self.merged(given, {})
         for name, form in FORMS.items():
@@ -381,7 +395,7 @@ class MergeTests(SynchronousTestCase):
         self.assertEqual(self.merged(own, defaults)[0].gateway.bind_addresses, {"lan": ("::1", 1), "LAN": ("::1", 2)})
 
     def test_gatewayMode(self) -> None:
-        """The mode in the C{Config} of C{proxy-defaults} has each form."""
+        """The mesh gateway mode in the defaults of an upstream is read in each of C{FORMS}."""
         name = PeeredServiceName(service_name=ServiceName(name="db"))
         for form in FORMS.values():
             config = {"mesh_gateway": form.value(form.of({"Mode": "local"}))}

@@ -17,7 +17,10 @@ TURN_LINES_MAX = 250_000
 class ManyClientsTests(SynchronousTestCase):
     @slow
     def test_diagnosis(self):
-        """The problems of 500 of 5,000 client agents take short turns, and are one finding for each kind."""
+        """
+        A diagnosis of 5,000 client agents, of which 500 have problems, runs in short turns of the reactor. Each kind of
+        problem is one finding, and the output stays short.
+        """
         counter = StepCounter()
         clients = ManyClients(counter)
         self.addCleanup(clients.close)

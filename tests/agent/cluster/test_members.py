@@ -30,7 +30,10 @@ class MembersTests(SynchronousTestCase):
 
     @slow
     def test_pools(self) -> None:
-        """The LAN pool is that of the agent itself. The WAN pool, which it is not in, has the servers."""
+        """
+        At a client agent, the route returns the same LAN members as C{/v1/agent/members}, and with C{?wan} the servers
+        of the WAN pool.
+        """
         fields = ("Name", "Addr", "Port", "Status", "Tags")
         own = [{name: member[name] for name in fields} for member in self.get("/v1/agent/members")]
         self.assertEqual(self.get("/v1/txconsul/members?dc=dc1"), {"Members": own, "Filtered": False})
@@ -49,7 +52,7 @@ class MembersTests(SynchronousTestCase):
 
     @slow
     def test_otherDatacenter(self) -> None:
-        """The request goes to the datacenter that it names."""
+        """A request for the members of an unknown datacenter fails with "No path to datacenter"."""
         response = self.client.ask("GET", "/v1/txconsul/members?dc=dc9", b"", MANAGER)
         self.assertEqual(response.status, 500)
         self.assertIn("No path to datacenter", response.text)

@@ -38,7 +38,7 @@ class MixedServersTests(SynchronousTestCase):
         return self.client.ask("GET", "/v1/catalog/service/web").json()[0]["ServicePorts"][1]["Port"]
 
     def test_agentCatchesUp(self):
-        """The catalog gets an agent's new named port when Consul has gone."""
+        """A change of a service's named port reaches the catalog only after the Consul server has left."""
         self.start()
         self.register(9100)
         self.register(9101)
@@ -48,7 +48,10 @@ class MixedServersTests(SynchronousTestCase):
         self.assertEqual(self.metrics_port(), 9101)
 
     def test_failedServer(self):
-        """A failed server of Consul counts until it is removed from the Raft group."""
+        """
+        Deleting a key prefix with a null byte is refused while a failed Consul server is in the Raft group, and works
+        after its removal.
+        """
         self.start(configuration={"autopilot": {"cleanup_dead_servers": False}})
         self.consul.kill(silent=True)
         self.cluster.advance(60)
@@ -57,7 +60,7 @@ class MixedServersTests(SynchronousTestCase):
         self.assertEqual(self.delete_prefix(), 200)
 
     def test_otherDatacenter(self):
-        """Servers of Consul restrict only the writes of their own datacenter."""
+        """Deleting a key prefix with a null byte is refused only in the datacenter that has a Consul server."""
         self.start(datacenters=("dc1", "dc2"))
         self.assertEqual(self.delete_prefix(), 200)
         self.assertEqual(self.client.ask("DELETE", "/v1/kv/y%00?recurse&dc=dc2").status, 500)
@@ -102,14 +105,23 @@ class RepairTests(SynchronousTestCase):
             self.cluster.until(lambda server=server: server.agent.server.consensus.has_vote)
 
     def test_found(self):
+        """C{doctor -verify-state} exits with status 2 and names the table and the server whose state differs."""
         outcome = self.verify()
         self.assertEqual(outcome.status, 2)
         self.assertIn(b"1. The table service-virtual-ips of server3", outcome.out)
 
     def test_majority(self):
+        """
+        After the differing server is rebuilt, all servers have the majority's virtual address, and the verification
+        passes.
+        """
         self.repair(self.cluster["server1"], [self.odd])
         self.assertEqual((self.verify().status, self.addresses()), (0, {"240.0.0.1"}))
 
     def test_minority(self):
+        """
+        After the differing server becomes the leader and the other two are rebuilt, all have its virtual address, and
+        the verification passes.
+        """
         self.repair(self.odd, self.cluster.servers[:2])
         self.assertEqual((self.verify().status, self.addresses()), (0, {"240.0.0.2"}))

@@ -49,19 +49,24 @@ class MovingTests(SynchronousTestCase):
             self.assertEqual(agent.ask("GET", "/v1/status/leader").json(), f"{leader.address}:8300")
 
     def test_oneAfterTheOther(self) -> None:
-        """The servers move one by one, while the others run."""
+        """
+        After the servers restart one by one at new addresses, all are voters at those addresses and accept writes.
+        """
         for number, agent in enumerate(self.cluster.servers):
             self.move(agent, to=[f"10.9.0.{number}"])
             self.cluster.advance(20)
         self.assertFollowed()
 
     def test_leader(self) -> None:
-        """A leader with a new address first updates its own address in the Raft configuration."""
+        """After all servers restart together at new addresses, all are voters at those addresses and accept writes."""
         self.move(*self.cluster.servers, to=["10.9.0.1", "10.9.0.2", "10.9.0.3"])
         self.assertFollowed()
 
     def test_eachOthersAddresses(self) -> None:
-        """Machines that were given each other's addresses."""
+        """
+        After the servers restart together at each other's addresses, all are voters at those addresses and accept
+        writes.
+        """
         self.move(*self.cluster.servers, to=["10.0.0.2", "10.0.0.3", "10.0.0.4"])
         self.assertFollowed()
         self.move(*self.cluster.servers, to=["10.0.0.3", "10.0.0.4", "10.0.0.2"])

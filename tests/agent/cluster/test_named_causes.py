@@ -41,10 +41,15 @@ class EmptyResultTests(LoggingTestCase):
         return str(self.assertRaises(ConnectError, self.cluster.result, connecting))
 
     def test_commandsWithoutToken(self):
+        """
+        With ACLs, each command that lists something mentions the missing token if it runs without one, and not if it
+        has one.
+        """
         self.start(acl=acl())
         self.assertEqual((self.warned(), self.warned(f"-token={ROOT}")), (LISTS, ()))
 
     def test_withoutACLs(self):
+        """Without ACLs, neither the commands nor the error of L{ServiceEndpoint} mention a missing token."""
         self.start()
         self.assertEqual((self.warned(), self.error("web")), ((), "service 'web' has no healthy instance"))
 
@@ -54,14 +59,19 @@ class EmptyResultTests(LoggingTestCase):
         self.assertEqual(self.warned(commands=("catalog nodes", "members", "kv get missing")), ())
 
     def test_endpointWithoutToken(self):
+        """If L{ServiceEndpoint} has no token and so finds no instance, its error mentions the missing token."""
         self.start(acl=acl())
         self.assertIn("without a token", self.error("consul"))
 
     def test_endpointWithoutPermission(self):
+        """If the token of L{ServiceEndpoint} may read the service but no nodes, the error names C{node:read}."""
         self.start(acl=acl())
         self.assertIn("node:read", self.error("consul", self.token('service "consul" { policy = "read" }')["SecretID"]))
 
     def test_endpointWithoutInstance(self):
+        """
+        With a management token, the error of L{ServiceEndpoint} says only that the service has no healthy instance.
+        """
         self.start(acl=acl())
         self.assertEqual(self.error("web", ROOT), "service 'web' has no healthy instance")
 
@@ -77,13 +87,14 @@ class MissingServerTests(LoggingTestCase):
         self.assertIn("add -server", line)
 
     def test_lostServer(self):
+        """A client agent whose server has failed logs once that the operator should check the servers."""
         self.start(clients=1)["server1"].kill()
         self.cluster.advance(90)
         (line,) = self.lines("has no server")
         self.assertIn("Check that the servers run", line)
 
     def test_lateServer(self):
-        """A client agent may start a few seconds before its server."""
+        """A client agent that starts eight seconds before its server does not log that it has no server."""
         self.start()["server1"].kill()
         self.cluster.add(server=False).start()
         self.cluster.advance(8)
@@ -108,12 +119,18 @@ class FounderTests(LoggingTestCase):
         return [finding["Problem"] for finding in findings or ()]
 
     def test_second(self):
-        """The log and the doctor say that it needs an invitation."""
+        """
+        If a second secured server starts without an invitation, the log says so once, and the doctor reports
+        C{second-founder}.
+        """
         self.found(["server1"])
         self.assertEqual((len(self.lines("has no invitation")), self.problems()[0]), (1, "second-founder"))
 
     def test_restart(self):
-        """A founder whose C{retry_join} names its own cluster starts again, without a warning or that finding."""
+        """
+        A secured server whose C{retry_join} names only itself restarts without the warning about an invitation and
+        without the finding C{second-founder}.
+        """
         self.found(["server2"])
         self.founder.kill()
         self.events.clear()
@@ -124,6 +141,10 @@ class FounderTests(LoggingTestCase):
 
 class CommandTests(SynchronousTestCase):
     def test_flagsOfAgent(self):
+        """
+        If the command line gets an agent's flags in place of a command, it exits with status 127 and suggests C{twist
+        txconsul --server}.
+        """
         for words in (("--server", "--dc", "dc1"), ("-dev",), ("-data-dir=data",)):
             outcome = invoke(*words)
             self.assertEqual((outcome.status, "twist txconsul --server" in outcome.err), (127, True))

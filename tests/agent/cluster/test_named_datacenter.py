@@ -108,22 +108,22 @@ class EffectTests(_TwoDatacenters):
         return {node["Node"]: node["Datacenter"] for node in self.write(agent, "GET", "catalog/nodes")}
 
     def test_transferLeader(self):
-        """The other datacenter gets another leader."""
+        """A transfer of leadership with C{?dc=dc2} gives dc2 another leader."""
         self.write(self.agent, "POST", "operator/raft/transfer-leader?dc=dc2")
         self.cluster.advance(3)
         self.assertNotIn(self.cluster.leader("dc2"), (self.two, None))
 
     def test_usage(self):
-        """The usage is that of the other datacenter."""
+        """C{operator/usage} with C{?dc=dc2} returns only the usage of dc2."""
         self.assertEqual([*self.write(self.agent, "GET", "operator/usage?dc=dc2")["Usage"]], ["dc2"])
 
     def test_register(self):
-        """The node is registered only there."""
+        """A catalog registration with C{?dc=dc2} creates the node in dc2, and not in dc1."""
         self.write(self.agent, "PUT", "catalog/register?dc=dc2", {"Node": "far", "Address": "192.0.2.1"})
         self.assertEqual([self.nodes(agent).get("far") for agent in (self.one, self.two)], [None, "dc2"])
 
     def test_bodyWins(self):
-        """A body's C{Datacenter} has priority."""
+        """The C{Datacenter} in the body of a catalog registration overrides C{?dc}."""
         node = {"Node": "near", "Address": "192.0.2.1", "Datacenter": "dc1"}
         self.write(self.agent, "PUT", "catalog/register?dc=dc2", node)
         self.assertEqual([self.nodes(agent).get("near") for agent in (self.one, self.two)], ["dc1", None])
@@ -155,17 +155,17 @@ class LocalTokenTests(_TwoDatacenters):
         return ask(self.agent, "DELETE", f"acl/token/{token['AccessorID']}?dc={dc}")
 
     def test_create(self):
-        """The token is valid only in the named datacenter."""
+        """A local token that is created with C{?dc=dc2} is valid only in dc2."""
         self.assertEqual(self.valid_in(self.create("?dc=dc2")), ["dc2"])
 
     def test_update(self):
-        """The token is changed in the named datacenter."""
+        """An update with C{?dc=dc2} changes a local token of dc2."""
         target = f"acl/token/{self.create('?dc=dc2')['AccessorID']}"
         self.write(self.agent, "PUT", f"{target}?dc=dc2", {"Local": True, "Description": "new"})
         self.assertEqual(self.write(self.two, "GET", target)["Description"], "new")
 
     def test_clone(self):
-        """The copy is valid only in the named datacenter."""
+        """A local token that is cloned with C{?dc=dc2} has a copy that is valid only in dc2."""
         copy = self.write(self.agent, "PUT", f"acl/token/{self.create('?dc=dc2')['AccessorID']}/clone?dc=dc2", {})
         self.assertEqual(self.valid_in(copy), ["dc2"])
 
@@ -182,14 +182,17 @@ class LocalTokenTests(_TwoDatacenters):
         self.assertEqual((self.valid_in(here), self.valid_in(there)), (["dc1"], []))
 
     def test_deleteMisplaced(self):
-        """A token that an older release has created in the agent's datacenter is deleted by the same request."""
+        """
+        A deletion whose C{?dc} names another or an unknown datacenter still deletes a local token of the agent's own
+        datacenter, where an older release may have created it.
+        """
         for agent, dc in (self.agent, "dc2"), (self.agent, "nowhere"), (self.two, "dc1"):
             token = self.write(agent, "PUT", "acl/token", {"Local": True})
             self.write(agent, "DELETE", f"acl/token/{token['AccessorID']}?dc={dc}")
             self.assertEqual(self.valid_in(token), [])
 
     def test_deleteMisplacedWarns(self):
-        """The response says where the token was, if the named datacenter could not be asked."""
+        """If a deletion names an unknown datacenter, its response warns that the token was local to dc1."""
         self.assertIn("local to dc1", self.delete(self.create(), "nowhere").headers["x-consul-warning"])
 
     def test_deleteMissing(self):

@@ -74,13 +74,17 @@ class KeyTests(ConfigurationTestCase):
         return LOGGED if text else EFFECT, text
 
     def test_keys(self):
+        """
+        Each configuration key of newer Consul versions is accepted, gives a warning or is refused, as C{KEYS} lists,
+        and the message names it.
+        """
         for hcl, name, expected in KEYS:
             outcome, text = self.outcome(hcl)
             self.assertEqual(outcome, expected, (hcl, text))
             self.assertIn(name, text)
 
     def test_loadBalancing(self):
-        """The key has two places in Consul's reference."""
+        """The top-level key C{enable_xds_load_balancing} sets C{performance.enable_xds_load_balancing}."""
         values = self.load(hcl="enable_xds_load_balancing = false").raw
         self.assertIs(values["performance.enable_xds_load_balancing"], False)
 
@@ -107,6 +111,10 @@ REGISTRATIONS = {
 
 class RequestTests(LoggingTestCase):
     def test_fields(self):
+        """
+        Unsupported service fields of newer Consul versions are accepted if they are empty, and otherwise refused by
+        name, in each kind of registration.
+        """
         server = self.start()["server1"]
         for path, body_with in REGISTRATIONS.items():
             for place, name, empty, value in FIELDS:
@@ -131,7 +139,10 @@ class RequestTests(LoggingTestCase):
             self.assertIn("belongs to Consul Enterprise", outcome.err)
 
     def test_bodySize(self):
-        """Values and transactions have settings of their own."""
+        """
+        C{http_max_request_body_size} refuses a larger service registration with status 413, but does not limit the
+        value of a key.
+        """
         server = self.start(limits={"http_max_request_body_size": 100})["server1"]
         response = ask(server, "PUT", "agent/service/register", {"Name": "web", "Tags": ["a" * 100]})
         self.assertEqual(response.status, 413)
@@ -160,7 +171,9 @@ class RequestTests(LoggingTestCase):
                 self.assertEqual(web["Intention"]["Allowed"], policy == "allow")
 
     def test_transactionKeys(self):
-        """Keys are validated as in their own route."""
+        """
+        A transaction refuses a key with C{..} or a leading slash, and the error names C{disable_kv_key_validation}.
+        """
         server = self.start()["server1"]
         for key in ("a/../b", "/a"):
             response = ask(server, "PUT", "txn", [{"KV": {"Verb": "set", "Key": key}}])
@@ -224,7 +237,10 @@ class TokenNameTests(LoggingTestCase):
         return outcome.out.decode()
 
     def test_name(self):
-        """A name is replicated, also if nothing else changes, and stays when other fields change."""
+        """
+        A token's name stays when only its description changes, and a change or removal of the name alone is replicated
+        to dc2.
+        """
         cluster = self.start(1, 1, ("dc1", "dc2"), primary_datacenter="dc1", acl=acl(enable_token_replication=True))
         client = cluster["client1"]
         id = json.loads(self.command(client, "acl token create -name=ci -service-identity=a -format=json"))[
@@ -237,6 +253,10 @@ class TokenNameTests(LoggingTestCase):
             self.assertEqual([one.get("Name") for one in listed if one["AccessorID"] == id], [name])
 
     def test_format(self):
+        """
+        An auth method's C{TokenNameFormat} is validated and names the tokens from logins. The commands show the name
+        and the format.
+        """
         client = self.start(1, 1, acl=acl())["client1"]
         for template in ("${value.other}", "${"):
             response = ask(client, "PUT", "acl/auth-method", {**AUTH_METHOD, "TokenNameFormat": template})

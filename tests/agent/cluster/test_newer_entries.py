@@ -129,7 +129,10 @@ class NewerEntryTests(MeshTestCase):
 
     @slow
     def test_stored(self):
-        """A value is stored and replicated as it was written. An invalid one is refused."""
+        """
+        A valid value of each newer config entry field is stored and replicated as written, and an invalid one is
+        refused.
+        """
         self.start(("dc1", "dc2"), **FEDERATED)
         for kind, path, _, valid, invalid in FIELDS:
             if valid is not None:
@@ -195,7 +198,10 @@ class NewerEntryTests(MeshTestCase):
                 self.assertTrue(listener["Routes"])
 
     def test_lowestLimit(self):
-        """Routes share the cluster of a service. Each limit is the lowest, and a check replaces the default whole."""
+        """
+        If two routes of an API gateway set limits for one service, its Envoy cluster gets the lowest nonzero value of
+        each, or else the gateway's default. A route's passive health check replaces the default one entirely.
+        """
         self.start()
         self.gateway("api-gateway")
         self.write("service-defaults", "db", Protocol="http")

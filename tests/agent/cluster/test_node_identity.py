@@ -63,7 +63,7 @@ class RenamedDatacenterTests(IdentityTestCase):
     """All agents restart with another name of their datacenter."""
 
     def test_nodes(self) -> None:
-        """Each node gets the new name, which DNS puts into the targets of SRV records."""
+        """After the datacenter is renamed, all nodes in the catalog have the new datacenter name."""
         self.start()
         for agent in (self.client, self.server):
             agent.kill()
@@ -84,7 +84,10 @@ class RebuiltTests(IdentityTestCase):
         self.client.start()
 
     def test_whileServersRestart(self) -> None:
-        """No server has seen the old node fail. Its services and sessions are removed."""
+        """
+        A client that is rebuilt with a new ID while the server restarts replaces its old node, whose services and
+        sessions are removed.
+        """
         for configuration in ({}, {"acl": ACL}):
             self.start(**configuration)
             session = self.ask("PUT", "/v1/session/create", agent=self.client)["ID"]
@@ -98,14 +101,20 @@ class RebuiltTests(IdentityTestCase):
             self.assertCatalogHasAgents()
 
     def test_beforeFailureIsDetected(self) -> None:
-        """Gossip only reports other tags."""
+        """
+        A client that is rebuilt with a new ID before gossip notices its failure has its service healthy within ten
+        seconds.
+        """
         self.start()
         self.client.kill()
         self.rebuild_client()
         self.wait_for("db", "client1", 10)
 
     def test_serverAfterRestore(self) -> None:
-        """A new server restores the snapshot of its predecessor."""
+        """
+        A rebuilt server that restores its predecessor's snapshot has its new ID in the catalog, and can register
+        services.
+        """
         for configuration in ({}, {"acl": ACL}):
             self.start(**configuration)
             archive = self.server.ask("GET", "/v1/snapshot", headers={"X-Consul-Token": ROOT}).body
@@ -122,7 +131,10 @@ class RebuiltTests(IdentityTestCase):
 
     @slow
     def test_serverWhileOthersRestart(self) -> None:
-        """The new server gets a vote, and its node."""
+        """
+        A server that is rebuilt with a new ID while all servers restart becomes a voter, and the catalog has its new
+        ID.
+        """
         self.start(servers=3)
         for server in self.cluster.servers:
             server.kill()
@@ -136,7 +148,10 @@ class RenamedTests(IdentityTestCase):
     """A node comes back with its ID, and another name."""
 
     def test_tokenForNewName(self) -> None:
-        """The leader completes the renaming, for which the agent has no permission."""
+        """
+        A client that restarts under a new name is renamed in the catalog, with its service and metadata, although its
+        token covers only the new name.
+        """
         for name in ("other", "CLIENT1"):
             self.start(acl=ACL)
             rules = f'node "{name}" {{ policy = "write" }} service "web" {{ policy = "write" }}'
@@ -185,7 +200,10 @@ class CaseTests(IdentityTestCase):
 
     @slow
     def test_formerNode(self) -> None:
-        """A member that has failed or left, and its removal, have no effect on its successor."""
+        """
+        The node C{CLIENT1} keeps its service and session after an earlier C{client1} has failed or left, and when that
+        member is pruned.
+        """
         for end in (lambda: self.client.kill(), lambda: self.client.ask("PUT", "/v1/agent/leave")):
             self.start()
             end()
@@ -199,7 +217,10 @@ class CaseTests(IdentityTestCase):
 
     @slow
     def test_bothAlive(self) -> None:
-        """The registered node keeps its name, services and sessions, also when the other agent leaves."""
+        """
+        When a second agent C{CLIENT1} joins, changes services and leaves, the node C{client1} keeps its service and
+        session.
+        """
         self.start()
         session = self.ask("PUT", "/v1/session/create", agent=self.client)["ID"]
         before = self.ask("GET", "/v1/health/service/web")
@@ -213,7 +234,10 @@ class CaseTests(IdentityTestCase):
 
     @slow
     def test_serviceAndCheck(self) -> None:
-        """A deregistration leaves the service and check whose IDs differ in case, whichever was registered last."""
+        """
+        Deregistering the service C{DB} leaves the service C{db}, its check and its session, whichever was registered
+        last.
+        """
         for ids in (("DB", "db"), ("db", "DB")):
             self.start()
             for id in ids:
@@ -227,7 +251,10 @@ class CaseTests(IdentityTestCase):
             self.assertKeepsSession(session)
 
     def test_serviceAfterRestart(self) -> None:
-        """An agent starts with the service in another case, and a token for that name only."""
+        """
+        If an agent restarts with the service C{WEB} in place of C{web}, the catalog has only C{WEB}, although the
+        service's token covers only that name.
+        """
         self.start(acl=ACL)
         self.ask("PUT", "/v1/acl/policy", {"Name": "upper", "Rules": 'service "WEB" { policy = "write" }'})
         token = self.ask("PUT", "/v1/acl/token", {"Policies": [{"Name": "upper"}]})["SecretID"]

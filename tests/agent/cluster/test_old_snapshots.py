@@ -51,7 +51,10 @@ class OldSnapshotTests(SynchronousTestCase):
 
     @slow
     def test_mesh(self) -> None:
-        """The mesh has its protocol, intentions and certificates, and all servers have the same state."""
+        """
+        After the restore of a snapshot in an older Consul's format, every server has its default protocol and
+        intentions, can issue certificates, and has the same state as the leader.
+        """
 
         def make_old(store: Store) -> None:
             add_default_protocol(store)
@@ -71,7 +74,9 @@ class OldSnapshotTests(SynchronousTestCase):
             self.assertEqual(rows(store_of(server)), rows(store_of(self.leader())))
 
     def test_blankAuthority(self) -> None:
-        """A blank configuration of the CA counts as none."""
+        """
+        After the restore of a snapshot with a blank CA configuration and no roots, the leader can issue certificates.
+        """
 
         def make_old(store: Store) -> None:
             store.tables.ca_config.put("", CAConfiguration())
@@ -83,7 +88,10 @@ class OldSnapshotTests(SynchronousTestCase):
         self.assertEqual(self.leader().ask("GET", "/v1/agent/connect/ca/leaf/web").status, 200)
 
     def test_secondRestore(self) -> None:
-        """No command of the repairs is proposed while a restore runs, since it would apply to the new state."""
+        """
+        The leader converts intentions of the old format only once no restore is running. Until then the old intentions
+        still apply.
+        """
         self.start(1)
         agent: Any = self.leader().agent
         restoring = self.patch(type(agent.delegate.server.context.consensus), "is_restoring", True)

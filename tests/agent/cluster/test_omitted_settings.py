@@ -28,7 +28,10 @@ class SettingsTests(ProblemsTestCase):
         self.cluster.advance(5)
 
     def test_notEnabled(self):
-        """An omitted C{acl.enabled} is a finding that is not critical."""
+        """
+        A client with C{acl.default_policy = "deny"} but without C{acl.enabled} is reported with the severity
+        C{warning}.
+        """
         self.start_client_with(acl={"default_policy": "deny"})
         self.assertEqual(self.assertFinds("acls-not-enabled", "client1")["Severity"], "warning")
 
@@ -68,7 +71,10 @@ class IntentionPolicyTests(ProblemsTestCase):
         self.assertEqual(self.call(self.client, "PUT", "agent/service/register", service).status, 200)
 
     def test_firstProxy(self):
-        """The log and the doctor name the setting soon after the first proxy, even if gossip probes are rare."""
+        """
+        If only the servers deny intentions by default, the client logs the missing C{default_intention_policy} soon
+        after its first proxy is registered, and the doctor names the client.
+        """
         with capturedLogs() as events:
             self.start_with(service=SIDECAR, gossip_lan={"probe_interval": "5s"})
             self.cluster.advance(6)
@@ -77,7 +83,10 @@ class IntentionPolicyTests(ProblemsTestCase):
         self.assertEqual((finding["Problem"], finding["Nodes"]), (POLICY, ["client1"]))
 
     def test_byACLPolicy(self):
-        """Servers that deny by C{acl.default_policy} cause the finding too."""
+        """
+        The doctor reports a missing intention policy at a client that allows by C{acl.default_policy} while the servers
+        deny by it.
+        """
         self.start_with({"acl": ACL}, {"acl": {**ACL, "default_policy": "allow"}})
         self.cluster.advance(5)
         self.assertFinds(POLICY, "client1")

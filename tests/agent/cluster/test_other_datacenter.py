@@ -139,7 +139,10 @@ class WANAddressTests(TwoDatacentersTestCase):
 
     @slow
     def test_everyForm(self):
-        """All routes and DNS names agree, at a server and at a client agent. The own datacenter is not affected."""
+        """
+        From another datacenter, all HTTP routes and DNS names give the same translated address and port for each of
+        C{INSTANCES}. In the instance's own datacenter, they are not translated.
+        """
         query = {"Template": {"Type": "name_prefix_match"}, "Service": {"Service": "${name.full}"}}
         self.ask(self.far, "POST", "query", query)
         query["Service"]["Failover"] = {"Datacenters": ["dc2"]}
@@ -162,7 +165,7 @@ class WANAddressTests(TwoDatacentersTestCase):
             self.assertEqual(host_and_port(instance, use_wan=True), FOR_PROXIES.get(name, expected), name)
 
     def test_ingress(self):
-        """An ingress gateway is translated like any other instance."""
+        """From another datacenter, HTTP and DNS give the WAN address and port of an ingress gateway."""
         self.register("edge", {"Kind": "ingress-gateway", **tags(wan=(PUBLIC, 8080))})
         listener = {"Port": 9000, "Services": [{"Name": "shop"}]}
         self.ask(self.near, "PUT", "config", {"Kind": "ingress-gateway", "Name": "edge", "Listeners": [listener]})
@@ -171,7 +174,10 @@ class WANAddressTests(TwoDatacentersTestCase):
         self.assertResolves(self.near, "shop.ingress.dc2", (PUBLIC, 8080))
 
     def test_nodeWithOtherFamily(self):
-        """The WAN address of a node goes before its LAN address of the other family."""
+        """
+        From another datacenter, a node with an IPv4 WAN address resolves only to that address, and not to its IPv6 LAN
+        address.
+        """
         tagged = {"lan_ipv4": "10.1.7.1", "lan_ipv6": "fd00::1", "wan": NODE_WAN}
         self.ask(self.far, "PUT", "catalog/register", {"Node": "n", "Address": "10.1.7.1", "TaggedAddresses": tagged})
         self.assertEqual(self.ask(self.near, "GET", "catalog/node/n?dc=dc2")["Node"]["Address"], NODE_WAN)
@@ -197,7 +203,10 @@ class SessionTests(TwoDatacentersTestCase):
         self.assertNotIn("Session", self.ask(self.far, "GET", "kv/lock")[0])
 
     def test_ownNode(self):
-        """The default node is the agent's own, which the other datacenter does not have."""
+        """
+        Creating a session in another datacenter without naming a node fails, because the agent's own node is not
+        registered there.
+        """
         response = self.near.ask("PUT", "/v1/session/create?dc=dc2")
         self.assertEqual(response.status, 500)
         self.assertIn("Missing node registration", response.text)

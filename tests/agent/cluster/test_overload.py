@@ -82,7 +82,7 @@ class IdleTests(OverloadCase):
     """Clients give up, but the agents are idle."""
 
     def test_outage(self):
-        """Without a leader, no request is dropped and nobody is blamed."""
+        """Writes whose clients disconnect while there is no leader are still applied, and do not count as overload."""
         self.hold_requests(True)
         for number in range(3):
             self.abandon([("PUT", f"kv/{number}")] * ABANDONED_MIN, seconds=1)
@@ -102,7 +102,10 @@ class IdleTests(OverloadCase):
         self.cluster.advance(5)
 
     def test_pendingWrites(self):
-        """The bound on memory applies, but its refusals are no overload."""
+        """
+        A write is refused with status 503 when pending writes use too much memory, but an idle server does not count
+        that as overload.
+        """
         self.server.agent.server.door._writes.pending_bytes += 2 * bounds.WRITE_BYTES_MAX
         self.assertEqual(self.client.ask("PUT", "/v1/kv/a").status, 503)
         self.assertEqual(overload_of(self.server), 0)
@@ -143,7 +146,10 @@ class GoneClientTests(OverloadCase):
 
     @slow
     def test_usefulWork(self):
-        """Impatient clients get half of what the link can carry. The doctor names them, until the end."""
+        """
+        Thirty clients that give up after a second still complete more than half of the writes that a slow link can
+        carry. The doctor warns of their abandoned requests until they stop.
+        """
         self.cluster.wire.limit(["client1"], ["server1"], mbit=3.2)  # 20 writes a second
         self.assertGreater(self.storm(patience=1, seconds=20), 20 * 20 / 2)
         (finding,) = self.client.ask("GET", "/v1/txconsul/diagnosis").json()["Findings"]
@@ -153,7 +159,10 @@ class GoneClientTests(OverloadCase):
         self.assertFalse(self.client.ask("GET", "/v1/txconsul/diagnosis").json()["Findings"])
 
     def test_dropped(self):
-        """Under pressure, an abandoned write that was not proposed is cancelled at the server. A patient one runs."""
+        """
+        Once many writes were abandoned at a busy server, further abandoned writes are dropped. Writes whose clients
+        keep waiting succeed.
+        """
         self.hold_requests(True)
         self.abandon([("PUT", "kv/early")] * ABANDONED_MIN)
         self.abandon([("PUT", "kv/dropped")] * 10)
@@ -189,7 +198,10 @@ class GoneClientTests(OverloadCase):
         self.assertEqual([len(ask("GET", f"/v1/{path}").json()) for path in ("catalog/nodes", "session/list")], [2, 1])
 
     def test_otherToken(self):
-        """The pressure of one token does not end the requests of another."""
+        """
+        After many abandoned reads with one token, a half-closed connection gets no response with that token, but gets
+        one with another token.
+        """
         self.hold_requests(True)
         self.abandon([("GET", "kv/a?token=noisy")] * ABANDONED_MIN)
         self.assertEqual([self.half_closed(f"kv/a?token={token}") for token in ("noisy", "quiet")], [False, True])
@@ -204,7 +216,10 @@ class GoneClientTests(OverloadCase):
         return connection.received.startswith(b"HTTP/1.1 ")
 
     def test_halfClosed(self):
-        """Only pressure on its own kind ends the request of a half-closed connection. Ended watches are no pressure."""
+        """
+        A half-closed connection loses its response only for a while after many reads of the same kind were abandoned.
+        Abandoned blocking queries do not have that effect.
+        """
         self.abandon([("GET", "kv/a?index=999")] * 2 * ABANDONED_MIN)
         self.assertTrue(all(self.half_closed("kv/a?index=0") for _ in range(2 * ABANDONED_MIN)))
         self.hold_requests(True)
@@ -215,7 +230,9 @@ class GoneClientTests(OverloadCase):
         self.assertTrue(self.half_closed("kv/b"))
 
     def test_ownRoutes(self):
-        """Pages of keys come under pressure, as Consul's reads do."""
+        """
+        After many abandoned requests for C{txconsul/kv}, a half-closed connection for that route gets no response.
+        """
         self.hold_requests(True)
         self.abandon([("GET", "txconsul/kv")] * ABANDONED_MIN)
         self.assertFalse(self.half_closed("txconsul/kv"))
@@ -256,7 +273,10 @@ class DoorTests(OverloadCase):
         self.assertEqual(set(self.statuses(requests)), {200})
 
     def test_pendingWrites(self):
-        """Large writes are refused first, then small ones, then releases. What is refused is not applied."""
+        """
+        As pending writes fill the memory limit, large writes are refused first, then small ones, then deletions.
+        Session renewals still succeed, and refused writes are not applied.
+        """
         self.patch(bounds, "WRITE_BYTES_MAX", 50_000)
         self.patch(bounds, "RESERVE_BYTES", 20_000)
         session = self.client.ask("PUT", "/v1/session/create", {"TTL": "1m"}).json()["ID"]
@@ -284,7 +304,10 @@ class DoorTests(OverloadCase):
         self.assertEqual(self.server.agent.server.door._writes.pending_bytes, 0)
 
     def test_reserve(self):
-        """Anti-entropy and writes that only delete use the last reserve. The leader's own writes need none."""
+        """
+        When pending writes are far above the memory limit, an agent's own registration, writes that only delete, and
+        the leader's own writes still succeed. Other writes get status 503.
+        """
         door = self.server.agent.server.door
         session = self.client.ask("PUT", "/v1/session/create").json()["ID"]
         door._writes.pending_bytes += bounds.WRITE_BYTES_MAX + bounds.RESERVE_BYTES + 1
@@ -302,7 +325,10 @@ class DoorTests(OverloadCase):
         self.assertEqual(self.client.ask("GET", "/v1/kv/?keys").json(), ["own"])
 
     def test_heldWrite(self):
-        """A write that has only waited for a leader is refused like a new one."""
+        """
+        A write that was waiting for a leader gets status 503 if the memory limit for pending writes was exceeded
+        meanwhile.
+        """
         self.hold_requests(True)
         request = self.server.request("PUT", "/v1/kv/a")
         self.cluster.advance(0.1)
@@ -311,7 +337,9 @@ class DoorTests(OverloadCase):
         self.assertEqual(self.statuses([request]), [503])
 
     def test_emptyOperation(self):
-        """A transaction gets no reserve for an operation without a kind, which RPC can carry."""
+        """
+        A transaction with an empty operation does not count as a deletion, so it is refused above the memory limit.
+        """
         context, command = self.server.agent.server.context, TxnRequest(ops=(TxnOp(),))
         authorizer, excess = context.authorize(Context(), True), bounds.RESERVE_BYTES + 1
         with self.assertRaises(RetryLater):
@@ -391,7 +419,10 @@ class DoorTests(OverloadCase):
 class DNSTests(OverloadCase):
     @slow
     def test_flood(self):
-        """Beyond the bound, only more invented names of that client are refused, and never with NXDOMAIN."""
+        """
+        When one client has too many pending DNS queries for unknown services, its next one is dropped over UDP and gets
+        SERVFAIL over TCP. Known names and other clients are still answered, and the caches stay small.
+        """
         self.patch(sized_cache, "CROWDED_ENTRIES", 50)
         dns = self.client.agent.listeners.dns
         self.cluster.result(dns.respond(query("consul.service"), True, "a"))
@@ -407,7 +438,10 @@ class DNSTests(OverloadCase):
         self.assertEqual(read_rcode(self.cluster.result(dns.respond(query("late.service"), True, "a"))), NXDOMAIN)
 
     def test_lowerBound(self):
-        """In a busy agent, a group that was full has a lower bound, for some seconds or until it is empty."""
+        """
+        In a busy agent, a client that has reached the limit of pending DNS queries gets the lower limit
+        C{FLOODING_QUERIES_MAX}, until C{FLOODING_SECONDS} pass or it has no pending query.
+        """
         is_busy = Mock()
         pending, group = PendingQueries(self.clock.seconds, is_busy), ("a", b"", False)
         for seconds, is_busy.return_value, bound, left in (
@@ -426,7 +460,10 @@ class DNSTests(OverloadCase):
                 pending.remove(group)
 
     def test_manyClients(self):
-        """Many clients together have a bound too, of which a few cannot take all."""
+        """
+        Eight clients together can have C{CROWDED_QUERIES} pending DNS queries, and very many clients at most
+        C{QUERIES_MAX}.
+        """
         for clients, expected in ((8, CROWDED_QUERIES), (10_000, QUERIES_MAX)):
             pending = PendingQueries(self.clock.seconds, bool)
             for number in range(10_000):

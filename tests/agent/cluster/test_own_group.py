@@ -36,7 +36,10 @@ class OwnGroupTests(SynchronousTestCase):
         self.cluster.advance(20)
 
     def test_single(self):
-        """The log names both IDs and the file, once. The doctor has a finding."""
+        """
+        A single server that restarts with another node ID logs both IDs and the file C{node-id} once, and the doctor
+        reports C{outside-raft-group}.
+        """
         self.make(1)
         self.start()
         own = self.server.node_id
@@ -64,7 +67,9 @@ class OwnGroupTests(SynchronousTestCase):
         self.assertEqual(server.agent._basic.warnings.codes, ())
 
     def test_newServer(self):
-        """One without data does not warn, however long it waits."""
+        """
+        A new server without data does not warn that it is outside its Raft group while it waits for the other servers.
+        """
         self.make(3)
         self.server.start()
         self.cluster.advance(30)

@@ -77,7 +77,10 @@ class UnusedPeeringTests(TwoClusters):
             self.assertEqual(one.agent.server.store.tables.imported, {})
 
     def test_concurrentTokens(self) -> None:
-        """Requests for one name wait for each other, and so get one peering. Those for other names do not wait."""
+        """
+        Concurrent requests for peering tokens with the same peer name get the same peering. A request for another name
+        is proposed without waiting for them.
+        """
         leader = self.cluster.leader()
         tokens, log = leader.agent.server.context.peering, leader.agent.server.consensus
         calls = [tokens.generate_token(PeeringGenerateTokenRequest(peer_name=name)) for name in ("a", "a", "b", "a")]
@@ -147,7 +150,10 @@ class PeeringTests(TwoClusters):
         self.assertEqual(self.ask("server1", "GET", "imported-services"), [])
 
     def test_gateways(self) -> None:
-        """In the mesh, the way to a service is by the other cluster's gateways, as soon as there are any."""
+        """
+        An exported mesh service has no instances at the peer until the exporting cluster has a mesh gateway. Then the
+        peer sees the gateway's address, until the export ends.
+        """
         self.share()
         self.ask("server3", "PUT", "agent/service/register", {"Name": "web", "Port": 80, "Connect": {"Native": True}})
         path = "health/connect/web?peer=one&stale"
@@ -197,7 +203,10 @@ class PeeringTests(TwoClusters):
         self.assertEqual(self.seen(), [("server1", "passing")])
 
     def test_ended(self) -> None:
-        """The cluster that deletes the peering keeps nothing of it. The other one has it only as terminated."""
+        """
+        When the dialing cluster deletes the peering, its peering and imported services are gone. The other cluster
+        shows the peering as terminated until it deletes it too.
+        """
         self.share()
         self.ask("dc2-server1", "DELETE", "peering/one")
         self.cluster.advance(2)
@@ -237,7 +246,10 @@ class PeeringTests(TwoClusters):
         self.assertEqual(self.seen(), [("server1", "passing")])
 
     def test_endedByWhoIsCalled(self) -> None:
-        """The other way round."""
+        """
+        When the accepting cluster deletes the peering, the dialing cluster shows it as terminated and loses the
+        imported services.
+        """
         self.share()
         self.ask("server1", "DELETE", "peering/two")
         self.cluster.advance(2)
@@ -369,7 +381,10 @@ class ThroughGatewaysTests(TwoClusters):
         self.assertEqual(self.connections(), [1, 1])
 
     def test_refusedToken(self) -> None:
-        """A used token changes nothing, although the gateways were told its addresses for the attempt."""
+        """
+        Establishing a peering with an outdated token fails, and leaves the existing peering unchanged apart from its
+        index and stream status.
+        """
         token = self.ask("server2", "POST", "peering/token", {"PeerName": "two"})
         self.peer_through_gateways()
         before = self.ask("dc2-server1", "GET", "peering/one")
@@ -395,7 +410,10 @@ class ThroughGatewaysTests(TwoClusters):
             self.assertEqual(self.connections(), [1, 1])
 
     def test_noGateways(self) -> None:
-        """Without gateways there is no token, and the previous one stays valid. A peer keeps the addresses it has."""
+        """
+        If peering through mesh gateways is on but there is no gateway, no new token is issued. An earlier token still
+        works, with the servers' own addresses.
+        """
         token = self.ask("server2", "POST", "peering/token", {"PeerName": "two"})["PeeringToken"]
         self.switch(True, "server1", "dc2-server1")
         refused = self.cluster["client1"].ask("POST", "/v1/peering/token", {"PeerName": "two"})
@@ -419,7 +437,10 @@ class ThroughGatewaysTests(TwoClusters):
         self.assertStreams()
 
     def test_gatewayFails(self) -> None:
-        """The other gateway takes over on each side, before a check has noticed."""
+        """
+        If the mesh gateway in use fails on either side, the peering moves to the other gateway, although the health
+        checks still pass.
+        """
         self.peer_through_gateways()
         for side in (self.outbound, self.inbound):
             next(gateway for gateway in side if gateway.connections).fail()

@@ -24,7 +24,10 @@ def causes(diagnosis):
 class DiagnosisTests(ProbeTestCase):
     @slow
     def test_healthy(self):
-        """All probes succeed. Viewers at all agents share one barrier, which changes no table and wakes no query."""
+        """
+        In a healthy cluster all probes succeed. Concurrent diagnoses at all agents add only one Raft entry, which wakes
+        no blocking query.
+        """
         cluster = self.start(clients=1, configuration={"acl": ACL, "disable_coordinates": True})
         self.leader.ask("PUT", "/v1/kv/a", b"1", {"X-Consul-Token": ROOT})
         cluster.advance(2)
@@ -38,7 +41,10 @@ class DiagnosisTests(ProbeTestCase):
         self.assertEqual((self.last_index() - before, woken), (1, []))
 
     def test_traffic(self):
-        """A user's write and certificate are evidence, so nothing is committed or signed for the probes."""
+        """
+        After a recent certificate request, the probes C{commit}, C{store} and C{sign} take their result from that
+        traffic, and add no Raft entry.
+        """
         self.start(1)
         self.get(self.leader, "agent/connect/ca/leaf/web")
         self.patch(BuiltinCA, "vouch", refuse)
@@ -49,7 +55,10 @@ class DiagnosisTests(ProbeTestCase):
 
     @slow
     def test_hangingDisks(self):
-        """The first diagnosis of an idle cluster names each disk that hangs, and no server may fail then."""
+        """
+        The first diagnosis of an idle cluster names each follower whose disk hangs, with a failure tolerance of 0. The
+        commit probe fails only when two hang.
+        """
         cluster = self.start()
         for count, commit in ((1, "ok"), (2, "failed")):
             hung = self.followers[:count]
@@ -68,7 +77,10 @@ class DiagnosisTests(ProbeTestCase):
         self.assertEqual(causes(self.diagnosis(self.followers[0])), [("hanging-disk", [self.leader.name])])
 
     def test_oneBarrierWaits(self):
-        """While a barrier waits, no other one is appended. The finding keeps its start."""
+        """
+        While the leader's disk hangs, two diagnoses append only one barrier entry, and the failed probe keeps its start
+        time.
+        """
         self.start(1, configuration={"disable_coordinates": True})
         self.hang(self.leader)
         before = self.last_index()
@@ -76,7 +88,10 @@ class DiagnosisTests(ProbeTestCase):
         self.assertEqual((self.last_index() - before, second["State"], second["Since"]), (1, "failed", first["Since"]))
 
     def test_restore(self):
-        """No barrier gets between the steps of a restore."""
+        """
+        While a snapshot is being restored, the commit probe appends no entry and says that writes wait. The restore
+        succeeds.
+        """
         cluster = self.start(1, configuration={"disable_coordinates": True})
         archive = self.get(self.leader, "snapshot").body
         self.hang(self.leader)
@@ -106,7 +121,10 @@ class DiagnosisTests(ProbeTestCase):
             self.assertIn(f"{title}, as tried at server1: {error}", finding["Cause"])
 
     def test_olderLeader(self):
-        """If the leader cannot commit a barrier on request, its followers say so, and that is no finding."""
+        """
+        If the leader is too old to commit a barrier on request, a follower's commit probe has the state C{unknown}, and
+        there is no finding.
+        """
         self.start()
         self.patch(probes, "_BARRIER_RELEASE", (99, 0, 0))
         diagnosis = self.diagnosis(self.followers[0])
@@ -163,7 +181,10 @@ class ReadinessTests(ProbeTestCase):
         self.assertEqual(self.statuses("/readyz"), [200] * 3)
 
     def test_flood(self):
-        """Requests share one read, with any method. Rate limits and wrong tokens do not matter."""
+        """
+        Repeated requests for C{/livez} and C{/readyz} succeed despite rate limits and a wrong token, and cause at most
+        one read at the server.
+        """
         limits = {"rpc_rate": 0.01, "rpc_max_burst": 1, "request_limits": {"mode": "enforcing", "read_rate": 0.01}}
         cluster = self.start(1, 1, configuration={"acl": ACL, "limits": limits})
         client = cluster["client1"]

@@ -112,7 +112,10 @@ class PromotionTestCase(LoggingTestCase):
 @slow
 class BuiltinTests(PromotionTestCase):
     def test_lostPrimary(self):
-        """With three voters, a client agent and another secondary, and with changes of the leader at each step."""
+        """
+        After the loss of the primary datacenter, dc2 accepts global writes only once all three voters name it as
+        primary. Its new CA root becomes active only once dc3 names it too. Leaders change in between.
+        """
         self.begin({"dc1": 1, "dc2": 3, "dc3": 1}, clients=["dc2"], acl=acl(enable_token_replication=True))
         first, second, third = self.servers("dc2")
         client, other = self.cluster["dc2-client1"], self.cluster["dc3-server1"]
@@ -154,7 +157,10 @@ class BuiltinTests(PromotionTestCase):
         self.done(other, "GET", "config/service-defaults/web")
 
     def test_plannedMove(self):
-        """The old primary signs with its root until the new one is trusted, then with an intermediate certificate."""
+        """
+        In a planned move of the primary role, the old CA root stays active until the old primary names the new one.
+        Writes are then forwarded to the new primary, and the old root is dropped after about 290 hours.
+        """
         self.patch(ca, "CHECK_SECONDS", 10)
         self.begin()
         old, new = self.cluster["server1"], self.cluster["dc2-server1"]
@@ -196,7 +202,10 @@ class BuiltinTests(PromotionTestCase):
         self.done(server, "PUT", "config", ENTRY)
 
     def test_oldSettingReturns(self):
-        """One voter with the old setting does not undo writes when it leads. Then the old primary returns."""
+        """
+        After a promotion, a leader that restarts with the old C{primary_datacenter} keeps the new root and data. The
+        old primary can then return as a secondary and gets that data.
+        """
         self.begin({"dc1": 1, "dc2": 2})
         old, (first, second) = self.cluster["server1"], self.servers("dc2")
         self.lose()
@@ -270,7 +279,10 @@ def vault(intermediate, root=None):
 class VaultTests(PromotionTestCase):
     @slow
     def test_ownRoot(self):
-        """A planned move. The settings of the secondary have no root at first."""
+        """
+        With Vault, a promoted secondary reports that it lacks a root PKI path until its CA configuration is updated.
+        Its new root becomes active once the old primary follows.
+        """
         self.begin(connect={"dc1": vault("dc1", "root1"), "dc2": vault("dc2")})
         server = self.cluster["dc2-server1"]
         server.configuration["connect"] = vault("dc2", "root2")
@@ -284,7 +296,9 @@ class VaultTests(PromotionTestCase):
         self.assert_new_root()
 
     def test_leaderEndsWhileActivating(self):
-        """Vault has the intermediate certificate under the new root already, so the next leader does not wait again."""
+        """
+        If the server is killed while it activates the new root in Vault, that root is active right after its restart.
+        """
         self.begin(connect={"dc1": vault("dc1", "root1"), "dc2": vault("dc2", "root2")})
         server = self.cluster["dc2-server1"]
         self.lose()
@@ -323,7 +337,10 @@ class PrimaryDutiesTests(PromotionTestCase):
         self.assertFalse(self.done(server, "GET", "acl/replication")["Enabled"])
 
     def test_anonymousToken(self):
-        """Closing the bootstrap keeps its policies, and works although one of them is deleted."""
+        """
+        A promotion succeeds although the anonymous token links to a deleted policy, and the token keeps its other
+        policy.
+        """
         self.begin(acl=acl(enable_token_replication=True))
         server, path = self.cluster["dc2-server1"], "acl/token/00000000-0000-0000-0000-000000000002"
         ids = [self.done(server, "PUT", "acl/policy", {"Name": name})["ID"] for name in ("kept", "deleted")]

@@ -69,7 +69,10 @@ class EnvoysTests(SynchronousTestCase):
 
     @slow
     def test_told(self) -> None:
-        """First all resources are sent, then only changed ones."""
+        """
+        An Envoy first gets all its resources, and nothing while nothing changes. A new instance then sends only
+        endpoints, and an intention only listeners.
+        """
         envoy, _ = self.call("web-sidecar-proxy")
         self.assertEqual(envoy.received, [CLUSTER, ENDPOINT, CERTIFICATE, LISTENER, ROUTE])
         self.assertEqual([*envoy.has[LISTENER]], ["public_listener:0.0.0.0:21000", "api:127.0.0.1:9000"])
@@ -99,7 +102,7 @@ class EnvoysTests(SynchronousTestCase):
             self.assertIn("public_listener:0.0.0.0:21000", self.call("web-sidecar-proxy", agent)[0].has[LISTENER])
 
     def test_centrally(self) -> None:
-        """The proxy of a service follows the service's config entries."""
+        """A proxy's public listener changes from HTTP to TCP when the protocol in C{service-defaults} changes."""
         envoy, _ = self.call("api-sidecar-proxy", "server1")
         self.assertEqual(
             [one["name"] for one in self.filters(envoy)], ["envoy.filters.network.http_connection_manager"]
@@ -134,7 +137,10 @@ class EnvoysTests(SynchronousTestCase):
         self.assertEqual(len(instances["endpoints"][0]["lb_endpoints"]), 1)
 
     def test_deregistered(self) -> None:
-        """A sidecar on whose port nothing listens is deregistered after the configured time."""
+        """
+        With C{default_deregister_critical_service_after}, a sidecar on whose port nothing listens is deregistered after
+        that time. Without the setting it stays.
+        """
         connect = {"default_deregister_critical_service_after": "2m"}
         cluster = MemoryCluster(1, configuration={**PORTS, "connect": connect}).start()
         self.addCleanup(cluster.stop)
@@ -149,7 +155,10 @@ class EnvoysTests(SynchronousTestCase):
             self.assertEqual({*server.ask("GET", "/v1/agent/services").json()}, left)
 
     def test_updateRate(self) -> None:
-        """Many changes reach an Envoy in as many updates as the agent may send, and the last one always does."""
+        """
+        Ten changes in ten seconds reach an Envoy in at most seven updates with a limit of 0.5 a second, and in ten
+        without a limit. The last change always arrives.
+        """
         counts = []
         for rate in (0.5, -1):
             self.cluster = MemoryCluster(1, configuration={**PORTS, "xds": {"update_max_per_second": rate}}).start()
@@ -203,7 +212,10 @@ class EnvoysTests(SynchronousTestCase):
             self.assertEqual(silent.is_connected, is_connected)
 
     def test_registeredLater(self) -> None:
-        """An Envoy may be there before its registration."""
+        """
+        An Envoy that connects before its proxy is registered gets nothing at first, and its listeners after the
+        registration.
+        """
         envoy, _ = self.call("late-sidecar-proxy")
         self.assertEqual(envoy.received, [])
         self.register("client1", "late", 81)
@@ -229,7 +241,10 @@ class EnvoysTests(SynchronousTestCase):
             self.assertIn(f"api:127.0.0.1:{port}", envoy.has[LISTENER])
 
     def test_fault(self) -> None:
-        """An error of our own is logged once, with its traceback, and costs only its resource."""
+        """
+        An exception while encoding one Envoy resource is logged once with its traceback, and other resources are still
+        sent.
+        """
         encode = output.encode_resource
 
         def faulty(url: str, message: Any, **more: Any) -> Any:

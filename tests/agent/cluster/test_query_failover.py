@@ -12,7 +12,10 @@ class SilentTargetTests(FederationTestCase):
 
     @slow
     def test_twoSilent(self):
-        """The first queries are answered within two seconds, and later ones at once; the first choice returns."""
+        """
+        When two failover datacenters are silent, a prepared query is answered by DNS from the last one within 1.6
+        seconds. After the repair, the first choice answers again at once.
+        """
         cluster = self.build(1, datacenters=("dc1", "dc2", "dc3", "dc4"), enable_token_replication=True)
         self.start()
         client = cluster["dc2-client1"]

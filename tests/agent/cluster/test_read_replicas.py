@@ -53,7 +53,7 @@ class MembershipTests(ReplicaTestCase):
         self.assertEqual(self.findings(), {})
 
     def test_noTransfer(self) -> None:
-        """Leadership is not transferred to it."""
+        """A request to transfer the leadership to a read replica fails, and the leader stays."""
         replica, leader = self.add_replica(), self.leader
         response = leader.ask("POST", f"/v1/operator/raft/transfer-leader?id={replica.node_id}")
         self.assertEqual(response.status, 500)
@@ -72,8 +72,7 @@ class MembershipTests(ReplicaTestCase):
 
     def test_emptied(self) -> None:
         """
-        A replica that has lost its data, and learns the group's ID before it announces itself, keeps no other replica
-        out.
+        After one read replica has lost its data and joined again, another read replica can still join as a non-voter.
         """
         replica = self.add_replica()
         replica.kill()
@@ -121,7 +120,7 @@ class MembershipTests(ReplicaTestCase):
 
     @slow
     def test_leadingReplica(self) -> None:
-        """If it is elected before it has lost its vote, it transfers the leadership."""
+        """A server that restarts as a read replica and becomes the leader before its demotion still loses its vote."""
         server = self.follower
         with patch.object(raft_membership, "demotions", lambda health, settings: []):
             server.kill()
@@ -140,12 +139,18 @@ class LostVotersTests(ReplicaTestCase):
     """A replica outlives the voters that it knows."""
 
     def test_newCluster(self) -> None:
-        """Voters that start from nothing do not add it, since it would serve a mix of old and new data."""
+        """
+        Voters that were all rebuilt without data do not add the old cluster's read replica until it is rebuilt too. The
+        log says why.
+        """
         # The advice depends on whether the replica finds them before they have their ID.
         self.replace_voters(None, "separate clusters|never joins another cluster by itself")
 
     def test_newClusterWithoutID(self) -> None:
-        """If they have no group ID, they add it, and it refuses them."""
+        """
+        Rebuilt voters without a group ID add the old cluster's read replica, but it refuses them and advises an empty
+        data directory.
+        """
         self.patch(group_id, "SINCE", (99, 0, 0))
         self.replace_voters(False, "another, empty data directory")
 
@@ -207,7 +212,10 @@ class OlderServerTests(ReplicaTestCase):
     """Servers that do not announce the feature would promote a replica."""
 
     def test_waits(self) -> None:
-        """The replica is no server for the others until the last one is upgraded. Its log and the doctor say why."""
+        """
+        A read replica is not added to the Raft group until the last older server is upgraded. The log and the doctor
+        say why.
+        """
         older = self.follower
         restart_as_older(older)
         self.cluster.advance(3.0)
@@ -226,7 +234,10 @@ class OlderServerTests(ReplicaTestCase):
         self.assertIs(self.has_vote(replica), False)
 
     def test_olderLeaderLater(self) -> None:
-        """A leader that promotes every healthy non-voter does not promote it. It forwards its reads."""
+        """
+        An older leader that promotes every healthy non-voter does not promote a read replica. The replica forwards its
+        reads, and the doctor says so.
+        """
         replica, older = self.add_replica(), self.follower
         restart_as_older(older)
         self.cluster.advance(3.0)
@@ -318,7 +329,7 @@ class StartTests(SynchronousTestCase):
         self.assertEqual(replica.ask("PUT", "/v1/kv/a", "1").text, "true")
 
     def test_refused(self) -> None:
-        """The setting, by either name, is refused on a client agent and with bootstrap mode."""
+        """C{read_replica} and its alias C{non_voting_server} are refused on a client agent and in bootstrap mode."""
         for name in ("read_replica", "non_voting_server"):
             for keys in ({"server": False}, {"bootstrap": True}, {"bootstrap_expect": 1}):
                 agent = MemoryCluster(servers=0).add()

@@ -80,7 +80,10 @@ class EventTests(RestartCase):
         return self.ask(self.machine, "GET", "/v1/event/list")
 
     def test_crash_after_an_event(self):
-        """A handler may restart the agent at once."""
+        """
+        An agent that is killed right after handling a user event neither handles nor lists that event again after its
+        restart.
+        """
         self.start()
         self.cluster.advance(5)
         self.fire("restart the agent")
@@ -92,7 +95,7 @@ class EventTests(RestartCase):
         self.assertEqual((self.handled, self.events()), (["restart the agent"], []))
 
     def test_joined_by_another_agent(self):
-        """After it has left, it does not matter which side joins."""
+        """An agent that has left and is joined again by the server gets no old user events, but handles new ones."""
         self.start()
         self.fire("old")
         self.cluster.advance(10)
@@ -142,19 +145,28 @@ class FirstResultTests(RestartCase):
         return statuses
 
     def test_service_has_died(self):
-        """The first result counts at once."""
+        """
+        After a restart, the catalog keeps a check's old status until the first result, and is critical within three
+        seconds if that fails.
+        """
         self.start_with_web()
         self.status = CRITICAL
         self.assertEqual(self.statuses_after_restart(1, 3), [PASSING, CRITICAL])
 
     def test_service_hangs(self):
-        """Without a result, the check has its initial status after ten seconds."""
+        """
+        If a check's first run after a restart takes 20 seconds, the catalog keeps the old status for ten seconds, and
+        is then critical until the result arrives.
+        """
         self.start_with_web()
         self.check_seconds = 20
         self.assertEqual(self.statuses_after_restart(9.5, 10.2, 21), [PASSING, CRITICAL, PASSING])
 
     def test_service_has_moved(self):
-        """The status of an instance at another port is not kept."""
+        """
+        If a service restarts with another port, its check is critical until the first result, instead of keeping the
+        old status.
+        """
         self.start_with_web()
         self.web["port"] = 81
         self.assertEqual(self.statuses_after_restart(1, 3), [CRITICAL, PASSING])
@@ -169,7 +181,10 @@ class FirstResultTests(RestartCase):
         self.assertEqual(self.statuses_after_restart(1, 11), [CRITICAL, CRITICAL])
 
     def test_expired_ttl(self):
-        """A TTL check has only its stored state."""
+        """
+        A TTL check that has expired while the agent was down becomes critical in the catalog within a second after the
+        restart.
+        """
         self.start(services=[{"name": "web", "check": {"ttl": "2s"}}])
         self.put("check/pass/service:web")
         self.machine.wall_offset = 60
@@ -177,7 +192,10 @@ class FirstResultTests(RestartCase):
 
     @slow
     def test_rate(self):
-        """The first runs have a bounded rate, which is lower for programs. The second runs are spread."""
+        """
+        The first runs of 400 TCP checks and 60 script checks all begin within four seconds, at most 220 and 25 a
+        second. Fewer than 25 second runs begin in any second.
+        """
         counts = {"tcp": 400, "script": 60}
         started = self.cluster.clock.now
         self.start(checks=[{"name": f"{kind} {n}", **CHECKS[kind][0]} for kind in counts for n in range(counts[kind])])

@@ -46,8 +46,8 @@ class RestoredTests(SynchronousTestCase):
 
     def test_nodes(self) -> None:
         """
-        The nodes of this cluster are soon registered, and can have sessions. Those of another one are kept for a
-        minute, in which they may join.
+        After the restore of another cluster's snapshot, this cluster's agents can soon create sessions. A node that
+        only the snapshot has is removed after a minute.
         """
         _, other = self.start(clients=2, seed=2)
         cluster, server = self.start(clients=1)
@@ -62,7 +62,9 @@ class RestoredTests(SynchronousTestCase):
             cluster.advance(60)
 
     def test_services(self) -> None:
-        """Restored services that their agent does not know any more stay for a moment, so that they can be seen."""
+        """
+        A restored service that its agent no longer has is still in the catalog after two seconds, and gone after seven.
+        """
         cluster, server = self.start()
         server.ask("PUT", "/v1/agent/service/register", '{"Name": "old"}')
         cluster.advance(5)
@@ -149,25 +151,36 @@ class LostIndexTests(SynchronousTestCase):
         return result
 
     def test_indexes(self):
-        """Only an index between the result's and the restore's ends the wait."""
+        """
+        After a restore, a blocking query with the index of a lost write returns early. Queries with the key's current
+        index or a much higher one wait.
+        """
         self.start()
         lost = self.lose_write()
         self.assertEqual([self.waits(self.leader, one) for one in (self.index, lost, lost + 99)], [True, False, True])
 
     def test_later(self):
-        """After some minutes, that index waits too."""
+        """
+        C{AFTER_RESTORE_SECONDS} after a restore, a blocking query with the index of a lost write waits like any other.
+        """
         self.start()
         lost = self.lose_write()
         self.cluster.advance(AFTER_RESTORE_SECONDS + 1)
         self.assertTrue(self.waits(self.leader, lost))
 
     def test_missedWrite(self):
-        """A follower also ends the wait if it never had the lost write."""
+        """
+        After a restore, a blocking query with the index of a lost write returns early even at a follower that never had
+        that write.
+        """
         self.start(3)
         self.assertFalse(self.waits(self.follower, self.without_follower(self.lose_write)))
 
     def test_laterSnapshot(self):
-        """The wait also ends after a snapshot with higher indexes, such as one of another cluster."""
+        """
+        A blocking query with the index of a lost write also returns early after the restore of another cluster's
+        snapshot with higher indexes.
+        """
         self.start()
         for number in range(30):
             self.write(number)

@@ -30,7 +30,10 @@ class FollowerTests(ClusterTestCase):
         self.assertEqual(other.ask("PUT", "/v1/kv/a?cas=1", b"2").body, b"false")
 
     def test_same(self) -> None:
-        """The answers are the same at every agent."""
+        """
+        A follower returns the same body as the leader for catalog, health, UI and operator reads. For
+        C{operator/usage}, it has the same figures but its own C{LastContact}.
+        """
         one = self.others()[0]
         for path in (
             "catalog/nodes",
@@ -167,7 +170,10 @@ class FollowerTests(ClusterTestCase):
         self.assertEqual(self.cluster.result(waiting).value.value, b"1")
 
     def test_leaderFallsSilent(self) -> None:
-        """Gossip detects a machine that is suddenly gone long before the connection times out."""
+        """
+        If the leader falls silent, a write that was forwarded to it fails within 15 seconds, and a forwarded read
+        succeeds.
+        """
         one = self.others()[0]
         one.ask("PUT", "/v1/kv/a", b"1")
         self.leader().kill(silent=True)
@@ -202,7 +208,10 @@ class DatacenterTests(ClusterTestCase):
 
     @slow
     def test_asked(self) -> None:
-        """Each datacenter is reached through the other, and both are listed."""
+        """
+        A request with C{?dc=dc2} is carried out only in dc2, and fails once dc2 is down. Each datacenter lists both,
+        with itself first.
+        """
         self.begin("dc1", "dc2")
         here, there = self.others("dc1")[0], self.others("dc2")[0]
         agent: Any = here.agent

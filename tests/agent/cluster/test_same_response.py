@@ -30,7 +30,7 @@ class SameResponseTests(SampleTestCase):
     """Two datacenters with TLS, gossip encryption and default deny."""
 
     def test_everyRouteHasSample(self) -> None:
-        """A new route needs a sample in L{tests.api.route_samples}."""
+        """Each method of each route has a sample in L{tests.api.route_samples}."""
         api = APIDispatcher(None, settings(), ROUTES_WITH_ACL)
         routes = {route.path.decode(): route.methods for route in ROUTES_WITH_ACL}
         missing = {(path, method) for path, methods in routes.items() for method in methods}
@@ -69,7 +69,7 @@ class SameResponseTests(SampleTestCase):
         self.assertEqual(len(differences), 0, "\n".join(differences))
 
     def test_withoutTokenReplication(self) -> None:
-        """A datacenter that has no tokens forwards requests about them, and about the auth methods of others."""
+        """Without token replication, the ACL routes still give the same responses at the agents of both datacenters."""
         self.start(replicates_tokens=False, far_client=True)
         samples = [sample for sample in SAMPLES if "acl/" in sample.target and sample.target != "acl/logout"]
         differences = [line for sample in samples for line in self.differences(sample, self.limited)]
@@ -101,7 +101,10 @@ class SameResponseTests(SampleTestCase):
         self.assertEqual([bool(number) for number in told.values()], [True, False, False])
 
     def test_notFoundHasIndex(self) -> None:
-        """A client that accepts gzip can wait for what is missing."""
+        """
+        A response with status 404 for a missing object has an index through a client agent, so that a blocking query
+        can wait for the object.
+        """
         self.start()
         for sample in SAMPLES:
             if sample.status == 404 and sample.scope is Scope.FEDERATION:
@@ -178,7 +181,10 @@ class SameResponseTests(SampleTestCase):
                 self.assertNotIn("NearClient", response.text)
 
     def test_unknownToken(self) -> None:
-        """A secondary datacenter, which is never bootstrapped itself, does not ask for that."""
+        """
+        An unknown token gets status 403 and "ACL not found" at every agent, also in a secondary datacenter, where ACLs
+        are never bootstrapped.
+        """
         self.start()
         for agent in self.agents:
             response = self.send(agent, ("GET", "kv/a", b""), "unknown")

@@ -40,7 +40,10 @@ class NewSecondaryTests(FederationTestCase):
 
     @slow
     def test_asksPrimary(self):
-        """Global tokens work at all agents, others do not. After the first replication, the caches no longer count."""
+        """
+        Before its first replication, dc2 accepts the primary's global tokens and refuses local, invented and empty
+        ones. After the replication, a deleted token is refused although it was cached.
+        """
         kept, revoked = self.token(), self.token()
         for token in (kept, revoked):
             self.assertEqual(self.statuses(token), [ALLOWED] * 3)
@@ -56,7 +59,10 @@ class NewSecondaryTests(FederationTestCase):
         self.assertEqual(self.statuses(revoked, "agent/self"), [DENIED] * 3)
 
     def test_duringFirstReplication(self):
-        """No token is refused while the first replication has written only some of its batches."""
+        """
+        By the time the first replication has stored the anonymous token, it has stored all other tokens too, even in
+        batches of one.
+        """
         self.patch(replication, "BATCH", 1)
         tokens = [self.token() for _ in range(6)]
         self.set_replication_token()
@@ -66,7 +72,7 @@ class NewSecondaryTests(FederationTestCase):
         self.assertEqual([token for token in tokens if token["SecretID"] not in stored], [])
 
     def test_oldestFirst(self):
-        """An interrupted replication lacks no token that is older than one it has. A former primary would delete it."""
+        """Replication stores tokens in the order of their creation, so an interrupted run lacks only newer ones."""
         self.patch(replication, "BATCH", 1)
         secrets = [self.token()["SecretID"] for _ in range(6)]
         self.set_replication_token()
@@ -146,14 +152,19 @@ class WriteTests(FederationTestCase):
         self.assertFalse(is_allowed())
 
     def test_withReplication(self):
-        """Each change is in effect when its response arrives: at the leader, a follower and a client agent."""
+        """
+        With token replication, each change of ACLs, config entries or intentions through an agent of dc2 is in effect
+        there when its response arrives.
+        """
         self.begin(enable_token_replication=True)
         for agent in self.agents_of("dc2"):
             self.check_acls(agent)
             self.check_entries(agent)
 
     def test_withoutReplication(self):
-        """The servers do not keep a changed token for C{token_ttl}."""
+        """
+        Without token replication, each ACL change through an agent of dc2 is in effect there when its response arrives.
+        """
         self.begin()
         for agent in self.agents_of("dc2"):
             self.check_acls(agent)
@@ -168,7 +179,10 @@ class WriteTests(FederationTestCase):
         self.assertTrue(WAIT_SECONDS < seconds < WAIT_SECONDS + 0.3, seconds)
 
     def test_everyWrite(self):
-        """Each method that runs only in the primary datacenter waits, if clients use what it writes."""
+        """
+        Every method that runs only in the primary datacenter is listed in C{REPLICATED_WRITES}, except for validation
+        and federation states. The list has no unknown methods.
+        """
         in_primary = {name for name, method in METHODS.items() if method.rule is Rule.PRIMARY}
         self.assertEqual(in_primary - REPLICATED_WRITES.keys(), {"ConfigEntry.Validate", "FederationState.Apply"})
         self.assertEqual(REPLICATED_WRITES.keys() - METHODS.keys(), set())

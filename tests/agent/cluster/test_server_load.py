@@ -24,7 +24,10 @@ def finds_load(cluster, agent, datacenter=""):
 class ReportTests(SecuredDatacentersTestCase):
     @slow
     def test_way(self):
-        """A client agent learns the load of the leader through a follower, and only that on its request's way."""
+        """
+        A client agent learns through a follower that a datacenter's leader is busy, and does not take that for load in
+        the other datacenter.
+        """
         cluster = self.federate(2, servers=3, clients=1)
         self.wait_for_links("dc1", "dc2")
         client = cluster["client1"]
@@ -41,7 +44,7 @@ class ReportTests(SecuredDatacentersTestCase):
         self.assertEqual([finds_load(cluster, client, name) for name in ("", "dc2", "nowhere")], [False] * 3)
 
     def test_olderServer(self):
-        """A server that does not announce the method is not asked."""
+        """A client agent does not call C{Status.Load} at a server that does not announce it, and so finds no load."""
         self.patch(tags, "FEATURES", tuple(name for name in tags.FEATURES if name != LOAD_REPORTS))
         with MemoryCluster(1, 1) as cluster:
             make_busy(cluster["server1"])
@@ -80,26 +83,37 @@ class FarDatacenterTests(SynchronousTestCase):
         self.assertEqual((all(first), later), (False, [True] * 80))
 
     def test_idleReads(self):
-        """Reads work at once after the pause, and nobody is blamed."""
+        """
+        At an idle agent, reads for a far datacenter succeed again as soon as its server's pause ends, and no overload
+        is counted.
+        """
         self.assertRecovers(self.read, 0)
         self.assertEqual(overload_of(self.near), 0)
 
     @slow
     def test_busyReads(self):
-        """In a busy agent the pause starts the pressure, which ends although the traffic and the load go on."""
+        """
+        At a busy agent, a pause of the far server counts as overload, but all reads succeed again ten seconds after it.
+        """
         make_busy(self.near)
         self.assertRecovers(self.read, 10)
         self.assertGreater(overload_of(self.near), 0)
 
     def test_idleQueries(self):
-        """Queries get answers as soon as the waiting ones have theirs, and nobody is blamed."""
+        """
+        At an idle agent, DNS queries for a far datacenter are answered again half a second after its server's pause,
+        and no overload is counted.
+        """
         self.lower_dns_bounds()
         self.assertRecovers(self.look_up, 0.5)
         self.assertEqual(overload_of(self.near), 0)
 
     @slow
     def test_busyQueries(self):
-        """In a busy agent the pause starts the lower bound, which ends although the traffic and the load go on."""
+        """
+        At a busy agent, a pause of the far server counts as overload, but all DNS queries are answered again after
+        C{FLOODING_SECONDS}.
+        """
         self.lower_dns_bounds()
         make_busy(self.near)
         self.assertRecovers(self.look_up, pending_queries.FLOODING_SECONDS + 0.5)
