@@ -18,7 +18,7 @@ from txconsul.cli import completion
 
 class EnvTests(EnvTestCase):
     def test_fish(self):
-        """The fish shell reads the printed environment settings correctly, with and without C{-shell=fish}."""
+        """Directory names with special characters reach the fish shell unchanged, with and without C{-shell=fish}."""
         needs("fish")
         self.assert_quoted("fish", more=())
         self.assert_quoted("fish", ["-shell=fish"], more=())

@@ -46,7 +46,10 @@ class CopiedKeysTests(MovingTestCase):
         self.cluster.advance(8)
 
     def test_rebuilt(self):
-        """The copies stay while the source is an empty secondary, until the confirmation."""
+        """
+        When the source datacenter is rebuilt empty, key replication pauses and keeps the copies, until an operator
+        confirms the new source.
+        """
         self.rebuild()
         self.assertEqual((self.has("kv/g/a"), self.paused()), (True, ["dc1"]))
         self.put(self.secondary, f"{CONFIRM}?source=dc1")
@@ -61,7 +64,10 @@ class CopiedKeysTests(MovingTestCase):
         self.cluster.until(lambda: not self.has("kv/g/a"), 10)
 
     def test_sameCluster(self):
-        """The deletions of the same cluster are copied in each of its roles."""
+        """
+        A key that is deleted at the source is deleted in the copy without a pause, whichever of the two datacenters is
+        the primary.
+        """
         for primary in ("dc2", "dc1"):
             self.secondary.kill()
             self.set_primary(primary, self.primary)
@@ -110,14 +116,20 @@ class ReturningSourceTests(MovingTestCase):
         self.assertNotIn("keys-from-old-primary", self.actions())
 
     def test_paused(self):
-        """The writes stay, also after a restart."""
+        """
+        Keys that were written in the promoted datacenter stay when the old source returns, also after a restart.
+        Replication pauses, and the log counts the keys that it would lose.
+        """
         self.write_and_return()
         self.set_primary("dc2", self.secondary)
         self.assertEqual((self.values(), self.paused()), ({"g/a": "2", "g/new": "2"}, ["dc1"]))
         self.assertTrue(self.lines('dc2 would lose 2 of its keys below "g/". To keep these writes, remove'))
 
     def test_confirmed(self):
-        """The confirmation lists the writes, and gives them up."""
+        """
+        C{confirm-primary} lists the keys that were written since the promotion; with C{-yes}, the source's keys replace
+        them.
+        """
         self.write_and_return()
         command = ("operator", "datacenter", "confirm-primary", "-source=dc1")
         self.assertRegex(self.command(*command).out.decode(), '(?s)since the promotion.*"g/new".*overwrites.*"g/a"')
@@ -132,7 +144,10 @@ class ReturningSourceTests(MovingTestCase):
         self.cluster.until(lambda: self.has("kv/g/late"), 20)
 
     def test_otherWrites(self):
-        """Writes that nothing would undo cause no pause."""
+        """
+        Replication does not pause for local writes outside the replicated prefix, or for ones that equal the source's
+        value.
+        """
         self.put(self.secondary, "kv/own", "2")
         self.put(self.secondary, "kv/g/late", "1")
         self.set_primary("dc2", self.primary)
@@ -167,7 +182,7 @@ class BrokenRuleTests(MovingTestCase):
         self.put(self.primary, "kv/g/late", "1")
 
     def test_otherRule(self):
-        """The other rule works when dc1 returns."""
+        """Although one key replication rule is broken, the other copies keys again when dc1 returns."""
         self.let_source_return()
         self.cluster.until(lambda: self.has("kv/g/late"), 20)
 
@@ -193,7 +208,10 @@ class LocalTokenTests(SourceTestCase):
         self.put(self.secondary, "agent/token/replication", {"Token": secret})
 
     def test_reported(self):
-        """The copies stay, and the log and the doctor name the cause."""
+        """
+        With a local token as the replication token, the copied config entries and keys stay, and the log and the doctor
+        say that the token is local.
+        """
         self.cluster.advance(70)
         self.assertTrue(self.has("config/service-defaults/web") and self.has("kv/g/a"))
         for subject in ("config entries", 'keys below "g/"'):
@@ -318,7 +336,7 @@ class ExportsTests(MovingTestCase):
         self.set_primary("dc2", self.secondary, self.primary)
 
     def test_narrowed(self):
-        """Each change may remove exports, and none may add one."""
+        """A demoted datacenter accepts a change of its exported services only if it adds no export."""
         self.demote(exports(all="w", web="ew"))
         for entry, is_accepted in (
             (exports(all="ew"), False),

@@ -104,7 +104,7 @@ class AutopilotTests(SynchronousTestCase):
         self.assertEqual(autopilot.last_index("b"), UP_TO_DATE.last_index)
 
     def test_stableSince(self) -> None:
-        """The time of the last change is that of the wall clock."""
+        """Servers that have stayed healthy report the wall-clock time of autopilot's start as C{stable_since}."""
         autopilot = self.make(Raft("ab"), Gossip("ab"))
         self.pass_(60)
         since = [unpack_time(one.stable_since) / SECOND for one in autopilot.reply().servers or ()]
@@ -112,8 +112,8 @@ class AutopilotTests(SynchronousTestCase):
 
     def test_silent(self) -> None:
         """
-        A server without a response keeps its last statistics, gets no second request at the same time, and counts again
-        when it responds.
+        A server that does not answer autopilot counts as unhealthy and gets no second request. It is healthy again once
+        it answers.
         """
         gossip = Gossip("ab")
         del gossip.answers["b"]
@@ -129,7 +129,10 @@ class AutopilotTests(SynchronousTestCase):
         self.assertTrue(autopilot.reply().healthy)
 
     def test_quietLeader(self) -> None:
-        """The threshold for the last contact is added to the interval of heartbeats."""
+        """
+        With one second between heartbeats, a server whose last contact was 1.1 seconds ago is healthy, and one at 1.3
+        seconds is not.
+        """
         gossip = Gossip("ab")
         autopilot = self.make(Raft("ab"), gossip, silence=1.0)
         for contact, well in ((1.1, True), (1.3, False)):
@@ -145,7 +148,10 @@ class AutopilotTests(SynchronousTestCase):
         self.assertEqual(raft.servers["b"], Suffrage.VOTER)
 
     def test_removed(self) -> None:
-        """A server that is missing in gossip is removed; a failed one is also removed from gossip."""
+        """
+        Autopilot removes a server that gossip does not know from Raft, and forces a failed one to leave the gossip
+        pool.
+        """
         raft, gossip = Raft("abcde"), Gossip("abcd")
         gossip.known["d"] = gossip.known["d"]._replace(status=NodeStatus.FAILED)
         self.make(raft, gossip)
@@ -202,7 +208,7 @@ class AutopilotTests(SynchronousTestCase):
         self.assertNotIn("b", raft.servers)
 
     def test_stopped(self) -> None:
-        """A stopped server sends no more requests."""
+        """A stopped autopilot leaves no timers and reports no servers."""
         gossip = Gossip("ab")
         del gossip.answers["b"]
         autopilot = self.make(Raft("ab"), gossip)

@@ -18,7 +18,10 @@ WEB, DB = "config/service-defaults/web", "config/service-intentions/db"
 
 class ListTests(SynchronousTestCase):
     def test_extends(self):
-        """Only a longer list with the same start is newer. One with an unrecorded start may be."""
+        """
+        C{extends} is true for a longer list with the same start, and false for an equal, shorter or different one. It
+        is C{None} if the other list is empty or its start was assigned later.
+        """
         for other, expected in (
             ("o a b", True),
             ("o a", False),
@@ -31,7 +34,7 @@ class ListTests(SynchronousTestCase):
             self.assertIs(extends(tuple(other.split()), ("o", "a")), expected, other)
 
     def test_ownUnknown(self):
-        """No list is newer or older than an unknown one."""
+        """C{extends} returns C{None} if the datacenter's own list is empty."""
         self.assertIsNone(extends(("o",), ()))
 
     def test_sameUnrecordedStart(self):
@@ -158,12 +161,12 @@ class NewPrimaryTests(SourceTestCase):
         self.assert_pauses_for_empty_primary(**NO_MESH)
 
     def test_emptyPrimaryWithoutList(self):
-        """Without a list, its other roots show it."""
+        """Replication pauses for an empty primary that reports no list of promotions but has different CA roots."""
         self.without_lists()
         self.assert_pauses_for_empty_primary()
 
     def test_refusedToken(self):
-        """A new primary is not accepted because it refuses to show its list."""
+        """Replication pauses for a wiped new primary that refuses the replication token."""
         _, two, three = self.begin(3, acl=acl(enable_token_replication=True), **NO_MESH)
         three.configuration |= {"primary_datacenter": "dc3", "acl": acl(tokens={})}
         self.wipe(three, same_id=True)

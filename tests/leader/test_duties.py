@@ -90,7 +90,7 @@ class SessionTTLTests(SynchronousTestCase):
         self.assertFalse(self.lives(made))
 
     def test_refusedForLong(self) -> None:
-        """The attempts do not end, or the session would hold its locks until the next election."""
+        """A session's expiry is retried through 5,000 seconds of a full disk, and succeeds once there is space."""
         made = self.create("10s")
         self.served.consensus.refused = DiskFull()
         for _ in range(50):
@@ -110,7 +110,7 @@ class SessionTTLTests(SynchronousTestCase):
         self.assertFalse(any(self.lives(one) for one in made))
 
     def test_destroyed(self) -> None:
-        """The timer of a destroyed session, or of a removed node, has no effect."""
+        """The timer of a destroyed session proposes nothing when its time comes."""
         made = self.create("10s")
         end = SessionRequest(datacenter="dc1", op="destroy", session=Session(id=made))
         self.successResultOf(self.served.call("Session.Apply", end))
@@ -218,6 +218,6 @@ class FirstEntriesTests(SynchronousTestCase):
         self.assertEqual(self.served.store.config_entries.index, index)
 
     def test_refused(self) -> None:
-        """An invalid entry is logged, and the others are still written."""
+        """If one of the initial config entries is invalid, the valid one after it is still written."""
         self.entries = [self.entries[2], self.entries[0]]
         self.assertEqual(self.lead(), ["mesh"])

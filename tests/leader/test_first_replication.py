@@ -20,7 +20,10 @@ REPLICATED = {"acl": acl(enable_token_replication=True)}
 
 class ProofTests(SynchronousTestCase):
     def test_federated(self):
-        """The anonymous token is a proof, and so is a root within one trust domain."""
+        """
+        Two cluster identities count as once federated if they have the same ACL identity, or share both a trust domain
+        and a root. Two empty identities do not.
+        """
         own = ClusterIdentity("1", "t", ("r",))
         for other, expected in (
             (ClusterIdentity("1"), True),
@@ -76,7 +79,10 @@ class JoiningTestCase(SourceTestCase):
 @slow
 class FirstPauseTests(JoiningTestCase):
     def test_losses(self):
-        """Each kind of loss pauses by itself, and is counted."""
+        """
+        When a datacenter first gets a primary, a single config entry, key, root, role or token that it would lose
+        pauses replication. The log names the kind and the count.
+        """
         service = {"Service": "web", "Port": 1, "Connect": {"Native": True}}
         native = {"Node": "n", "Address": "10.0.0.9", "Service": service}
         for configuration, path, body, subject in (
@@ -142,21 +148,26 @@ class FirstPauseTests(JoiningTestCase):
             self.assertNotIn("restore", text.lower())
 
     def test_noReplicationToken(self):
-        """What cannot be compared counts as lost."""
+        """
+        Without a replication token, the log reports a local ACL policy as possibly lost, since it cannot be compared.
+        """
         self.start_apart(acl=acl(tokens={"initial_management": ROOT}))
         self.put(self.secondary, "acl/policy", {"Name": "mine"})
         self.set_primary("dc1")
         self.assertTrue(self.lines("up to 1 of its ACL policies (they cannot be compared"))
 
     def test_signs(self):
-        """The mesh gets certificates during the pause."""
+        """A secondary datacenter still issues mesh certificates while its first replication is paused."""
         self.start_apart()
         self.put(self.secondary, "config", DENY)
         self.set_primary("dc1")
         self.assertEqual((self.paused(), self.has("agent/connect/ca/leaf/web")), (["dc1"], True))
 
     def test_settingRemoved(self):
-        """Without the setting, the datacenter is its own primary again."""
+        """
+        After C{primary_datacenter} is set and removed again, the datacenter accepts ACL writes, and its own token still
+        works.
+        """
         for mesh in ({}, NO_MESH):
             self.start_apart(acl=acl(), **mesh)
             secret = self.own_token()

@@ -84,11 +84,14 @@ class HandOverTests(SynchronousTestCase):
         self.assertEqual([Leader(4).hands_over(2), Leader(5).hands_over(3), Leader(300).hands_over(298)], [False] * 3)
 
     def test_failedEarlier(self):
-        """Members that had failed before do not count."""
+        """A leader that reaches three of five members stays, although 20 further members had failed earlier."""
         self.assertFalse(Leader(5, failed_earlier=20).hands_over(3))
 
     def test_unknownSite(self):
-        """If gossip does not know the followers, the nodes of the catalog count."""
+        """
+        A leader that reaches its three gossip members hands over if the catalog has 20 more nodes that gossip does not
+        know.
+        """
         self.assertTrue(Leader(3, unknown=20).hands_over(3))
 
 
@@ -114,33 +117,41 @@ class QuorumTestCase(SynchronousTestCase):
 
 class TrustTests(QuorumTestCase):
     def test_withoutQuorum(self):
-        """Trust ends with the quorum, before that is an outage."""
+        """The leader stops trusting its gossip as soon as it misses both other voters."""
         self.miss("bc", 0)
         self.assertFalse(self.quorum.is_trusted())
 
     def test_missedByFollowers(self):
+        """The leader does not trust its gossip if both followers report it as missing in theirs."""
         for id in "bc":
             self.report(id, missing_in_gossip=("a",))
         self.assertFalse(self.quorum.is_trusted())
 
     def test_missesItself(self):
-        """The leader counts for its own quorum, also while it leaves the pool."""
+        """The leader still trusts its gossip if that misses the leader itself and one of the two followers."""
         self.miss("ab", 0)
         self.assertTrue(self.quorum.is_trusted())
 
     def test_nonvotersDoNotCount(self):
+        """
+        The leader does not trust its gossip while it misses both other voters, even with two non-voters in the group.
+        """
         nonvoters = [Server(id=id, address=id, suffrage=Suffrage.NONVOTER) for id in "de"]
         self.leader.configuration = Configuration(servers=(*Leader.configuration.servers, *nonvoters))
         self.miss("bc", 0)
         self.assertFalse(self.quorum.is_trusted())
 
     def test_afterShortFault(self):
+        """The leader trusts its gossip again at once if the voters were missing for less than C{OUTAGE_SECONDS}."""
         self.miss("bc", OUTAGE_SECONDS - 1)
         self.miss("", 0)
         self.assertTrue(self.quorum.is_trusted())
 
     def test_afterOutage(self):
-        """The other members get time to return."""
+        """
+        After the voters were missing for C{OUTAGE_SECONDS}, the leader trusts its gossip again only C{RECOVERY_SECONDS}
+        after their return.
+        """
         self.miss("bc", OUTAGE_SECONDS)
         self.miss("", RECOVERY_SECONDS - 1)
         self.assertFalse(self.quorum.is_trusted())
@@ -161,16 +172,29 @@ class ClientTrustTests(QuorumTestCase):
         return self.quorum.is_trusted_about_clients()
 
     def test_half(self):
+        """
+        A leader that misses the other voters trusts its gossip about client agents if it reaches half of the pool.
+        """
         self.assertTrue(self.trusts_after(8, reached=4))
 
     def test_lessThanHalf(self):
+        """
+        A leader that reaches less than half of the pool does not trust its gossip about client agents, even after a
+        minute.
+        """
         self.assertFalse(self.trusts_after(60, reached=3))
 
     def test_beforeDecision(self):
+        """
+        A leader that has missed the other voters for only C{OUTAGE_SECONDS} does not yet trust its gossip about client
+        agents.
+        """
         self.assertFalse(self.trusts_after(OUTAGE_SECONDS, reached=7))
 
     def test_losesTheRest(self):
-        """Trust ends before the older samples allow a handover."""
+        """
+        A leader stops trusting its gossip about client agents within two checks after it no longer reaches any member.
+        """
         self.trusts_after(8, reached=7)
         self.assertFalse(self.trusts_after(2 * CHECK_SECONDS, reached=0))
 
@@ -191,6 +215,7 @@ class SuccessorTests(QuorumTestCase):
         return transfer and transfer.id
 
     def test_pauseBetweenAttempts(self):
+        """After the leader has chosen a successor, it chooses none again until C{HAND_OVER_SECONDS} have passed."""
         self.assertEqual([*map(self.successor, (OUTAGE_SECONDS, HAND_OVER_SECONDS - 1, 1))], ["b", None, "b"])
 
     def test_consulComesLast(self):
@@ -199,25 +224,31 @@ class SuccessorTests(QuorumTestCase):
         self.assertEqual(self.successor(), "c")
 
     def test_earlierTerm(self):
+        """A follower that reports an earlier Raft term is not chosen as the successor."""
         self.report("b", last_term=0)
         self.assertEqual(self.successor(), "c")
 
     def test_frozen(self):
+        """A follower that reports itself as frozen is not chosen as the successor."""
         self.report("b", is_frozen=True)
         self.assertEqual(self.successor(), "c")
 
     def test_readReplica(self):
+        """A read replica is not chosen as the successor."""
         self.servers["b"].known = self.servers["b"].known._replace(read_replica=True)
         self.assertEqual(self.successor(), "c")
 
     def test_nonvoter(self):
+        """A server without a vote is not chosen as the successor."""
         self.servers["b"].is_voter = False
         self.assertEqual(self.successor(), "c")
 
     def test_silent(self):
+        """A follower whose last report is old is not chosen as the successor."""
         self.servers["b"].reported_at = 0.0
         self.assertEqual(self.successor(), "c")
 
     def test_gossipFailsEverywhere(self):
+        """No successor is chosen if a follower reports that its own gossip also misses both other servers."""
         self.report("b", missing_in_gossip=("a", "c"))
         self.assertIsNone(self.successor())

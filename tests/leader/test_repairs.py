@@ -73,13 +73,16 @@ class ProtocolTests(RepairsTestCase):
         return self.store.config_entries.get("proxy-defaults", "global")
 
     def test_repaired(self) -> None:
-        """The entry gets its protocol, and a hash by which Consul's secondaries notice that."""
+        """The repair sets the missing C{protocol} field of the config entry, and updates the entry's hash."""
         add_default_protocol(self.store)
         self.assertEqual(finish(apply_repairs(self.store)), [])
         self.assertEqual((self.entry().protocol, self.entry().hash), ("http", go_hash(self.entry())))
 
     def test_invalidNeighbour(self) -> None:
-        """Another entry that is invalid does not prevent it, unless a server knows no write without validation."""
+        """
+        Beside an invalid config entry, the protocol repair fails if it must be validated, and succeeds if validation
+        may be skipped.
+        """
         add_default_protocol(self.store)
         self.break_chain("web")
         (repair,) = self.commands(may_skip=False)
@@ -88,7 +91,7 @@ class ProtocolTests(RepairsTestCase):
         self.assertEqual(self.entry().protocol, "http")
 
     def test_newerWrite(self) -> None:
-        """A write that comes between the search and the command stays."""
+        """A repair is refused if its entry was changed after the repair was prepared, so the newer protocol stays."""
         add_default_protocol(self.store)
         (repair,) = self.commands()
         self.write(replace(self.entry(), config={"protocol": "grpc"}))
@@ -121,7 +124,10 @@ class IntentionTests(RepairsTestCase):
         return [(one.source_name, one.action) for one in self.store.intentions.for_destination(destination)]
 
     def test_decisions(self) -> None:
-        """Of any two intentions the same one decides as before: after the restore, and after each command."""
+        """
+        For every pair of an allowing and a denying old-format intention, decisions follow the old rules after the
+        restore and after each repair command. No old intention remains at the end.
+        """
         pairs = [f"{source} {to}" for source in ("web", "*", "*/*") for to in ("db", "*", "*/*")]
         for first, second in combinations(pairs, 2):
             intentions = (f"{first} allow", f"{second} deny")
@@ -193,7 +199,10 @@ class IntentionTests(RepairsTestCase):
         self.assertEqual(self.sources("db"), [("web", "deny")])
 
     def test_commandsIgnoreThem(self) -> None:
-        """Commands change the state as on a server that cannot read the old intentions."""
+        """
+        An upsert of an intention creates an entry with only its own source, without the old-format intentions of that
+        destination.
+        """
         self.load("web db deny")
         fact = SystemMetadataEntry(key="intention-format", value="config-entry")
         self.it.apply(Command.SYSTEM_METADATA, SystemMetadataRequest(op="upsert", entry=fact))
@@ -243,7 +252,10 @@ class SecondaryTests(RepairsTestCase):
         self.assertEqual(served.consensus.proposed, [])
 
     def test_replacedToken(self) -> None:
-        """A list says nothing if the replication token was replaced since its request."""
+        """
+        A secondary does not count its intentions as fully copied if the replication token was replaced during the
+        request.
+        """
         self.restore()
         self.patch(config_entry_replication.RoundToken, "is_replaced", lambda token: True)
         self.assertFalse(self.is_copied(left=[], hidden=False, omission="", copied=7, token="", is_readable=True))
@@ -270,7 +282,10 @@ class AuthorityTests(RepairsTestCase):
         return {state.private_key: id for id, state in self.store.tables.ca_builtin.rows.items()}
 
     def test_moved(self) -> None:
-        """A key with any old ID gets today's, also if an earlier leader has only copied it."""
+        """
+        A CA key that is stored under an old ID is moved to the current ID, also if an earlier leader has already copied
+        it.
+        """
         today = state_id(AuthoritySettings(), True)
         for id, is_copied in product(OLD_KEY_IDS, (False, True)):
             self.setUp()
@@ -282,7 +297,7 @@ class AuthorityTests(RepairsTestCase):
             self.assertEqual(self.keys(), {"key": today})
 
     def test_otherKey(self) -> None:
-        """A key that has today's ID is not replaced, and another one is not deleted."""
+        """No repair is made if the CA has different keys under the current ID and under an old one."""
         self.add_keys(old=OLD_KEY_IDS[0], new=state_id(AuthoritySettings(), True))
         self.assertEqual([*self.commands()], [])
 
@@ -310,7 +325,9 @@ class TokenTests(RepairsTestCase):
         self.assertEqual(self.store.tables.acl.tokens.rows, {})
 
     def test_lostRules(self) -> None:
-        """A token with rules of its own is named, until it has a policy."""
+        """
+        C{tokens_with_lost_rules} lists a restored legacy token that had its own rules, until the token gets a policy.
+        """
         records: list[object] = [{"LastIndex": 1}]
         for number, rules in enumerate(('key "" { policy = "deny" }', "")):
             token = {"AccessorID": intention_id(number), "SecretID": f"{number}", "Type": "client", "Rules": rules}
@@ -351,7 +368,7 @@ class CatalogTests(RepairsTestCase):
             self.assertEqual(shown[tag].address, self.store.virtual_ips.of_service(name))
 
     def test_releasedAddress(self) -> None:
-        """A proxy that stays when its service is deregistered shows a released address. That is no old data."""
+        """No repair is made for a proxy that still shows the virtual address of its deregistered service."""
         self.it.switch_virtual_ips_on()
         self.register("web")
         self.register("proxy", kind="connect-proxy", proxy=ConnectProxyConfig(destination_service_name="web"))

@@ -235,7 +235,7 @@ class ReplicatorTests(SynchronousTestCase):
             self.same()
 
     def test_oneAfterAnother(self) -> None:
-        """A client that waits for the replication of each write is never slowed down."""
+        """Each of 20 consecutive writes is replicated within 0.06 seconds."""
         self.write(HTTP)
         self.follow(ReplicatedConfigEntries(self.here.context))
         for number in range(20):
@@ -244,7 +244,10 @@ class ReplicatorTests(SynchronousTestCase):
             self.same()
 
     def test_quickChanges(self) -> None:
-        """Changes in quick succession share rounds, and so do writes that change nothing here. None waits a second."""
+        """
+        Two hundred writes within two seconds cause fewer than twelve requests to the primary, and a further write is
+        still replicated within a second.
+        """
         exported = {"Kind": "exported-services", "Name": "default"}
         for entry_for in (
             lambda number: HTTP | {"Name": f"web{number % 20}", "Meta": {"number": str(number)}},
@@ -262,7 +265,7 @@ class ReplicatorTests(SynchronousTestCase):
             self.assertIn(("service-defaults", "web"), self.entries(self.here))
 
     def test_ownKinds(self) -> None:
-        """Exported services are only in the primary datacenter."""
+        """An C{exported-services} entry is not replicated to a secondary datacenter."""
         exported = {
             "Kind": "exported-services",
             "Name": "default",
@@ -273,7 +276,10 @@ class ReplicatorTests(SynchronousTestCase):
         self.assertEqual(self.entries(self.here), {})
 
     def test_federationStates(self) -> None:
-        """The gateways of all datacenters, with their index in the primary one."""
+        """
+        Federation states are replicated with their index in the primary, are not written again after a restart of the
+        duty, and are deleted when the primary deletes them.
+        """
         for name in ("DC0", "dc1"):
             state = FederationState(datacenter=name)
             request = FederationStateRequest(op="upsert", state=state)

@@ -221,7 +221,7 @@ class ConfigEntryTests(ConfigEntryTestCase):
             self.assertEqual(self.replicate(), [], f"seed {seed}")
 
     def test_notForClients(self) -> None:
-        """A client cannot skip the validation."""
+        """C{ConfigEntry.Apply} refuses the operation C{upsert-unchecked}, which would skip validation."""
         request = ConfigEntryRequest(entry=entry_from(router("web", "api")), op="upsert-unchecked")
         self.failureResultOf(
             maybeDeferred(self.primary.door.call, "ConfigEntry.Apply", request, ITSELF), InvalidRequest
@@ -397,7 +397,10 @@ class ACLTests(Datacenters):
 
     @slow
     def test_anyStates(self) -> None:
-        """Names, secrets and links differ in every way, also across batches."""
+        """
+        From random ACL states in both datacenters, one round makes the secondary equal to the primary, whatever the
+        batch size. A second round writes nothing.
+        """
         for seed in seeds("acl-replication", 600):
             self.setUp()
             rng = Random(seed)
@@ -484,7 +487,9 @@ class ACLChangeTests(Datacenters):
         self.assertEqual(self.calls.count("ACL.TokenList"), whole_lists)
 
     def test_cost(self) -> None:
-        """A new token and a deleted one cost the same, however many others there are."""
+        """
+        Replicating one new and one deleted token runs less than 20% more lines of code among 300 tokens than among 10.
+        """
         lines = []
         for count in (10, 300):
             self.setUp()
@@ -501,7 +506,10 @@ class ACLChangeTests(Datacenters):
         self.assertLess(lines[1], lines[0] * 1.2)
 
     def test_anyChanges(self) -> None:
-        """Objects are written and deleted in both datacenters, also during a round."""
+        """
+        After random ACL writes and deletions in both datacenters, some during a round, the secondary ends up equal to
+        the primary.
+        """
         for seed in seeds("acl-changes", 50):
             self.setUp()
             rng = Random(seed)
@@ -599,7 +607,7 @@ class ACLChangeTests(Datacenters):
         self.failureResultOf(self.list_changes(), PermissionDenied)
 
     def test_noWait(self) -> None:
-        """Only a blocking query waits, and not at a server that stops."""
+        """C{ACL.ListChanges} answers at once if the query is not blocking, or if the server is stopping."""
         after = self.successResultOf(self.list_changes()).value.position
         self.successResultOf(self.list_changes(after=after))
         self.primary.context.closing = True
@@ -621,6 +629,6 @@ class ACLChangeTests(Datacenters):
         self.assertEqual([one.name for one in roles.roles], ["r"])
 
     def test_invalid(self) -> None:
-        """Other kinds, and too many IDs, are refused."""
+        """C{ACL.ListChanges} refuses an unknown kind of object, and more than C{CHANGES_MAX} IDs."""
         self.failureResultOf(self.list_changes(kind="keys"), InvalidRequest)
         self.failureResultOf(self.list_changes(ids=(IDS[0],) * (CHANGES_MAX + 1)), InvalidRequest)

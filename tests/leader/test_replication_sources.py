@@ -17,7 +17,10 @@ from txconsul.testing import MemoryCluster
 
 class IdentityTests(SynchronousTestCase):
     def test_compared(self):
-        """The most reliable fact that both identities have decides."""
+        """
+        C{is_same_cluster} decides by the most reliable fact that both identities have, such as ACL identity, origin,
+        trust domain or servers, and returns C{None} if the facts are inconclusive.
+        """
         mesh = ClusterIdentity(trust_domain="t", roots=("r",), servers=("a", "b"))
         secured = mesh.updated(ClusterIdentity(acls="1"))
         founded, assigned = (ClusterIdentity(servers=("a",), origin=origin) for origin in ("1", "assigned-1"))
@@ -74,13 +77,24 @@ class NothingToLoseTests(SourceTestCase):
         return paused
 
     def test_untouched(self):
+        """
+        Replication does not pause when another cluster's snapshot is restored into a new primary that no user has
+        changed.
+        """
         self.assertEqual(self.restore_after(lambda: None), [])
 
     def test_equalCopy(self):
+        """
+        Replication does not pause when another cluster's snapshot is restored into a new primary whose only config
+        entry is also in that snapshot.
+        """
         self.assertEqual(self.restore_after(lambda: self.put(self.primary, "config", DEFAULTS)), [])
 
     def test_losses(self):
-        """Whatever a user has made is kept, whether the restore would delete or overwrite it."""
+        """
+        Replication pauses when another cluster's snapshot is restored into the primary, if the secondary would lose a
+        user's config entry, policy, token or key, or a CA root that a service uses.
+        """
         anonymous = {"AccessorID": ANONYMOUS, "ServiceIdentities": [{"ServiceName": "web"}]}
         for path, body in (
             ("config", {**DEFAULTS, "Protocol": "grpc"}),
@@ -101,7 +115,10 @@ class PauseTests(SourceTestCase):
     """The source comes back with an empty disk."""
 
     def test_restored(self):
-        """With and without ACLs and a mesh, nothing changes until the primary is restored."""
+        """
+        When the primary is wiped, replication pauses and the copies stay, with or without ACLs and a mesh. It resumes
+        when the primary's snapshot is restored.
+        """
         secured = {"acl": acl(enable_token_replication=True)}
         fixed = {"connect": {"ca_config": {"cluster_id": ROOT}}}
         for configuration, same_id in (({}, True), ({**secured, **NO_MESH}, True), (NO_MESH, True), (fixed, False)):
@@ -215,7 +232,10 @@ class PauseTests(SourceTestCase):
             self.cluster.stop()
 
     def test_keysOfSecondary(self):
-        """A wiped secondary has the same tokens and roots as before. Only its keys pause."""
+        """
+        When a secondary that is the source of keys is wiped, only key replication from it pauses. C{confirm-primary
+        -source} previews the deletions, and applies them with C{-yes}.
+        """
         self.federate(source="dc3-server1", acl=acl(enable_token_replication=True))
         self.wipe(self.source)
         self.cluster.until(lambda: self.paused() == ["dc3"], 60)
@@ -286,7 +306,10 @@ class RestoreTests(SourceTestCase):
 
     @slow
     def test_serversReplaced(self):
-        """All keys change after the source has moved to a new server, also if it has no origin."""
+        """
+        Key replication goes on after the source datacenter has replaced its only server, with or without a stored
+        origin.
+        """
         for has_origin in (True, False):
             if not has_origin:
                 self.without_origin()

@@ -19,13 +19,19 @@ class StoredRoleTests(SynchronousTestCase):
     """The state does not have the name of its primary."""
 
     def test_root(self):
-        """The active root shows the role."""
+        """
+        C{stored_role} is true (primary) if the active CA root is the datacenter's own, and false if it is a secondary's
+        copy.
+        """
         self.patch(takeover, "is_of_secondary", lambda root: root.id == "copied")
         roles = [stored_role(RoleLeader().with_root(id).store, "dc1") for id in ("own", "copied")]
         self.assertEqual(roles, [True, False])
 
     def test_policies(self):
-        """Policies are a primary's only together with the anonymous token."""
+        """
+        C{stored_role} is undecided for a state with only a policy, and says primary once the anonymous token exists
+        too.
+        """
         state = AccessControlled()
         state.policy(1)
         self.assertIsNone(stored_role(state.store, "dc1"))
@@ -33,7 +39,7 @@ class StoredRoleTests(SynchronousTestCase):
         self.assertTrue(stored_role(state.store, "dc1"))
 
     def test_keys(self):
-        """A state with an origin is a primary's once it has a key."""
+        """C{stored_role} is undecided for a state with only an origin, and says primary once it has data of its own."""
         self.assertIsNone(stored_role(RoleLeader().with_metadata(ORIGIN_KEY, "o").store, "dc1"))
         self.assertTrue(stored_role(RoleLeader().with_own_data().store, "dc1"))
 

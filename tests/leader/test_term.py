@@ -93,7 +93,7 @@ class TermTests(SynchronousTestCase):
         self.assertEqual(served.consensus.propose.call_count, 1)
 
     def test_recordOfSparedArchives(self):
-        """Only a new cluster begins to spare archives."""
+        """The leader's first writes include the metadata entry C{SPARED_KEY} only in a new cluster."""
         for leader, is_new in ((RoleLeader(), True), (RoleLeader().with_own_data(), False)):
             keys = [write.request.entry.key for write in origin(leader.store, "dc1", str, takes_snapshots=True)]
             self.assertEqual(SPARED_KEY in keys, is_new)
@@ -161,7 +161,10 @@ class RenewalTests(SynchronousTestCase):
         self.assertEqual(self.successResultOf(done).value, [])
 
     def test_expiryInLog(self):
-        """No renewal succeeds while the end is in the log without a commit, even if a later attempt is refused."""
+        """
+        A session cannot be renewed while its expiry is in the log but uncommitted, even after a later attempt to expire
+        it was refused.
+        """
         for self.consensus.refused in (NoSpaceAtOthers(), DiskFull()):
             self.clock.advance(20)
         done = self.renew()
@@ -192,7 +195,7 @@ class RenewalTests(SynchronousTestCase):
         self.assertTrue(self.lives())
 
     def test_expiresAfterRefusal(self):
-        """Without a renewal, it ends soon."""
+        """A session whose expiry was refused by Raft ends within C{INTERRUPTED_SECONDS} if it is not renewed."""
         self.consensus.refused = NoLeader()
         self.clock.advance(20)
         self.consensus.refused = None
@@ -228,7 +231,9 @@ class InterruptedExpiryTests(SynchronousTestCase):
         self.assertEqual(status, 200)
 
     def test_restore(self):
-        """The restored session has its full time."""
+        """
+        A session that was about to expire when its snapshot was restored is still alive ten seconds after the restore.
+        """
         session = self.start(1)
         archive = self.leader.ask("GET", "/v1/snapshot").body
         self.cluster.advance(19.5)

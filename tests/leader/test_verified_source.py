@@ -64,13 +64,16 @@ class VerifyingTestCase(SynchronousTestCase):
 
 class AcceptanceTests(VerifyingTestCase):
     def test_presentPrimary(self):
-        """The present primary is compared by its identity. It needs no newer descent."""
+        """Replication follows the current primary while it shows the stored origin, and pauses if it shows another."""
         leader = following("dc0", "o", origin="o")
         self.assert_follows(self.source(leader, identity("o", origin="o")))
         self.assert_pauses(self.source(leader, identity("p", origin="p")))
 
     def test_factsKept(self):
-        """A fact that the primary does not show for a while still identifies it later."""
+        """
+        Replication follows a primary that shows no ACL identity, and still pauses if it later shows a different one
+        than that stored.
+        """
         leader = following("dc0", acls="1")
         self.assert_follows(self.source(leader, identity()))
         self.assert_pauses(self.source(leader, identity(acls="2")))
@@ -103,7 +106,9 @@ class AcceptanceTests(VerifyingTestCase):
         self.assert_follows(self.source(following("dc0", acls="1"), identity(servers=("b",), acls="1")))
 
     def test_identityLeftBehind(self):
-        """A stored identity does not make a datacenter the primary whose data are here."""
+        """
+        Replication pauses for a new primary with no newer descent, even if its identity is stored from an earlier time.
+        """
         for leader in (following("dc9", "oa"), RoleLeader().with_own_data()):
             self.assert_pauses(self.source(leader.with_identity("dc0", identity("o")), identity("o")))
 
@@ -132,7 +137,7 @@ class AcceptanceTests(VerifyingTestCase):
         self.assertEqual(leader.agreement.stored(), "")
 
     def test_sourceOfKeys(self):
-        """To accept a source of keys does not accept the primary."""
+        """Following another datacenter as a source of keys does not store any datacenter as the accepted primary."""
         leader = RoleLeader().with_own_data()
         self.assert_follows(self.source(leader, identity("p"), datacenter="dc5"))
         self.assertEqual(leader.agreement.stored(), "")
@@ -162,7 +167,9 @@ class HiddenDescentTests(VerifyingTestCase):
         self.assertEqual((leader.agreement.stored(), stored_descent(leader.store, "dc1")), ("dc0", tuple(descent)))
 
     def test_followed(self):
-        """A datacenter keeps its list, whatever its role was."""
+        """
+        A datacenter that follows a primary which hides its descent keeps its own descent list, whatever its role was.
+        """
         for leader, descent in (
             (RoleLeader().with_own_data(), "o"),
             *[(following(primary, "oa", roots="r"), "oa") for primary in ("dc0", "dc1", "dc9")],
@@ -173,6 +180,7 @@ class HiddenDescentTests(VerifyingTestCase):
                 self.assert_descent(leader, descent)
 
     def test_confirmed(self):
+        """A datacenter keeps its descent list after an operator confirms a primary that hides its own."""
         leader = following("dc9", "oa")
         self.successResultOf(self.hiding(leader).confirm(dry_run=False))
         self.assert_descent(leader, "oa")
@@ -190,6 +198,7 @@ class HiddenDescentTests(VerifyingTestCase):
         self.assert_descent(leader, "oa")
 
     def test_readableLater(self):
+        """A datacenter adopts the primary's descent list once the primary, which hid it at first, shows it."""
         leader = following("dc9", "o")
         self.assert_follows(self.hiding(leader))
         self.assert_follows(self.source(leader, identity("oa")))

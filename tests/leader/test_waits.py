@@ -29,7 +29,7 @@ class WaitTests(SynchronousTestCase):
         return len(writes)
 
     def test_correctedErrors(self):
-        """No sequence of errors and their corrections changes a wait, also if it begins during one."""
+        """Clock jumps of any size that are each corrected again do not change the time that a wait has counted."""
         for errors in product((-3000 * DAY, -7 * DAY, 3600, 7 * DAY, 3000 * DAY), repeat=3):
             for error in errors:
                 for self.error in (error, 0):
@@ -37,7 +37,10 @@ class WaitTests(SynchronousTestCase):
             self.assertEqual(self.waits.waited(str(errors)), 300, errors)
 
     def test_suspensions(self):
-        """Jumps forwards count from the third in a row, unless they are longer than a month."""
+        """
+        Forward jumps of the clock add to a wait only from the third in a row, and never if they are as long as 400
+        days.
+        """
         self.advance(0, "a")
         for days, waited in ((1, 0), (2, 0), (9, 1), (2, 3), (400, 3), (400, 3), (400, 3), (1, 3)):
             self.error += days * DAY

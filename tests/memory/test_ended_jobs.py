@@ -41,7 +41,10 @@ class EndedJobTests(SynchronousTestCase):
 
     @long_search
     def test_calls(self) -> None:
-        """At hour 68, when all certificates were due, ten idle minutes need no more calls than without the jobs."""
+        """
+        Sixty-eight hours after short-lived jobs have ended, when all certificates were due, the idle client agent sends
+        at most 10% more RPC calls than before the jobs.
+        """
         self.skip_hours(34, 34)
         before = self.idle_calls()
         self.run_jobs()
@@ -49,14 +52,17 @@ class EndedJobTests(SynchronousTestCase):
         self.assertLessEqual(self.idle_calls(), 1.1 * before)  # periodic calls have random intervals
 
     def test_files(self) -> None:
-        """The client agent has the same files as before."""
+        """After short-lived jobs have ended, the client agent's cache has the same files as before them."""
         before = set(self.client.cache_disk.contents)
         self.run_jobs()
         self.cluster.advance(10)
         self.assertEqual(set(self.client.cache_disk.contents), before)
 
     def test_names(self) -> None:
-        """After eight days, their names are only in the containers with a limit, and in the caches."""
+        """
+        Eight days after short-lived jobs have ended and with the caches emptied, their names remain only in bounded
+        containers and among the virtual addresses.
+        """
         self.run_jobs()
         self.skip_hours(*[48] * 4)
         agents = [*self.cluster.agents.values()]

@@ -17,7 +17,10 @@ ROUND = 20
 @slow
 class FullHistoryTests(LoggingTestCase):
     def test_growthEnds(self):
-        """Changes of other checks and uses of other tokens add to a server's objects only until the limits."""
+        """
+        Once the histories of check changes and token uses are full, further checks and tokens hardly add to a server's
+        objects.
+        """
         self.patch(token_uses, "GENERATION_MAX", ROUND // 4)
         self.patch(check_history, "CHECKS_MAX", ROUND)
         self.patch(check_history, "RECENT_MAX", ROUND)

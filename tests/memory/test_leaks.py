@@ -34,11 +34,13 @@ class LeakTests(SynchronousTestCase):
         self.assertEqual(len(leaks), 0, "\n".join(["", *leaks]))
 
     def test_routes(self) -> None:
-        """Objects of each kind are created, used and deleted, at a follower and through a client agent."""
+        """
+        Creating, using and deleting objects of each kind, at a follower and through a client agent, leaks no memory.
+        """
         self.check(scenarios.ROUTES, 2, 6)
 
     def test_agents(self) -> None:
-        """Client agents, servers and datacenters come and go."""
+        """Adding and removing client agents, servers and datacenters leaks no memory."""
         self.check(scenarios.AGENTS, 1, 3)
 
     @long_search
@@ -47,14 +49,14 @@ class LeakTests(SynchronousTestCase):
         self.check(scenarios.SECURED, 1, 3)
 
     def test_leaders(self) -> None:
-        """Snapshots are restored, and the leader changes."""
+        """Restoring snapshots and changing the leader leaks no memory."""
         self.check(scenarios.LEADERS, 1, 3)
 
 
 class WorkloadTests(SynchronousTestCase):
     @slow
     def test_everyRoute(self) -> None:
-        """A new write needs a workload in which it succeeds. A new read needs a workload or a route sample."""
+        """The leak scenarios use every HTTP route and method, except those listed in C{WITHOUT_WORKLOAD}."""
         api = APIDispatcher(None, settings(), ROUTES_WITH_ACL)
         routes = {route.path.decode(): route.methods for route in ROUTES_WITH_ACL}
         missing = {f"{method} {path}" for path, methods in routes.items() for method in methods}

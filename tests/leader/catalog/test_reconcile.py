@@ -272,7 +272,10 @@ class ReconcileTests(SynchronousTestCase):
         self.assertEqual(self.health("d"), "")
 
     def test_rebuilt(self) -> None:
-        """A name that is alive with another ID replaces its node, which is logged once. Other changes do not."""
+        """
+        A live member with a known name but a new node ID replaces the catalog's node, and this is logged once. A new
+        address, or the same ID in upper case, only updates the node.
+        """
         self.lead(client("web"))
         with capturedLogs() as events:
             self.assertEqual(self.changes(lambda: self.hear(replace(client("web"), addr=bytes([10, 0, 0, 7])))), 1)
@@ -294,7 +297,10 @@ class ReconcileTests(SynchronousTestCase):
         self.assertEqual(formatEvent(events[0]), "Deregistering node=web, its node ID is alive with another name")
 
     def test_forgottenWhileAway(self) -> None:
-        """A node that was in gossip once, but is not any more, is removed; others stay."""
+        """
+        The periodic round removes the node of a member that gossip no longer knows, but keeps a node that was only
+        registered through the catalog.
+        """
         self.lead(client("c"))
         self.successResultOf(self.served.call("Catalog.Register", RegisterRequest(node="other", address="10.0.0.5")))
         del self.gossip.all["c"]
@@ -314,7 +320,7 @@ class ReconcileTests(SynchronousTestCase):
         self.assertEqual([one.node for one in self.served.store.catalog.nodes()[1]], ["a", "c"])
 
     def test_ownFarewell(self) -> None:
-        """A leader that leaves does not remove itself: the next one does."""
+        """A leader that sees itself as left in gossip keeps its own node in the catalog."""
         self.lead()
         self.hear(server("a", MemberStatus.LEFT))
         self.assertEqual(self.health("a"), "passing")
@@ -381,7 +387,7 @@ class ReconcileTests(SynchronousTestCase):
         self.assertEqual(self.changes(lambda: self.hear(client("c"))), 0)
 
     def test_many(self) -> None:
-        """A thousand members are written in a few turns."""
+        """A thousand members are all registered in the catalog within 20 reactor turns."""
         self.lead(*(client(f"c{number}") for number in range(1000)))
         for _ in range(20):
             self.served.clock.advance(0)

@@ -49,7 +49,7 @@ class KeyExpiryTests(SynchronousTestCase):
         return self.served.store.kv.get(key)[1] is not None
 
     def test_onTime(self) -> None:
-        """A key is deleted at its time, not before; the command says that it expired."""
+        """A key is deleted at its expiry time and not before, by a C{delete-cas} command that carries that time."""
         self.put(b"later", 20)
         self.put(b"a", 10)
         self.clock.advance(9.999)
@@ -64,7 +64,7 @@ class KeyExpiryTests(SynchronousTestCase):
         )
 
     def test_nothingToDo(self) -> None:
-        """Without keys that expire, there is no timer."""
+        """Once the last key with a TTL has expired, no timer remains, and the key without a TTL is still there."""
         self.put(b"a")
         self.put(b"b", 5)
         self.clock.advance(6)
@@ -73,7 +73,10 @@ class KeyExpiryTests(SynchronousTestCase):
         self.assertEqual(self.clock.getDelayedCalls(), [])
 
     def test_otherServers(self) -> None:
-        """Servers of Consul are named. A server that gossip does not know may be down, and does not count."""
+        """
+        C{other_servers} lists a server that runs Consul, but neither one that runs txconsul nor one whose release is
+        unknown.
+        """
         self.assertEqual(self.expiry.other_servers(), [])
         self.releases["id-a"] = (0, 0, 0)
         self.clock.advance(1)
@@ -91,7 +94,7 @@ class KeyExpiryTests(SynchronousTestCase):
         self.assertFalse(self.lives(b"a"))
 
     def test_many(self) -> None:
-        """More keys that expire together than one turn deletes."""
+        """All keys are deleted even if more than two batches of them expire at the same time."""
         for number in range(2 * BATCH + 1):
             self.put(b"%d" % number, 5)
         self.clock.advance(5)
@@ -99,8 +102,8 @@ class KeyExpiryTests(SynchronousTestCase):
 
     def test_renewedMeanwhile(self) -> None:
         """
-        A write that is not applied yet and leaves the index as it is keeps the key from being deleted; one that fails
-        does not.
+        An expired key is not deleted while a write that renews it waits to be applied. A waiting write that is bound to
+        fail does not protect its key.
         """
         self.put(b"renewed", 5)
         self.put(b"locked", 5)
@@ -115,7 +118,10 @@ class KeyExpiryTests(SynchronousTestCase):
         self.assertTrue(self.lives(b"renewed"))
 
     def test_afterRenewals(self) -> None:
-        """The last renewal counts that will succeed. Whether a transaction will is not known."""
+        """
+        C{after_renewals} returns the expiry time that a key will have after the waiting writes, ignoring those that
+        will fail. It returns C{None} if the last write is a transaction or the waiting writes are unknown.
+        """
         self.put(b"a", 5)
         entry = self.served.store.kv.get(b"a")[1]
         first, second = (KVSRequest(op="cas", dir_ent=replace(entry, expires_at=time)) for time in (7, 8))

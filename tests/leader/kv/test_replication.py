@@ -35,7 +35,10 @@ class KeySetTests(SynchronousTestCase):
     """Which keys two sets have in common."""
 
     def test_common(self) -> None:
-        """The longer prefix counts, without what either excludes."""
+        """
+        The intersection of two key sets has the longer prefix and the exclusions of both that lie below it. It is
+        C{None} if the sets share no key.
+        """
         for one, other, common in (
             (KeySet("a/"), KeySet("a/b/"), KeySet("a/b/")),
             (KeySet("a/"), KeySet("b/"), None),
@@ -47,7 +50,7 @@ class KeySetTests(SynchronousTestCase):
             self.assertEqual(other.common(one), common)
 
     def test_renamed(self) -> None:
-        """Exclusions are renamed, too."""
+        """C{with_prefix} replaces the prefix in a key set's exclusions as well as in the set's own prefix."""
         self.assertEqual(KeySet("a/b/", ("a/b/c",)).with_prefix("a/", "x"), KeySet("xb/", ("xb/c",)))
 
 
@@ -60,7 +63,10 @@ class TransactionTests(SynchronousTestCase):
         return [len(one.ops or ()) for one in transactions("dc1", [b"g%d" % number for number in range(gone)], entries)]
 
     def test_limits(self) -> None:
-        """Their operations and bytes are limited, but a value of any size has its place."""
+        """
+        Copied keys are split into transactions of at most C{OPS_MAX} operations and C{VALUE_BYTES} bytes. A larger
+        value gets a transaction of its own.
+        """
         self.assertEqual(self.sizes(0, []), [])
         self.assertEqual(self.sizes(OPS_MAX, [1]), [OPS_MAX, 1])
         self.assertEqual(self.sizes(0, [VALUE_BYTES, 1, VALUE_BYTES - 1, 2 * VALUE_BYTES, 0]), [1, 2, 1, 1])
@@ -143,21 +149,29 @@ class KeyReplicatorTests(SynchronousTestCase):
         self.assertEqual(self.here.consensus.last_index, written + 2)
 
     def test_exclude(self) -> None:
-        """Excluded keys are neither written nor deleted, also below another name."""
+        """
+        Replication from "g/" to "h/" neither copies an excluded key nor deletes a local key below the excluded prefix's
+        new name.
+        """
         self.write(self.there, g_a="1", g_no_a="1")
         self.write(self.here, h_no_b="2", h_c="2", g_d="2")
         self.follow(destination="h/", exclude=("g/no/",))
         self.assertEqual({*self.keys()}, {"h/a", "h/no/b", "g/d"})
 
     def test_everything(self) -> None:
-        """An empty destination gets everything; the key that has no name there is left out."""
+        """
+        With an empty destination, keys are copied without their prefix and all other local keys are deleted. The key
+        that equals the prefix is not copied.
+        """
         self.write(self.there, g_="1", g_a="1")
         self.write(self.here, b="1")
         self.follow(destination="")
         self.assertEqual({*self.keys()}, {"a"})
 
     def test_locks(self) -> None:
-        """Locks are not copied, and those of a copy stay."""
+        """
+        Replication copies a locked key without its lock, and keeps a local lock on a key whose value it overwrites.
+        """
         for served in (self.there, self.here):
             node = RegisterRequest(node="n", address="10.0.0.1")
             self.successResultOf(served.door.call("Catalog.Register", node, ITSELF))
@@ -175,7 +189,7 @@ class KeyReplicatorTests(SynchronousTestCase):
         self.assertEqual((ours.value, ours.session, ours.lock_index), (b"2", session, 1))
 
     def test_expiry(self) -> None:
-        """Times of expiry are not copied, and a copy loses its own."""
+        """A replicated key has no expiry time, even if both the source's key and the earlier local key had one."""
         for served in (self.there, self.here):
             request = KVSRequest(op="set", dir_ent=DirEntry(key=b"g/a", value=b"1", expires_at=1 << 60))
             self.successResultOf(served.consensus.propose(encode_command(Command.KVS, request), request))
@@ -234,13 +248,16 @@ class KeyReplicatorTests(SynchronousTestCase):
         self.assertEqual((self.keys(), len(accepted), duty.status.error), ({}, 150, ""))
 
     def test_lowestRate(self) -> None:
-        """One request in ten seconds is enough."""
+        """Three deletions are replicated even if the source accepts only one request in ten seconds."""
         self.delete_under_limit(3, 0.1)
         self.wait(25)
         self.assertEqual(self.keys(), {})
 
     def test_rateOfZero(self) -> None:
-        """A limit that refuses everything is reported. Afterwards, only one confirmed key is requested again."""
+        """
+        While the source's rate limit refuses every request, no key is deleted and the status shows the error. After the
+        limit is raised, 100 deletions are copied with 101 accepted requests in all.
+        """
         duty, bucket, accepted = self.delete_under_limit(100, 6.4)
         bucket.rate = 0
         self.wait(16)
@@ -267,19 +284,28 @@ class KeyReplicatorTests(SynchronousTestCase):
         return {*self.keys()}
 
     def test_hiddenAfterFailure(self) -> None:
-        """Keys stay that were absent in a failed round, and are hidden now."""
+        """
+        Keys that were absent at the source during a failed round are not deleted if the token can no longer see them in
+        the next round.
+        """
         self.confirm_and_fail()
         self.assertEqual(self.keys_after_hidden_return(""), {"g/a", "g/b"})
 
     def test_someHiddenAfterRestore(self) -> None:
-        """After the source's index has gone back, each key is requested again."""
+        """
+        A key that was absent in a failed round and is now hidden from the token is kept after the source's index has
+        gone back.
+        """
         self.write(self.there, x="1", y="1", z="1")
         self.confirm_and_fail()
         self.there = Served()
         self.assertIn("g/b", self.keys_after_hidden_return('key "g/a" { policy = "read" }'))
 
     def test_someHiddenAfterReplacement(self) -> None:
-        """After the source has got new servers, each key is requested again."""
+        """
+        A key that was absent in a failed round and is now hidden from the token is kept after the source has got new
+        servers.
+        """
         duty = self.confirm_and_fail()
         self.patch(duty.source, "before_query", lambda min_index: succeed(1))
         self.assertIn("g/b", self.keys_after_hidden_return('key "g/a" { policy = "read" }'))
@@ -352,7 +378,9 @@ class KeyReplicatorTests(SynchronousTestCase):
         self.assertEqual((duty.status.error, {*self.keys()}), ("", {"g/a", "g/c"}))
 
     def test_circleUnknown(self) -> None:
-        """Nothing is copied while the source fails to say what it copies itself."""
+        """
+        No key is copied while the source datacenter fails to report its own replications; the status shows that error.
+        """
 
         def ask(method: str, request: Any, context: Context) -> Any:
             if method == "KVS.Replications":
@@ -365,7 +393,7 @@ class KeyReplicatorTests(SynchronousTestCase):
         self.assertEqual(self.keys(), {})
 
     def test_restart(self) -> None:
-        """A new leader knows nothing yet."""
+        """After a restart of the duty with an unreachable source, the status shows no index and no last success."""
         duty = self.follow()
         duty.stopService()
         self.lost = NoPathToDatacenter()
@@ -378,7 +406,10 @@ class DatacenterTests(SynchronousTestCase):
 
     @slow
     def test_cut(self) -> None:
-        """Keys are equal soon after a cut of ten minutes, and each datacenter can own some of them."""
+        """
+        Two datacenters each replicate a prefix from the other. A ten-minute partition shows as an error in the status;
+        a write made during it arrives within eight seconds of its end, and survives restarts.
+        """
         cluster = MemoryCluster(servers=1, datacenters=("dc1", "dc2"))
         first, second = cluster["server1"], cluster["dc2-server1"]
         for server, source, prefix in ((second, "dc1", "one/"), (first, "dc2", "two/")):

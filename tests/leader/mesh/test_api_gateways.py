@@ -44,7 +44,10 @@ class APIGatewayTests(SynchronousTestCase):
         return None if found is None else [route.name for route in found.listeners[0].routes or ()]
 
     def test_follows(self) -> None:
-        """Changes take effect in the next turn, and then nothing is left to do."""
+        """
+        The leader binds a route to its API gateway, marks it as accepted and bound, and then writes nothing more.
+        Deleting the gateway removes the binding.
+        """
         self.write(GATEWAY)
         self.write(ROUTE)
         self.clock.pump([0] * 5)

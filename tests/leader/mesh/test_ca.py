@@ -92,7 +92,10 @@ class AuthorityTests(SynchronousTestCase):
         self.assertEqual(found.active_root_id, found.roots[0].id)
 
     def test_restoreBegins(self) -> None:
-        """A change writes nothing more once a restore has begun, since its earlier writes may be undone."""
+        """
+        The CA's initialization pauses before its last write when a snapshot restore begins, and completes after the
+        restore has ended.
+        """
         restoring = self.patch(type(self.served.consensus), "is_restoring", property(lambda _: len(self.ops()) == 4))
         self.authority.startService()
         self.assertNotIn("set-roots-config", self.ops())
@@ -138,14 +141,20 @@ class AuthorityTests(SynchronousTestCase):
         self.assertIn("IntermediateCertTTL", self.successResultOf(answer).config)
 
     def test_neverBegun(self) -> None:
-        """If the initialization takes too long, the error has the reason."""
+        """
+        If the CA is never initialized, a request for its roots fails with C{NotYetWritten} after a wait, and signing
+        fails with C{NotInitialized}.
+        """
         answer = self.served.call("ConnectCA.Roots", DCSpecificRequest())
         self.served.clock.pump([0.5] * 20)
         self.failureResultOf(answer, NotYetWritten)
         self.failureResultOf(self.sign(), NotInitialized)
 
     def test_triesAgain(self) -> None:
-        """A failed write is retried; a deposed leader writes nothing."""
+        """
+        The CA's initialization is retried after a failed write, and nothing more is written once the service has
+        stopped.
+        """
         self.served.consensus.refused = DiskFull()
         self.authority.startService()
         self.served.consensus.refused = None
@@ -207,7 +216,10 @@ class AuthorityTests(SynchronousTestCase):
         self.successResultOf(self.sign())
 
     def test_sameRoot(self) -> None:
-        """A change of lifetimes keeps the root."""
+        """
+        A new C{LeafCertTTL} keeps the active root and applies to new certificates. Sending the same settings again
+        writes nothing.
+        """
         self.authority.startService()
         before = self.roots().active_root_id
         self.successResultOf(self.configure(**{**FIRST, "LeafCertTTL": "2h"}))
@@ -246,7 +258,7 @@ class AuthorityTests(SynchronousTestCase):
         self.assertEqual([one.id for one in self.roots().roots], [found.active_root_id])
 
     def test_forced(self) -> None:
-        """Operators can skip the cross-signing."""
+        """After a forced change of the key size, the new root has no cross-signed certificate."""
         self.authority.startService()
         self.successResultOf(self.configure(force=True, PrivateKeyBits=384))
         self.assertEqual([one.intermediate_certs for one in self.roots().roots if one.active], [None])
@@ -305,7 +317,7 @@ class AuthorityTests(SynchronousTestCase):
         self.assertIn("ModifyIndex did not match", str(self.failureResultOf(self.edit_short_configuration(1)).value))
 
     def test_repeated_with_outdated_index(self) -> None:
-        """A change with a ModifyIndex can be sent again."""
+        """A change with an outdated ModifyIndex succeeds if it only repeats the change before it."""
         self.successResultOf(self.edit_twice(LeafCertTTL="24h"))
 
     def test_rotation_with_outdated_index(self) -> None:

@@ -43,7 +43,10 @@ class FederationTests(SynchronousTestCase):
         return [one.service.service for one in state.mesh_gateways or ()]
 
     def test_toldAsItChanges(self) -> None:
-        """First an empty list is published, then each change of a mesh gateway, and nothing else."""
+        """
+        The duty first publishes an empty list of mesh gateways, then the list after each change of a gateway.
+        Registering an ordinary service writes nothing.
+        """
         self.duty.startService()
         self.served.clock.pump([0, 0])
         self.assertEqual(self.published(), [])
@@ -67,7 +70,9 @@ class FederationTests(SynchronousTestCase):
         self.assertEqual(self.published(), ["mesh-gateway"])
 
     def test_nextLeader(self) -> None:
-        """The next leader does not repeat it."""
+        """
+        A second leader does not publish the unchanged list of mesh gateways again, and a stopped duty leaves no timer.
+        """
         for _ in range(2):
             self.duty.startService()
             self.served.clock.pump([0, 0])

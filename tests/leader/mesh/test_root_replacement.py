@@ -109,7 +109,7 @@ class RootReplacementTests(TwoAuthoritiesTestCase):
         self.assertEqual([self.refusal(self.leaf(), root) for root in (old, new)], ["", ""])
 
     def test_shortLifetime(self) -> None:
-        """A short-lived root is replaced once in each half of its lifetime."""
+        """A root with a lifetime of ten days is replaced every five days."""
         self.successResultOf(self.configure(self.primary, RootCertTTL="240h", PrivateKeyBits=384))
         ids = []
         for day in range(1, 15):
@@ -163,7 +163,9 @@ class RootReplacementTests(TwoAuthoritiesTestCase):
         self.assertEqual(self.refusal(self.leaf(), old), "")
 
     def test_changedMeanwhile(self) -> None:
-        """A former leader that has made a key for long does not overwrite that of the next leader."""
+        """
+        A former leader whose key generation finishes late does not overwrite the root that the next leader has created.
+        """
         keys: list[Deferred[None]] = []
 
         class SlowWorker(Inline):

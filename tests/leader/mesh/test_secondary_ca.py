@@ -39,8 +39,8 @@ class SecondaryTests(TwoAuthoritiesTestCase):
 
     def test_primaryAway(self) -> None:
         """
-        Without the primary, it cannot be initialized, but continues to run; it is initialized as soon as the primary is
-        reachable.
+        A secondary datacenter can neither sign nor be configured until it first reaches the primary. After that, even a
+        new leader signs without the primary.
         """
         self.is_cut = True
         self.authority.startService()
@@ -57,7 +57,10 @@ class SecondaryTests(TwoAuthoritiesTestCase):
         self.check_leaf()
 
     def test_rotation(self) -> None:
-        """After a new root in the primary datacenter, it gets a new intermediate certificate immediately."""
+        """
+        When the primary gets a new root, the secondary makes it active at once, and its certificates also chain to the
+        old root.
+        """
         self.authority.startService()
         old = self.active()
         self.successResultOf(self.configure(self.primary, PrivateKeyBits=384))
@@ -97,7 +100,10 @@ class SecondaryTests(TwoAuthoritiesTestCase):
         self.assertLess(len(self.active().intermediate_certs or ()), 4)
 
     def test_early(self) -> None:
-        """An intermediate certificate from a clock that was ahead is replaced, but only by one that is valid."""
+        """
+        A secondary keeps an intermediate certificate that is not valid yet because the primary's clock is ahead, and
+        reports "check the clocks". It replaces the certificate once that clock is right.
+        """
         self.ahead["dc1"] = 7200.0
         self.authority.startService()
         early = self.active()
@@ -185,7 +191,7 @@ class NoKeyIdentifierTests(TwoAuthoritiesTestCase):
         self.assertEqual((self.active().id, self.odd.signing_key_id), (self.odd.id, ""))
 
     def test_replaced(self) -> None:
-        """The secondary follows to the next root."""
+        """A secondary still signs valid certificates after the primary replaces a root that has no key identifier."""
         self.successResultOf(self.configure(self.primary, PrivateKeyBits=384))
         self.check_leaf()
 
@@ -201,11 +207,14 @@ class NoKeyIdentifierTests(TwoAuthoritiesTestCase):
         self.assertNotIn("", [root.signing_key_id for root in self.roots(self.primary).roots])
 
     def test_copied(self) -> None:
-        """A secondary's copy of the root is not announced."""
+        """
+        A root without a key identifier that a secondary has copied from the primary is not mistaken for an announced
+        next root.
+        """
         self.assertIsNone(root_records.announced(root_records.with_trusted([self.ordinary], [self.odd], NOW)))
 
     def test_announced(self) -> None:
-        """A promoted secondary can announce such a root."""
+        """A root without a key identifier that is added by C{with_announced} is found again by C{announced}."""
         roots = root_records.with_announced([self.ordinary], self.odd, NOW)
         self.assertEqual(root_records.announced(roots), replace(self.odd, active=False))
 
@@ -217,7 +226,9 @@ class NoKeyIdentifierTests(TwoAuthoritiesTestCase):
         self.assertEqual(root_records.announced([earlier, odd, own, new]), new)
 
     def test_announcedBesideReplaced(self) -> None:
-        """A promoted secondary can announce its own root beside such a root that an older release has replaced."""
+        """
+        C{announced} finds the newly announced root, and not a root without a key identifier that was replaced earlier.
+        """
         replaced = replace(self.odd, active=False, rotated_out_at=self.odd.not_before)
         roots = root_records.with_announced([replaced, self.ordinary], replace(self.ordinary, id="own"), NOW)
         self.assertEqual(root_records.announced(roots), roots[-1])

@@ -70,7 +70,10 @@ class CatalogTests(SynchronousTestCase):
     """The sent and the stored resources."""
 
     def test_shown(self) -> None:
-        """An instance has one check with the worst status, and no values that are only valid in its own cluster."""
+        """
+        An exported instance has a single check with its worst status, and no virtual address. A wildcard export lists
+        the service but not its sidecar, and only for the peer that it names.
+        """
         it = Clusters()
         it.share("web")
         addresses = {"lan": ServiceAddress(address="10.0.0.1"), "consul-virtual": ServiceAddress(address="240.0.0.1")}
@@ -123,7 +126,10 @@ class CatalogTests(SynchronousTestCase):
             self.assertEqual(it.seen(), {(node, id, 80, "")})
 
     def test_servers(self) -> None:
-        """The addresses of servers are their WAN addresses, if there are any."""
+        """
+        Peers are told each server's gRPC TLS port at its WAN address, or else at its LAN address. A server without that
+        port is left out.
+        """
         it = Driven()
         service = NodeService(id="consul", service="consul", port=8300, meta={"grpc_tls_port": "8503"})
         it.register("s1", address="10.0.0.1", service=service)
@@ -144,7 +150,10 @@ class CatalogTests(SynchronousTestCase):
         )
     )
     def test_same(self, steps: list[tuple[object, ...]]) -> None:
-        """After any changes, the peer has all exported resources, and got none of them twice."""
+        """
+        After random changes of services and exports, the peer has exactly the exported instances and their nodes, and a
+        further round sends nothing.
+        """
         it = Clusters()
         truth: dict[tuple[str, str], tuple[int, str]] = {}
         shared: set[str] = set()

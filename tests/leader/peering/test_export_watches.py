@@ -18,7 +18,10 @@ class ExportWatchTests(SynchronousTestCase):
     """A stream sends a resource again whenever it may have changed."""
 
     def test_covered(self):
-        """The watch keys of each resource cover all that it is made from."""
+        """
+        Computing an exported resource reads only data that the resource's watch keys cover, in each of 30 random
+        states.
+        """
         resources = [exports.ALL_SERVICES, exports.THE_BUNDLE, exports.THE_ADDRESSES]
         resources += [resource for name in SERVICES for resource in exports.resources_of(name)]
         server = Server(Random(1))

@@ -89,7 +89,7 @@ class ExportedChainTests(SynchronousTestCase):
         self.assertEqual((self.meta().protocol, self.identities()[2:]), ("http", []))
 
     def test_servers(self) -> None:
-        """No chain leads peers to the servers."""
+        """Nothing is exported for a service whose resolver redirects to the service "consul", which is the servers."""
         self.entry(Resolver, Name="web", Redirect={"Service": "consul"})
         self.assertEqual(self.sent(), ())
 
@@ -153,6 +153,9 @@ class ExportedChainTests(SynchronousTestCase):
         self.assertEqual(peers, {"web": ["east"], "alias": [], "shop": ["east", "west"], "admin": ["west"]})
 
     def test_nameOfGateways(self) -> None:
-        """A service's instances are not sent if they would replace the gateways of another service at the peer."""
+        """
+        A service named like another's sidecar proxy, ignoring case, is exported without its instances, which would
+        collide at the peer with that service's gateways.
+        """
         odd = "WEB-sidecar-proxy"
         self.assertEqual(resources_of_all(("Web", odd)), [*resources_of("Web"), resources_of(odd)[1]])

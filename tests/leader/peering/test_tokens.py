@@ -36,9 +36,11 @@ class EndedPeeringTests(SynchronousTestCase):
         self.failureResultOf(tokens.exchange_secret(request), PermissionDenied)
 
     def test_terminated(self):
+        """The secret of an unused peering token is refused once the peering has been terminated."""
         self.assertRefused()
 
     def test_deleted(self):
+        """The secret of an unused peering token is refused once the peering has been deleted."""
         self.store.peerings.delete(3, "two")
         self.assertRefused()
 

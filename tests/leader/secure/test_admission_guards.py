@@ -63,7 +63,10 @@ class AdmissionTests(FoundedTestCase):
             self.assertEqual(self.refusal(kind, "s2"), "")
 
     def test_promote(self):
-        """At its address in the group a server is not asked, but it still needs its record. A demotion needs none."""
+        """
+        A server can become a voter at its known address without being contacted, but not at another address where
+        nothing responds, and not without an agent record. A demotion needs no record.
+        """
         self.set_group("s1", others=("s2", "gone"))
         self.assertEqual(self.refusal(ChangeKind.ADD_VOTER, "s2"), "")
         self.assertIn("no server of this cluster responds", self.refusal(ChangeKind.ADD_VOTER, "s2", "s1"))
@@ -79,7 +82,10 @@ class AdmissionTests(FoundedTestCase):
         self.assertIn("is not admitted", self.successResultOf(asked))
 
     def test_remove(self):
-        """A recorded server of the group stays while it responds and says that it is not leaving."""
+        """
+        Removing a server from Raft is refused only if it has an agent record, is in the group, responds with its own ID
+        and is not leaving.
+        """
         self.put(record("s3", SERVER))
         self.set_group("s1", "s2", "gone")
         for kind, (name, address, found, stays) in product(
@@ -134,12 +140,15 @@ class WriterTests(FoundedTestCase):
         self.failureResultOf(done, LeadershipLost)
 
     def test_notFounded(self):
-        """Without the cluster's record, callers are told to wait."""
+        """Reading C{writer.cluster} raises C{NotYetFounded} while the cluster's record is missing."""
         self.delete(self.writer.cluster)
         self.assertRaises(NotYetFounded, lambda: self.writer.cluster)
 
     def test_globalToken(self):
-        """Only a token with the policy for DNS that never expires stands for the global one."""
+        """
+        C{global_token_for} returns the global DNS token only for a token that has the DNS policy and never expires, and
+        only while the cluster's record exists.
+        """
         token = ACLToken(policies=(ACLLink(id="other"), ACLLink(id=DNS_POLICY_ID)))
         self.assertEqual(self.writer.global_token_for(token), self.writer.cluster.global_dns_token)
         for other in (replace(token, expiration_time=1), replace(token, policies=token.policies[:1]), ACLToken()):

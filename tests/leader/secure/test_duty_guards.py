@@ -38,7 +38,10 @@ class RemovalTests(FoundedTestCase):
         return self.result(self.removal.remove(name))
 
     def test_client(self):
-        """The key and the tokens end at once, the node and the record a moment later. Others stay."""
+        """
+        Removing a client agent revokes its key and deletes its token at once; its node and record go after
+        C{DEREGISTER_SECONDS}. A repeated removal writes nothing, and an unknown name is refused.
+        """
         self.put(*map(invitation, "ab"), invitation("a", uses=2), invitation("old", expires=NOW))
         agent = self.admit("c1", invitation_id="a", use=1, other_invitations=("old", "deleted"))
         self.register("c1")
@@ -58,7 +61,7 @@ class RemovalTests(FoundedTestCase):
         self.assertFails(AgentNotFound, "'c2'", self.remove, "c2")
 
     def test_gone(self):
-        """Only client agents without a node count as gone, and one search handles only some of them."""
+        """The periodic search marks client agents without a catalog node as gone, at most C{FOUND_MAX} in each pass."""
         self.patch(removal, "FOUND_MAX", 1)
         for name in ("c1", "c2", "c3"):
             self.admit(name)
@@ -105,7 +108,10 @@ class RemovalTests(FoundedTestCase):
         self.remove("s2")
 
     def test_silentFirst(self):
-        """As the refusal says, a server can be removed after the one that does not respond."""
+        """
+        Removing a responding server is refused while another of the three is silent, and succeeds after the silent one
+        is removed.
+        """
         self.admit("s2", SERVER)
         self.admit("s3", SERVER)
         self.set_group("s1", "s2", "s3")
@@ -172,7 +178,10 @@ class RotationTests(FoundedTestCase):
         self.assertEqual(len(self.writer.cluster.authority.roots), count)
 
     def test_limit(self):
-        """Only a distrust is possible at the limit of roots. It also ends all invitations."""
+        """
+        With C{ROOTS_MAX} trusted roots, an ordinary rotation is refused. A rotation that distrusts the old roots
+        succeeds, leaves one root and deletes all invitations.
+        """
         self.patch(root_rotation, "ROOTS_MAX", 2)
         self.put(invitation())
         self.rotate(False)
@@ -183,7 +192,9 @@ class RotationTests(FoundedTestCase):
         self.assertEqual(self.state.invitations, {})
 
     def test_lateAgents(self):
-        """A distrust waits for agents, but only for a while."""
+        """
+        A rotation that distrusts the old root keeps it while an agent is outdated, but only for C{DISTRUST_SECONDS}.
+        """
         self.outdated.append("c1")
         self.rotate(True)
         self.clock.advance(DISTRUST_SECONDS - 1)
@@ -192,7 +203,7 @@ class RotationTests(FoundedTestCase):
         self.assertRoots(1)
 
     def test_lateDatacenters(self):
-        """A distrust waits until the other datacenters have confirmed the new version."""
+        """A rotation that distrusts the old root keeps it until the other datacenter has confirmed the new version."""
         other = KnownDatacenter(authority=founding("dc2").cluster.authority, confirmed=1)
         self.change_cluster(datacenters=(other,))
         self.assertEqual(self.rotate(True).unconfirmed_datacenters, ("dc2",))
@@ -234,7 +245,10 @@ class TokenTests(FoundedTestCase):
         self.assertEqual(len(self.server.store.tables.acl.policies.rows), 2)
 
     def test_replicationToken(self):
-        """The global tokens are replaced once after each loss, but not while the datacenter changes its role."""
+        """
+        The global tokens are replaced after a datacenter is forgotten, a server's key is removed or one of them is
+        deleted, but not while the datacenter changes its role.
+        """
         self.write()
         self.start(ReplicationTokenDuty(self.writer))
         self.assertEqual(self.writer.cluster, self.founding.cluster)
@@ -267,7 +281,10 @@ class TokenTests(FoundedTestCase):
         self.assertEqual(len(self.token(self.writer.cluster.replication_token).policies), 1)
 
     def test_notFounded(self):
-        """The duties wait for the cluster's record."""
+        """
+        Without the cluster's record, the duties for the replication token and root rotation write nothing and report no
+        error.
+        """
         self.delete(self.founding.cluster)
         index = self.consensus.last_index
         for duty in (ReplicationTokenDuty(self.writer), RootRotation(self.writer, lambda version: ())):
@@ -297,5 +314,5 @@ class TokenTests(FoundedTestCase):
         self.assertEqual(self.writer.cluster, self.founding.cluster)
 
     def test_parsedOnce(self):
-        """The records are parsed at their first use, and not for each request."""
+        """Two reads of the secured cluster's state return the same cached object."""
         self.assertIs(self.state, self.state)

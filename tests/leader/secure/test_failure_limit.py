@@ -27,12 +27,17 @@ class FailureLimitTests(SynchronousTestCase):
         return count
 
     def test_rate(self):
+        """
+        An address gets C{BURST} failed attempts, shared with its IPv4-mapped form, and then one more every
+        C{SECONDS_PER_FAILURE}. Another address is not affected.
+        """
         self.assertEqual(self.guesses(["10.0.0.1", "::ffff:10.0.0.1"] * 50), BURST)
         self.assertEqual(self.guesses(["10.0.0.2"]), 1)
         self.clock.advance(3 * SECONDS_PER_FAILURE)
         self.assertEqual(self.guesses(["10.0.0.1"] * 50), 3)
 
     def test_ipv6(self):
+        """The addresses of one IPv6 /64 network share a limit of failed attempts; another network has its own."""
         self.assertEqual(self.guesses(f"fd00::{number}" for number in range(50)), BURST)
         self.assertEqual(self.guesses(["fd00:0:0:1::1"]), 1)
 

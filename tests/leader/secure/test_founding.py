@@ -7,7 +7,10 @@ from txconsul.testing import MemoryCluster
 
 class FoundingTests(SecuredClusterTestCase):
     def test_crashAtEachStep(self):
-        """The server is killed after each entry of its log. Nothing exists twice, and the token is the only way in."""
+        """
+        A secured cluster's first server that is killed after each step of its founding still completes it, with each
+        token once and a working management token.
+        """
         self.cluster = cluster = MemoryCluster(secure=True)
         self.addCleanup(cluster.stop)
         (founder,) = cluster.servers

@@ -35,7 +35,10 @@ class KeyTests(FoundedTestCase):
         return self.ring
 
     def test_phases(self):
-        """A phase lasts its least time, and until the recorded members that are alive have confirmed, or a deadline."""
+        """
+        A gossip key rotation moves to its next phase after C{PHASE_SECONDS_MIN} if the members have confirmed, and
+        otherwise after C{PHASE_SECONDS_MAX}. A local rotation leaves the WAN keys unchanged.
+        """
         self.result(self.keys.rotate(local_only=True))
         old, new = self.ring
         self.confirm()
@@ -62,7 +65,10 @@ class KeyTests(FoundedTestCase):
         self.assertEqual((len(self.ring), self.ring[0]), (3, self.founding.cluster.lan_keys[0]))
 
     def test_change(self):
-        """A change by hand waits for the members, but not for ever. It is refused during a rotation."""
+        """
+        A manual key change returns when the members confirm it, or with errors after C{REQUEST_SECONDS}. During a
+        rotation it is refused.
+        """
         for key, confirms, seconds in ((b"a" * 32, True, 1), (b"b" * 32, False, REQUEST_SECONDS)):
             changing = Deferred.fromCoroutine(self.keys.change("install", key))
             self.assertNoResult(changing)

@@ -75,7 +75,10 @@ class GossipKeysTestCase(LoggingTestCase):
 class RotationTests(GossipKeysTestCase):
     @slow
     def test_command(self):
-        """No member fails. An agent that is off is named, and returns; one that is invited meanwhile works."""
+        """
+        C{operator rotate-gossip-key} replaces the key without making any member fail, also for an agent that joins
+        meanwhile. It names an agent that is off, which gets the new key when it returns.
+        """
         cluster = self.secure(1, 2)
         [old] = self.rings()
         cluster["client2"].kill()
@@ -176,7 +179,10 @@ class DatacenterTests(GossipKeysTestCase):
 
 class KeyringTests(GossipKeysTestCase):
     def test_commands(self):
-        """Each of Consul's commands returns when all agents have applied it. Later agents get the present keys."""
+        """
+        C{keyring -install}, C{-use} and C{-remove} return when all agents have applied the change, and invalid uses are
+        refused. An agent that joins later gets the current keys.
+        """
         cluster = self.secure()
         [(old,)] = self.rings()
         self.assertIn("not in the keyring", self.command("keyring", f"-use={KEY}", status=1))

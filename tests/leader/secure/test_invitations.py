@@ -8,6 +8,10 @@ from txconsul.records.secure.invitation import parse_invitation
 
 class InvitationRouteTests(SecuredClusterTestCase):
     def test_throughClientAgent(self):
+        """
+        Invitations can be created, listed and deleted through a client agent; by default one admits one client within
+        an hour. Addresses get the default port, and each invalid field gets status 400 with the cause.
+        """
         cluster = self.start(1, 1)
         via = cluster.clients[0]
         created = self.ask("PUT", "invitation", {"Description": "mine"}, via=via).json()
@@ -57,7 +61,10 @@ class InvitationRouteTests(SecuredClusterTestCase):
         self.cluster.until(lambda: not state_of(leader).invitations, invitations.CHECK_SECONDS + 1)
 
     def test_belowACLWrite(self):
-        """All other permissions together get no invitation, and neither see nor change the agents' authority."""
+        """
+        A token with every permission except C{acl:write} cannot create or delete invitations, take a snapshot or
+        bootstrap ACLs. It can neither change nor read the secrets of the secured cluster.
+        """
         leader = self.start().leader()
         rules = BUILTIN_POLICIES[MANAGEMENT].rules.replace('acl = "write"', 'acl = "read"')
         self.ask("PUT", "acl/policy", {"Name": "operator", "Rules": rules})

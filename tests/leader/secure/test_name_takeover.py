@@ -58,7 +58,10 @@ class TakeoverTests(SetupTestCase):
         self.assertEqual(self.state.agent("web").key, caller("new").key)
 
     def test_left(self):
-        """An agent that has left loses its key, its tokens and its node, with one line in the log."""
+        """
+        A new agent takes over the name of one that has left. The old agent loses its key, its tokens and its node, and
+        this is logged once.
+        """
         self.report(is_leaving=True)
         with capturedLogs() as events:
             self.assertTakenOver()
@@ -69,7 +72,7 @@ class TakeoverTests(SetupTestCase):
         self.assertEqual(self.state.used(self.state.invitations["secret"]), 2)
 
     def test_returned(self):
-        """A leave no longer counts when the agent has reported again. Further reports write nothing."""
+        """An agent that reports again after its leave keeps its name, and further reports write nothing to the log."""
         self.report(is_leaving=True)
         self.report()
         index = self.consensus.last_index
@@ -78,7 +81,10 @@ class TakeoverTests(SetupTestCase):
         self.assertKept("has been silent for 0s", False)
 
     def test_silent(self):
-        """The silence counts from the admission or the last report, whatever gossip says."""
+        """
+        A name can be taken over only when its agent has been silent for the full time since its admission or last
+        report, even if gossip says that it has left or failed.
+        """
         for status in (MemberStatus.LEFT, MemberStatus.FAILED):
             self.members[:] = [member("web", status, id=id_of("old"))]
             self.clock.advance(SILENCE - 1)
@@ -95,7 +101,9 @@ class TakeoverTests(SetupTestCase):
         self.assertKept("an agent that is alive", False)
 
     def test_longerTime(self):
-        """Of the old and the new agent's invitations, the one with the longer time decides."""
+        """
+        A takeover waits for the longer of the C{take_over_after} times in the old and the new agent's invitations.
+        """
         self.invite("short", take_over_after=60.0)
         self.invite("long", take_over_after=2 * SILENCE)
         self.clock.advance(SILENCE - 1)
@@ -106,7 +114,10 @@ class TakeoverTests(SetupTestCase):
         self.assertTakenOver(secret="next")
 
     def test_newLeader(self):
-        """A new leader counts the silence anew, also before its duties run. It knows of a leave."""
+        """
+        A new leader counts an agent's silence from zero, but lets the name of an agent that has left be taken over at
+        once.
+        """
         self.clock.advance(SILENCE)
         self.takeover.stopService()
         self.assertKept("has been silent for 0s", False)
@@ -118,7 +129,10 @@ class TakeoverTests(SetupTestCase):
         self.assertTakenOver()
 
     def test_offByDefault(self):
-        """An ordinary invitation takes over no name. The refusal names both ways out."""
+        """
+        An invitation without C{take_over_after} cannot take the name of an agent that has left. The refusal suggests
+        C{remove-agent} and C{-take-over-after}.
+        """
         self.report(is_leaving=True)
         self.invite("ordinary", take_over_after=0.0)
         for advice in ("operator remove-agent web", "invite create -take-over-after"):
@@ -170,7 +184,10 @@ class TakeoverTests(SetupTestCase):
         self.assertEqual((list(self.state.removed), self.state.invitations["secret"].used), ([self.old.key], 2))
 
     def test_beingRemoved(self):
-        """Any invitation waits for a name whose agent is being removed."""
+        """
+        A request for the name of an agent that is still being removed gets a temporary refusal, even with an ordinary
+        invitation.
+        """
         self.invite("ordinary", take_over_after=0.0)
         self.writer.removal.stopService()
         self.result(self.writer.removal.remove("web"))

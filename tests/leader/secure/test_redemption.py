@@ -63,6 +63,10 @@ class RedemptionTests(SecuredClusterTestCase):
         self.assertRefused("for a client agent, not for a server", applicant.redeem)
 
     def test_existingNodes(self):
+        """
+        An invitation cannot be redeemed with an invalid name or ID, or with one that a server, an agent or a catalog
+        node has, in any letter case. Refused requests take none of its uses.
+        """
         self.start()
         external_id = "11111111-1111-4111-8111-111111111111"
         self.ask("PUT", "catalog/register", {"Node": "External", "ID": external_id, "Address": "a"})
@@ -108,7 +112,10 @@ class RedemptionTests(SecuredClusterTestCase):
 
     @slow
     def test_guessing(self):
-        """The limit is the cluster's, whichever server is asked. Other addresses and recorded keys are not affected."""
+        """
+        After C{BURST} wrong secrets, spread over the servers, every server refuses further guesses from that address
+        for a while. An admitted agent's valid requests and other addresses still succeed.
+        """
         servers = self.start(3).servers
         admitted, guesser, other = (self.applicant(name) for name in ("admitted", "guesser", "other"))
         admitted.network = guesser.network
@@ -124,7 +131,10 @@ class RedemptionTests(SecuredClusterTestCase):
         self.assertRefused("not known", guesser.redeem, secret="guess")
 
     def test_relay(self):
-        """Only a server may name another key or address."""
+        """
+        A request to redeem an invitation for another key and address is refused unless it comes from a server; a client
+        agent may not send one.
+        """
         self.start()
         client, victim = self.applicant("client"), self.applicant("victim")
         relay = {"kind": RELAY, "public_key": public_key_of(victim.key), "node_name": "victim", "source": "10.0.0.1"}
@@ -134,7 +144,10 @@ class RedemptionTests(SecuredClusterTestCase):
 
     @slow
     def test_race(self):
-        """Of agents that ask all servers at once for one use, one succeeds. So it is for one name."""
+        """
+        When six agents ask three servers at once for an invitation with one use, or for the same node name, exactly
+        five are refused.
+        """
         servers = self.start(3).servers
         one_use, many = self.cluster.invite(), self.cluster.invite(Uses=9)
         for applicants, cause in (
@@ -148,7 +161,10 @@ class RedemptionTests(SecuredClusterTestCase):
 
     @slow
     def test_raceAcrossLeaders(self):
-        """A leader is cut off with a claim in its log. The next one gives the use to another agent."""
+        """
+        If a leader is cut off before it commits an invitation's only use, the next leader gives that use to another
+        agent, and the first agent is then refused.
+        """
         cluster = self.start(3)
         first = self.applicant("first")
         rival, old, others = self.applicant("rival", first.invitation.line()), cluster.leader(), self.followers()
@@ -221,7 +237,10 @@ class RedemptionTests(SecuredClusterTestCase):
 
     @slow
     def test_crashAtEachStep(self):
-        """Once the claim is committed, only its key succeeds at the next leader. It gets one pair of tokens."""
+        """
+        If the leader crashes after any step of a redemption, the next leader refuses a rival and admits the same agent,
+        with one pair of tokens and one use of the invitation.
+        """
         cluster = self.start(3)
         for step in count(1):
             line = cluster.invite(Description=str(step))
@@ -283,6 +302,9 @@ class RedemptionTests(SecuredClusterTestCase):
 
 class RenewalTests(SecuredClusterTestCase):
     def test_needsKeyAndToken(self):
+        """
+        An agent renews its certificate only with its own key, name and token, and a renewal writes nothing to the log.
+        """
         leader = self.start().leader()
         applicant, other = self.applicant(), self.applicant("other")
         token, other_token = applicant.redeem().agent_token, other.redeem().agent_token

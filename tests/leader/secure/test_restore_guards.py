@@ -94,7 +94,10 @@ class RestoreTests(FoundedTestCase):
             self.assertEqual((list(self.state.agents), self.writer.cluster), (["s1"], self.founding.cluster))
 
     def test_datacenters(self):
-        """What the running cluster knows of a datacenter counts, also that it is forgotten."""
+        """
+        After a restore, the running cluster's records of known and forgotten datacenters take precedence; those that
+        only the snapshot has are added.
+        """
 
         def cluster(own, known, forgotten):
             others = tuple(KnownDatacenter(authority=founding(name, own).cluster.authority) for name in known)
@@ -110,7 +113,10 @@ class RestoreTests(FoundedTestCase):
         self.assertEqual([one.name for one in self.writer.cluster.forgotten], ["c", "e"])
 
     def test_managementTokens(self):
-        """The running management tokens stay only with the snapshot of another cluster."""
+        """
+        A management token that is newer than the snapshot survives a restore only if the snapshot is from another
+        cluster. The snapshot's own token is always restored.
+        """
         for seed, stays in (("", False), ("old", True)):
             self.put(founding(seed=seed).cluster)
             self.put_management_token("saved")
@@ -130,7 +136,10 @@ class RestoreTests(FoundedTestCase):
         self.assertEqual([*map(self.has_token, (*old, *new))], [False, False, True, True])
 
     def test_policies(self):
-        """The snapshot's policies count. Those that it lacks are added for the tokens that stay."""
+        """
+        A restore keeps the snapshot's version of a policy, and adds a policy that the snapshot lacks but a kept token
+        needs.
+        """
         self.put_policy(DNS_POLICY_ID, "saved")
         self.save()
         self.put_global_tokens()
@@ -149,7 +158,7 @@ class RestoreTests(FoundedTestCase):
         self.assertIn("other", self.server.store.tables.metadata.rows)
 
     def test_largeCatalog(self):
-        """The records between those that matter are read in steps, and kept."""
+        """A restore into a secured cluster keeps all 100 catalog nodes of the snapshot."""
         for number in range(100):
             self.register(str(number))
         self.save()

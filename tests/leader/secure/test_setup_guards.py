@@ -30,7 +30,7 @@ class InvitationTests(SetupTestCase):
         return parse_invitation(self.result(self.invitations.create(InvitationRequest(**fields), "")).invitation)
 
     def test_invalid(self):
-        """Each invalid field is named."""
+        """A request for an invitation with an invalid field is refused with the cause, and nothing is stored."""
         for cause, fields in (
             ("Role must be", {"role": "root"}),
             ("Uses must be", {"uses": -1}),
@@ -53,7 +53,10 @@ class InvitationTests(SetupTestCase):
         self.assertEqual(self.state.invitations, {})
 
     def test_addresses(self):
-        """A new datacenter gets the addresses in the WAN. Only it needs the WAN pool."""
+        """
+        An invitation for a new datacenter has WAN addresses and is refused without the WAN pool. Other invitations have
+        the LAN addresses, or those that were requested.
+        """
         self.assertEqual(self.create(new_datacenter="dc2").addresses, ("wan:8300",))
         self.wan.clear()
         self.assertFails(BadInvitationRequest, "not in the WAN pool", self.create, new_datacenter="dc2")
@@ -61,7 +64,9 @@ class InvitationTests(SetupTestCase):
         self.assertEqual(self.create(addresses=("a:1",)).addresses, ("a:1",))
 
     def test_open(self):
-        """An invitation ends with its time, with a leader's mark, or with its last use."""
+        """
+        An invitation is no longer open once its expiry time is reached, it is marked as expired, or it is used up.
+        """
         for fields, expected in (({}, True), ({"expires": NOW}, False), ({"is_expired": True}, False)):
             self.put(row := invitation(**fields))
             self.assertEqual((is_open(self.state, row, NOW), bool(self.invitations.listed())), (expected, expected))
@@ -173,7 +178,10 @@ class RedemptionTests(SetupTestCase):
         self.redeem("again", node_name="gone", node_id=id_of("gone"))
 
     def test_networks(self):
-        """The addresses of one IPv6 network wait together."""
+        """
+        After C{BURST} failures from different addresses of one IPv6 network, another address of that network is
+        refused.
+        """
         for number in range(BURST):
             self.redemption.failures.add(f"fd00::{number}")
         self.assertRefused("too many failed", self.redemption.failures.check, "fd00::ffff")
@@ -224,7 +232,10 @@ class DatacenterTests(SetupTestCase):
         self.assertRefused("only the primary", self.found)
 
     def test_useNotYetWritten(self):
-        """The datacenter's record counts as the use of its invitation."""
+        """
+        An invitation for a datacenter counts as used up once that datacenter is recorded, even if its own use count is
+        still zero.
+        """
         self.found()
         self.put(invitation(role=DATACENTER, datacenter="dc2", replace=True))
         self.assertRefused("is used up", self.found, "other")
@@ -269,7 +280,10 @@ class RenewalTests(SetupTestCase):
         self.copy = ServerCopy(cluster=cluster, servers=(self.founding.agent,))
 
     def test_refused(self):
-        """An agent needs a complete record, its name and its token. Only a leader is sure that it is unknown."""
+        """
+        A renewal is refused for a wrong name or token, an incomplete or unknown record, a deleted token or a removed
+        key. The refusal of an unknown agent is final only at the leader.
+        """
         agent = self.admit("c1")
         self.admit("half", is_complete=False)
         self.assertEqual(self.renew().agent_token, id_of("c1"))
