@@ -150,7 +150,7 @@ class SharedCheckTests(SynchronousTestCase):
 
     def test_headers(self) -> None:
         """
-        Configured response headers are added to successful and failed requests' responses in canonical capitalization.
+        Configured response headers are added to responses, also for unknown paths, in canonical capitalization.
         C{translate_wan_addrs} adds its own header.
         """
         asking = Asking(response_headers={"x-custom": "1"}, translate_wan_addrs=True)

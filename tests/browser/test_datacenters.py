@@ -78,7 +78,10 @@ class OtherDatacenterTests(BrowserTestCase):
         self.assertEqual({dc: self.state(dc) for dc in expected}, expected)
 
     def test_writes(self) -> None:
-        """Both links work. Changes of keys, sessions and the catalog arrive only in the chosen datacenter."""
+        """
+        The page of datacenters shows working links. Changes of keys, sessions and the catalog on the pages of dc2 take
+        effect in dc2, and not in dc1.
+        """
         self.start_other()
         self.fill_both()
         self.open("dc1/datacenters")
@@ -108,7 +111,10 @@ class OtherDatacenterTests(BrowserTestCase):
         self.do("Deregister", "confirm", until="n1 is deregistered", services=None)
 
     def test_editInSecondary(self) -> None:
-        """Settings keeps the datacenter. The order of names in the copy of an entry is no conflict."""
+        """
+        The UI stays in the secondary datacenter after a visit to the settings. A config entry can be saved there
+        without a conflict, although its replicated copy has its keys in another order.
+        """
         self.start_other()
         entry = {"Kind": "proxy-defaults", "Name": "global", "Config": {"protocol": "http", "a": 1}}
         self.api("PUT", "/v1/config", entry)

@@ -44,7 +44,10 @@ class DiffTests(BrowserTestCase):
         return [one.text for one in self.browser.find_elements("css selector", selector)]
 
     def test_difference(self) -> None:
-        """Any texts are compared without a loss. The question marks what differs, folds the rest, and shows errors."""
+        """
+        The difference between random texts reproduces both of them, and saving keeps their line endings. The review
+        dialog marks the changes, folds unchanged lines, and shows the error of a failed save.
+        """
         self.open("dc1/kv/")
         chance = Random(1)
         pairs = [["".join(chance.choices("ab\n\n\r", k=chance.randrange(40))) for _ in "12"] for _ in range(300)]

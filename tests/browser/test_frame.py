@@ -82,7 +82,7 @@ class FrameTests(BrowserTestCase):
         self.until(lambda _: "0 results." not in self.text())
 
     def test_bookmarks(self) -> None:
-        """Addresses of Consul's UI that have no link here."""
+        """Addresses from Consul's UI open the matching page, even those to which this UI has no link."""
         self.register("web", "critical", "refused")
         self.api("PUT", "/v1/connect/intentions/exact?source=web&destination=db", {"Action": "deny"})
         for path, text in {
@@ -97,7 +97,10 @@ class FrameTests(BrowserTestCase):
             self.sees(text)
 
     def test_firstPage(self) -> None:
-        """The first page is small. An error in a page leaves the others working. An upgrade causes one reload."""
+        """
+        The first page transfers less than C{FIRST_PAGE_BYTES_MAX}, and an error in one page leaves the others working.
+        If a page's script cannot be loaded after an upgrade, the UI reloads itself once.
+        """
         self.register("billing", "critical", "refused")
         self.run_first(BROKEN_NODES + UPGRADED)
         self.open("")

@@ -55,7 +55,10 @@ class HistoryTests(BrowserTestCase):
         self.assertAccessible()
 
     def test_flapping(self) -> None:
-        """A flapping check is marked everywhere while it passes. With Consul's servers, pages say what they lack."""
+        """
+        A flapping check is marked on the pages of services and nodes while it passes, with its last changes. The
+        overview's events can be filtered by kind. With Consul's servers, pages say that this data is unavailable.
+        """
         for status in ("passing", *["critical", "passing"] * 4):
             self.register("web", status, "<b>refused" if status == "critical" else "")
         for path in ("services", "services/web", "nodes", "services/web/instances/n1/web"):
@@ -91,7 +94,10 @@ class HistoryTests(BrowserTestCase):
         self.sees("unseen", "not seen since")
 
     def test_skipped_signature(self) -> None:
-        """A test signature that was skipped has no time, and one that was made has its own."""
+        """
+        The overview shows "works" for a signing probe that took only 30 microseconds, as a skipped one does, and the
+        duration for one that took 2.5 ms.
+        """
         diagnosis = self.api("GET", "/v1/txconsul/diagnosis")
         for nanoseconds, text in ((30_000, "works"), (2_500_000, "2.5 ms")):
             diagnosis["Summary"]["Probes"] = [
@@ -104,7 +110,10 @@ class HistoryTests(BrowserTestCase):
             self.assertEqual(shown, text)
 
     def test_faults(self) -> None:
-        """Only working probes mean "healthy". A telephone shows a cause first, with its consequences."""
+        """
+        The overview shows the diagnosis: healthy, incomplete, retrying, or a finding with its consequences, which comes
+        first on a narrow screen. The page of datacenters names each link's problem.
+        """
         diagnosis = {**self.api("GET", "/v1/txconsul/diagnosis"), "Findings": [], "NotChecked": [], "Retrying": []}
         diagnosis["Summary"] |= {"Jobs": [], "Probes": [{"Title": "It signs", "State": "unknown", "Error": "no way"}]}
         for fields, *texts in (

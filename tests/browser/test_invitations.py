@@ -40,7 +40,10 @@ class InvitationTests(WindowTestCase):
                 self.assertEqual(self.browser.execute_async_script(FAULTS), [], name)
 
     def test_invite(self):
-        """An agent joins with the line of the dialog. That is shown once, and can be deleted."""
+        """
+        The dialog "Add an agent" creates an invitation, with which an agent joins. The invitation's text is shown only
+        once, and an open invitation can be deleted. An invitation for a new datacenter needs an unused name.
+        """
         self.is_disabled("Add an agent", "acl:write")
         self.log_in(self.token)
         self.click("Add an agent")

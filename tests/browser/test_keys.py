@@ -68,7 +68,10 @@ class KeyTests(KeyTestCase):
     @task("create a key")
     @task("change a key")
     def test_createAndChange(self) -> None:
-        """A key is never created over another. A change keeps all that the form does not show."""
+        """
+        Creating a key does not overwrite an existing one. Editing a value keeps its flags, lock, expiration time and
+        line endings, and the editor reports invalid JSON, YAML or HCL.
+        """
         self.api("PUT", f"/v1/txconsul/kv/a/b?ttl=150m&flags=7&acquire={self.session()}", "\ufeffü\r\n2\n3\r4".encode())
         before = self.entry("a/b")
         self.open("dc1/kv/a/")
@@ -111,7 +114,10 @@ class KeyTests(KeyTestCase):
         self.sees("To keep a history of keys, set kv_events { enabled = true }")
 
     def test_conflicts(self) -> None:
-        """What was written or deleted meanwhile is shown. What was typed survives that, and a reload."""
+        """
+        The editor reports when a key was changed or deleted meanwhile, and overwrites it only after confirmation.
+        Unsaved text survives a reload.
+        """
         self.put("a", "old")
         self.open("dc1/kv/a/edit")
         self.fill("Value", "mine")
@@ -271,7 +277,10 @@ class DatacenterTests(KeyTestCase):
         self.sees("It is not known whether replication")
 
     def test_copiesAndOutage(self) -> None:
-        """A copy leads to its source, where it is changed. A search that failed in an outage is repeated after it."""
+        """
+        A replicated key links to its source datacenter, where it can be changed, and renaming a folder into the
+        replicated prefix shows a warning. A search that failed in an outage is repeated afterwards.
+        """
         host, _ = self.own_address()
         configuration = {
             "server": True,
@@ -331,7 +340,10 @@ class FolderTests(KeyTestCase):
 
     @task("delete a folder of keys")
     def test_copyAndDelete(self) -> None:
-        """All keys are there twice, as they were. No other key is overwritten, and none deleted that has changed."""
+        """
+        Copying a folder keeps values, flags and expiration times, and overwrites no existing key. Deleting a folder
+        leaves the keys that changed meanwhile, but a huge folder or one with a non-text name is deleted as a whole.
+        """
         self.put("c/more/69", "another")
         self.api("PUT", f"/v1/kv/d/expires?flags={2**64 - 1}", b"\xff")
         for name in ("c/more/69", "d/expires"):
@@ -374,7 +386,10 @@ class FolderTests(KeyTestCase):
         self.assertEqual((self.value("a/expires"), self.contents("e/")), (None, {"expires": self.original["expires"]}))
 
     def test_rename(self) -> None:
-        """A lock prevents it. After an interruption it goes on. A key that was written after it was copied stays."""
+        """
+        A folder with a locked key cannot be renamed. An interrupted renaming loses no key and can be repeated, and a
+        key that was written after it was copied stays in the old folder.
+        """
         self.api("PUT", f"/v1/kv/a/lock?acquire={self.session()}")
         self.copy("Rename", "New name of the folder", "b/")
         self.sees("a/lock is locked by a session, and cannot be renamed. Nothing was changed.")

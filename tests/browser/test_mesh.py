@@ -43,7 +43,10 @@ class GraphTests(MeshBrowserTestCase):
     @task("see a service's topology")
     @task("see how a service is routed")
     def test_graphs(self) -> None:
-        """Edges show intentions and health, conditions are spelled out, and unreadable health is not known."""
+        """
+        The topology and routing graphs show intentions and health on their edges, and spell out the conditions of
+        routes. Health that the token may not read is shown as not known.
+        """
         self.shop()
         self.open("dc1/services/api/topology")
         self.draws("denied", "open", "failing", "failing", "partial", "open")
@@ -151,7 +154,10 @@ class IntentionTests(MeshBrowserTestCase):
     @task("see intentions")
     @task("create, change, delete intentions")
     def test_changes(self) -> None:
-        """Nothing is overwritten unseen, and what the form does not show stays."""
+        """
+        Intentions can be listed, created, edited and deleted without overwriting concurrent changes or losing fields
+        that the form does not show. A read-only token cannot save or delete.
+        """
         self.write("jwt-provider", "login", JSONWebKeySet={"Local": {"Filename": "/keys"}})
         jwt = {"Providers": [{"Name": "login", "VerifyClaims": [{"Path": ["role"], "Value": "admin"}]}]}
         header = {"Name": "x-a", "Contains": "b", "Invert": True, "IgnoreCase": True}
@@ -278,7 +284,10 @@ class ConfigEntryTests(MeshBrowserTestCase):
         self.click_at("dialog button.main")
 
     def test_editor(self) -> None:
-        """An entry is validated, created, changed and deleted, and nothing is overwritten unseen."""
+        """
+        A config entry can be validated, created, changed and deleted in the editor, which reports concurrent changes
+        instead of overwriting them. A read-only token cannot delete it.
+        """
         self.open("dc1/config/create")
         self.paste('{\n"Kind": "service-defaults"\n"Name": "web"}')
         self.sees("line 3: expected a comma or }")

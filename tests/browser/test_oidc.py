@@ -134,7 +134,10 @@ class OIDCTests(WindowTestCase):
         self.begin()  # the provider asks again
 
     def test_refusals(self):
-        """With a client assertion. The page says why a login has failed, and refuses one that it did not begin."""
+        """
+        A cancelled login, one that was not begun in this window, and one that no binding rule matches each fail with
+        their reason. The client authenticates to the provider with a signed assertion.
+        """
         public = json.loads(jwt.algorithms.RSAAlgorithm.to_jwk(rsa_key().public_key()))
         client = {"token_endpoint_auth_method": "private_key_jwt", "jwks": {"keys": [public]}}
         assertion = {"PrivateKey": {"PemKey": key_pem(rsa_key()).decode()}}

@@ -94,7 +94,10 @@ class PeerTests(BrowserTestCase):
     @task("make a peering, end one")
     @task("see cluster peers")
     def test_peers(self) -> None:
-        """A client agent makes a token, and later uses one. Its page shows what is shared, and a broken stream."""
+        """
+        A peering can be established in the UI with a token from either cluster, and be ended. The pages show imported
+        and exported services, the errors of wrong tokens, and a broken stream.
+        """
         replaced = self.make_token("west")
         self.sees("pending")
         self.click("Make a token")
@@ -157,7 +160,7 @@ class WithoutPortTests(BrowserTestCase):
     more = {"ports": {"grpc_tls": -1}}
 
     def test_setting(self) -> None:
-        """The page names the setting, which the API's error does not."""
+        """If the servers have no gRPC TLS port, making a peering token shows the hint to set C{ports.grpc_tls}."""
         self.open("dc1/peers")
         self.click("Make a token")
         self.fill("Name of the other cluster", "west")
@@ -171,7 +174,9 @@ class WithoutPeeringTests(BrowserTestCase):
     more = {"peering": {"enabled": False}}
 
     def test_setting(self) -> None:
-        """The page names the setting, and offers no token."""
+        """
+        If peering is disabled, the page of peers names C{peering.enabled}, and the button for a token is disabled.
+        """
         self.open("dc1/peers")
         self.sees("Peering is off", "Set peering.enabled")
         self.assertEqual(self.named("Make a token").get_dom_attribute("aria-disabled"), "true")

@@ -45,7 +45,10 @@ class ProxyTests(BrowserTestCase):
         self.comes(lambda: fetch(host, port, "GET", "/plain/v1/status/leader").status, 200)
 
     def test_prefixes(self) -> None:
-        """Redirects, links and reloads keep the prefix. Each has its own token and drafts. No name is changed."""
+        """
+        Behind nginx, redirects, links and reloads keep the path prefix, and each prefix has its own login and unsaved
+        text. The UI reports a proxy that would change a key's name, or that does not pass on C{/v1/}.
+        """
         self.register("billing")
         self.api("PUT", "/v1/kv/a%2F%2Fb", b"two slashes")
         self.api("PUT", "/v1/kv/a/b", b"one slash")

@@ -95,7 +95,10 @@ class RefreshingTests(SynchronousTestCase):
     """Types that are refreshed in the background."""
 
     def test_changedPermissions(self) -> None:
-        """After a change at the same index, one query is short: another change may have come before it arrived."""
+        """
+        After a refetch, or a value that changed at the same index, the next blocking fetch has a short wait, since
+        another change may have come before it arrived.
+        """
         source = Source()
         source.ask(0.0)
         entry = source.answer(0.0, 5, "all").entry
@@ -124,7 +127,7 @@ class RefreshingTests(SynchronousTestCase):
         self.assertEqual(self.after_same_index(True, has_failed=True), [CachedResponse(5, "a", False, 0.0)])
 
     def test_noOutage(self) -> None:
-        """Without an outage, it continues to wait."""
+        """A proxy's waiting request gets no response when a fetch ends without a change and there was no outage."""
         self.assertEqual(self.after_same_index(True, has_failed=False), [])
 
     def test_endOfOutageWithoutProxy(self) -> None:
@@ -170,7 +173,7 @@ class RefreshingTests(SynchronousTestCase):
         self.assertEqual(source.cache.counts["miss_block", "polled"], 3)
 
     def test_indexOfTheFuture(self) -> None:
-        """A request with a future index waits until it is exceeded."""
+        """A request with an index ahead of the cache's waits until a value with a higher index arrives."""
         source = Source()
         source.ask(0.0)
         source.answer(0.0, 7, "a")
@@ -267,7 +270,7 @@ class RefreshingTests(SynchronousTestCase):
         self.assertEqual(len(source.fetches), 1)  # all is forgiven
 
     def test_askerDoesNotWait(self) -> None:
-        """A request that needs a fetch during a pause starts one immediately."""
+        """A request without a cached value starts a fetch at once, even during the pause after repeated failures."""
         source = Source()
         source.ask(0.0)
         for _ in range(5):
@@ -281,7 +284,7 @@ class RefreshingTests(SynchronousTestCase):
         self.assertEqual(source.took(), ["a"])
 
     def test_noIndex(self) -> None:
-        """A source without an index is queried after pauses, not in a busy loop."""
+        """After four responses with index 0, the cache pauses instead of fetching again, and reports index 1."""
         source = Source()
         source.ask(0.0)
         for _ in range(4):
@@ -289,7 +292,7 @@ class RefreshingTests(SynchronousTestCase):
         self.assertEqual((source.fetches, source.ask(0.0).index), ([], 1))
 
     def test_doesNotWait(self) -> None:
-        """A source that returns immediately without a change is also queried after pauses."""
+        """After four immediate responses without a change, the cache pauses instead of fetching again."""
         source = Source()
         source.ask(0.0)
         source.answer(0.0, 7, "a")
@@ -388,8 +391,8 @@ class LimitTests(SynchronousTestCase):
 
     def test_rate(self) -> None:
         """
-        A burst is immediate, then the rate is limited, also after changes; a waiting request gets the first suitable
-        value.
+        After a burst of two fetches, the next one waits two seconds for the rate limit. A waiting request then gets its
+        result.
         """
         source = Source(limits=FetchLimits(0.5, 2))
         source.ask(0.0)
@@ -437,7 +440,7 @@ class LimitTests(SynchronousTestCase):
         self.assertEqual(len(source.cache), 1)
 
     def test_waitedFor(self) -> None:
-        """An entry with waiting requests does not expire."""
+        """An entry does not expire while a request waits for it, and that request gets the next value."""
         source = Source()
         source.ask(0.0, kind=BRIEF)
         source.answer(0.0, 7, "a")
@@ -489,14 +492,17 @@ class LimitTests(SynchronousTestCase):
         self.assertEqual(source.fetches, [])
 
     def test_allWaitedFor(self) -> None:
-        """If requests wait for all entries, one more is accepted: their number is limited otherwise."""
+        """The cache exceeds its maximum number of entries if requests are waiting for all of them."""
         source = Source(entries_max=2)
         for key in "abc":
             source.ask(0.0, key)
         self.assertEqual(len(source.cache), 3)
 
     def test_clear(self) -> None:
-        """At the end, waiting requests get the current value or an error; fetches are cancelled."""
+        """
+        Clearing the cache answers waiting requests with the current value, or else the given error, and cancels all
+        fetches.
+        """
         source = Source()
         source.ask(0.0, "a")
         source.answer(0.0, 7, "a")
@@ -508,7 +514,9 @@ class LimitTests(SynchronousTestCase):
         self.assertEqual((source.took(), source.fetches, len(source.cache)), (["a", BROKEN], [], 0))
 
     def test_backoff(self) -> None:
-        """The random part never shortens a pause, and large numbers of failures give at most a minute."""
+        """
+        Up to three failures cause no pause. After very many, the pause is between one and two times C{RETRY.longest}.
+        """
         self.assertEqual([backoff(number, Random(1)) for number in range(4)], [0.0] * 4)
         self.assertTrue(RETRY.longest <= backoff(10**9, Random(1)) <= 2 * RETRY.longest)
 
@@ -517,7 +525,10 @@ class WatchTests(SynchronousTestCase):
     """Watches, which report a change once."""
 
     def test_watch(self) -> None:
-        """A new index is reported, an unchanged one is not; no watch is called twice, or after its end."""
+        """
+        A watcher is notified once, when the index changes. An unchanged index or a removed watcher causes no
+        notification.
+        """
         source = Source()
         source.ask(0.0)
         source.answer(0.0, 7, "a")

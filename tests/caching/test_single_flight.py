@@ -87,7 +87,10 @@ class SharingTests(SynchronousTestCase):
         self.assertEqual(self.servers.answer(ask, 8), askers)
 
     def test_joining(self) -> None:
-        """A later query cannot use an older result, so one non-blocking call comes first."""
+        """
+        A query that arrives while a blocking call is pending gets its own non-blocking call, and not the older call's
+        result.
+        """
         first, second = self.servers.ask(7), self.servers.ask(7)
         waits, look = self.servers.calls
         self.assertEqual((waits.min_index, look.min_index), (7, 0))
@@ -96,7 +99,10 @@ class SharingTests(SynchronousTestCase):
         self.assertEqual(len(self.servers.sharing), 0)
 
     def test_patient(self) -> None:
-        """Many later queries share one such call at a time, and then the blocking one."""
+        """
+        Many queries that arrive during a blocking call share one non-blocking call at a time. If nothing has changed,
+        all of them then get the blocking call's result.
+        """
         first = self.servers.ask(7)
         waits = self.servers.calls[0]
         second = self.servers.ask(7)
@@ -109,7 +115,10 @@ class SharingTests(SynchronousTestCase):
         self.assertEqual(self.servers.answer(waits, 8), [first, second, *more])
 
     def test_olderIndex(self) -> None:
-        """A query with an older index gets the result of that call, and so do all others for which it is new."""
+        """
+        The non-blocking call for a query with an older index also answers the other waiting queries, if its result is
+        new to them.
+        """
         self.servers.ask(7)
         patient = self.servers.ask(7)
         self.servers.answer(self.servers.calls[1], 7)
@@ -117,7 +126,10 @@ class SharingTests(SynchronousTestCase):
         self.assertEqual(self.servers.answer(self.servers.calls[1], 9), [late, patient])
 
     def test_timeUp(self) -> None:
-        """After its timeout, a query returns the current value."""
+        """
+        A query that times out gets the current value from one non-blocking call. A second timeout causes no further
+        call.
+        """
         self.servers.ask(7)
         late = self.servers.ask(7)
         self.servers.answer(self.servers.calls[1], 7)
@@ -130,7 +142,7 @@ class SharingTests(SynchronousTestCase):
         self.assertEqual(self.servers.indexes, [7])
 
     def test_noNews(self) -> None:
-        """If a call times out on the server, the queries from before it return; the others continue."""
+        """If a call ends without a change, the query that started it returns, and a later query waits in a new call."""
         first = self.servers.ask(7)
         waits = self.servers.calls[0]
         second = self.servers.ask(7, 90.0)
@@ -159,7 +171,10 @@ class SharingTests(SynchronousTestCase):
         self.assertEqual(self.servers.answer(self.servers.calls[0], 1001), [far])
 
     def test_lostIndex(self) -> None:
-        """The server gets an index from before a restore, also while others wait with the present one."""
+        """
+        A query with an index from before a restore is sent to the server with that index, in its own call, and gets its
+        response.
+        """
         self.servers.ask(5)
         late = self.servers.ask(700)
         self.servers.answer(self.servers.calls[1], 5)
@@ -167,7 +182,7 @@ class SharingTests(SynchronousTestCase):
         self.assertEqual(self.servers.answer(self.servers.calls[1], 5), [late])
 
     def test_gone(self) -> None:
-        """The call is cancelled with its last query, and not before."""
+        """A shared call is cancelled when its last waiting query is removed, and not before."""
         askers = [self.servers.ask(7) for _ in range(3)]
         for asker in askers[:2]:
             self.servers.sharing.remove_waiter(asker)

@@ -65,7 +65,10 @@ class ACLCommandTests(SynchronousTestCase):
         self.assertEqual(self.run_("acl", "token", "delete", f"-accessor-id={id}").status, 1)
 
     def test_tokenUpdates(self) -> None:
-        """Only the given fields change; an empty value removes a field's."""
+        """
+        C{acl token update} changes only the fields whose flags are given. A flag replaces a list, its C{-append} form
+        adds to it, and an empty value clears it.
+        """
         for name in ("shop", "till"):
             self.shown("acl", "policy", "create", f"-name={name}")
             self.shown("acl", "role", "create", f"-name={name}", f"-policy-name={name}")
@@ -128,7 +131,10 @@ class ACLCommandTests(SynchronousTestCase):
             self.assertFalse(self.shown("acl", kind, "update", which, "-description=").get("Description"))
 
     def test_kubernetesFlags(self) -> None:
-        """A flag replaces its setting in any spelling."""
+        """
+        C{-kubernetes-host} replaces the auth method's setting C{Host} even if that was stored in lower case, and keeps
+        the other settings.
+        """
         self.it.granting.methods = Believing()
         self.patch(Believing, "check", lambda methods, method: succeed(None))
         self.shown("acl", "auth-method", "create", "-name=m", "-type=word", '-config={"host": "a", "cacert": "b"}')
@@ -146,7 +152,10 @@ class ACLCommandTests(SynchronousTestCase):
             self.assertEqual((outcome.status, outcome.err), (0, f"Warning: {name}, line 2: {warning}"))
 
     def test_policiesAndRoles(self) -> None:
-        """Fields without a flag stay."""
+        """
+        Updating a policy or a role keeps the fields that have no flag. A role can be listed and deleted by name, and
+        reading a missing policy fails.
+        """
         self.shown("acl", "policy", "create", "-name=shop", "-description=d")
         self.assertEqual(self.shown("acl", "policy", "update", "-name=shop", '-rules=acl="read"')["Description"], "d")
         role = self.shown("acl", "role", "create", "-name=r", "-policy-name=shop")
@@ -208,7 +217,7 @@ class ACLCommandTests(SynchronousTestCase):
             self.assertTrue(found.endswith("\n".join([*lines, "", ""])), (kind, found))
 
     def test_unnamed(self) -> None:
-        """Commands for one object need to know which one."""
+        """An C{acl} command for one object names the missing flag if it gets no ID or name."""
         for words, text in {
             "policy read": "Must specify either the -id or -name parameters",
             "policy delete": "Must specify either the -id or -name parameters",
@@ -224,7 +233,7 @@ class ACLCommandTests(SynchronousTestCase):
             self.assertEqual(self.run_("acl", *words.split()).err, f"{text}\n")
 
     def test_logout(self) -> None:
-        """logout deletes only tokens of a login."""
+        """C{logout} with a token that was not created by a login reports an error."""
         self.assertIn("wasn't created via login", self.run_("logout").err)
 
     def test_sink(self) -> None:

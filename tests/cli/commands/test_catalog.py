@@ -39,7 +39,7 @@ class NodesTests(SynchronousTestCase):
     """txconsul catalog nodes."""
 
     def test_table(self) -> None:
-        """An ID is shown up to its first dash."""
+        """C{catalog nodes} prints an aligned table, with each node's ID shortened to the part before its first dash."""
         agent = FakeAgent({"GET /v1/catalog/nodes": answer(json.dumps(NODES))})
         outcome = invoke("catalog", "nodes", agent=agent)
         expected = (
@@ -57,7 +57,10 @@ class NodesTests(SynchronousTestCase):
         self.assertIn(str(NODES[0]["ID"]), line)
 
     def test_ofService(self) -> None:
-        """Nodes of a service come from the service's instances, which have another name for the metadata."""
+        """
+        C{catalog nodes -service} sends the filter, C{-near} and C{-node-meta} to the service's route, and shows the
+        metadata from C{NodeMeta}.
+        """
         target = "GET /v1/catalog/service/web?filter=Port+%3E+1&near=_agent&node-meta=rack%3Ar2&node-meta=x%3A"
         rows = [{**NODES[0], "Meta": None, "NodeMeta": {"rack": "r2"}}]
         agent = FakeAgent({target: answer(json.dumps(rows))})
@@ -97,18 +100,21 @@ class ServicesTests(SynchronousTestCase):
     """txconsul catalog services and datacenters."""
 
     def test_names(self) -> None:
-        """Names are sorted."""
+        """C{catalog services} prints the names of services in sorted order."""
         agent = FakeAgent({"GET /v1/catalog/services": answer('{"web": ["b", "a"], "consul": []}')})
         self.assertEqual(invoke("catalog", "services", agent=agent).out, b"consul\nweb\n")
 
     def test_tags(self) -> None:
-        """-tags shows them sorted, in a column of their own."""
+        """C{catalog services -tags} prints each service's tags sorted, in a second column."""
         agent = FakeAgent({"GET /v1/catalog/services": answer('{"web": ["b", "a"], "consul": null}')})
         outcome = invoke("catalog", "services", "-tags", agent=agent)
         self.assertEqual(outcome.out, b"consul      \nweb         a,b\n")
 
     def test_ofNode(self) -> None:
-        """A node's instances of one service are one line."""
+        """
+        C{catalog services -node} prints a service once even if the node has several instances of it, and a message on
+        standard error if it has none.
+        """
         body = {"Node": {}, "Services": {"w1": {"Service": "web", "Tags": ["a"]}, "w2": {"Service": "web"}}}
         agent = FakeAgent({"GET /v1/catalog/node/n1": answer(json.dumps(body))})
         self.assertEqual(invoke("catalog", "services", "-node=n1", agent=agent).out, b"web\n")
@@ -119,7 +125,7 @@ class ServicesTests(SynchronousTestCase):
             self.assertEqual((outcome.status, outcome.out, outcome.err), (0, b"", expected))
 
     def test_datacenters(self) -> None:
-        """Datacenters come in the agent's order."""
+        """C{catalog datacenters} prints the names in the agent's order, or the agent's error with exit status 1."""
         agent = FakeAgent({"GET /v1/catalog/datacenters": answer('["dc2", "dc1"]')})
         self.assertEqual(invoke("catalog", "datacenters", agent=agent).out, b"dc2\ndc1\n")
         agent = FakeAgent({"GET /v1/catalog/datacenters": answer("no leader", 500)})

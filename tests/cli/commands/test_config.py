@@ -57,7 +57,7 @@ class ReadTests(SynchronousTestCase):
     """txconsul config read and list."""
 
     def test_read(self) -> None:
-        """An entry is shown as JSON that can be written again."""
+        """C{config read} prints an entry as indented JSON without its hash, and requires C{-name}."""
         shown = '{"CreateIndex": 3, "Hash": 5, "Kind": "mesh"}'
         agent = FakeAgent({"GET /v1/config/mesh/mesh": answer(shown)})
         outcome = invoke("config", "read", "-kind=mesh", "-name=mesh", agent=agent)
@@ -65,7 +65,7 @@ class ReadTests(SynchronousTestCase):
         self.assertEqual(invoke("config", "read", "-kind=mesh").err, "Must specify the -name parameter\n")
 
     def test_list(self) -> None:
-        """The output has one name in each line."""
+        """C{config list} sends the filter, prints one name in each line, and requires C{-kind}."""
         agent = FakeAgent({"GET /v1/config/service-defaults?filter=a": answer('[{"Name": "a"}, {"Name": "b"}]')})
         outcome = invoke("config", "list", "-kind=service-defaults", "-filter=a", agent=agent)
         self.assertEqual(outcome.out, b"a\nb\n")
@@ -76,7 +76,9 @@ class DeleteTests(SynchronousTestCase):
     """txconsul config delete."""
 
     def test_deleted(self) -> None:
-        """An entry is named by flags or by its file."""
+        """
+        C{config delete} deletes the entry that C{-kind} and C{-name} give, or the one in the file of C{-filename}.
+        """
         file = Path(self.mktemp())
         file.write_bytes(WEB)
         for words in (("-kind=service-defaults", "-name=web"), (f"-filename={file}",)):
@@ -91,7 +93,7 @@ class DeleteTests(SynchronousTestCase):
         self.assertEqual(invoke("config", "delete", *words, agent=agent).err, "Config entry not deleted: mesh/mesh\n")
 
     def test_flags(self) -> None:
-        """Flags that exclude each other are refused."""
+        """C{config delete} refuses missing and conflicting flags, and says which."""
         for words, text in (
             ((), "Must specify the -kind or -filename parameter"),
             (("-name=a",), "Must specify the -kind parameter"),

@@ -25,14 +25,17 @@ class AuthorityTests(SynchronousTestCase):
         return invoke("connect", "ca", "set-config", f"-config-file={path}", *flags, agent=agent), agent
 
     def test_shown(self) -> None:
-        """The configuration is shown as JSON; -stale lets any server answer."""
+        """
+        C{connect ca get-config} passes C{-stale} on and prints the configuration as JSON. A failed request gives exit
+        status 1.
+        """
         agent = FakeAgent({f"GET {PATH}?stale=": answer(json.dumps(CONFIG))})
         found = invoke("connect", "ca", "get-config", "-stale", agent=agent)
         self.assertEqual((found.status, json.loads(found.out)), (0, CONFIG))
         self.assertEqual(invoke("connect", "ca", "get-config", agent=FakeAgent({})).status, 1)
 
     def test_set(self) -> None:
-        """The shown configuration can be sent back. Only the flag sets ForceWithoutCrossSigning."""
+        """C{connect ca set-config} sends the file's configuration, with C{ForceWithoutCrossSigning} set by its flag."""
         found, agent = self.set(json.dumps(CONFIG), "-force-without-cross-signing")
         self.assertEqual((found.status, found.out), (0, b"Configuration updated!\n"))
         self.assertEqual(json.loads(agent.bodies[-1]), {**CONFIG, "ForceWithoutCrossSigning": True})

@@ -78,7 +78,10 @@ class EnvoyTests(SynchronousTestCase):
             self.assertNotIn("initial_metadata", made["dynamic_resources"]["ads_config"]["grpc_services"][0])
 
     def test_version(self) -> None:
-        """An Envoy that cannot hide its token gets it as metadata, with a warning. The flag has priority."""
+        """
+        An Envoy older than 1.34 gets its token as metadata, with a warning that it shows the token. C{-envoy-version}
+        overrides the detected version, and C{-ignore-envoy-compatibility} skips the check.
+        """
         has_metadata = []
 
         def become(program: str, words: list[str], environment: dict[str, str]) -> None:
@@ -98,7 +101,10 @@ class EnvoyTests(SynchronousTestCase):
         self.assertIn("is not a version", self.envoy("-proxy-id=p", "-token=a", "-bootstrap", "-envoy-version=x").err)
 
     def test_nomad(self) -> None:
-        """Nomad runs the command with these flags. The path of its socket is relative, and its labels are settings."""
+        """
+        With the flags that Nomad uses, the bootstrap configuration has the relative socket path, the admin address, and
+        the proxy's stats tags and Prometheus listener.
+        """
         flags = ("-grpc-addr", "unix://alloc/tmp/consul_grpc.sock", "-http-addr", "127.0.0.1:8500", "-admin-bind")
         flags += ("127.0.0.2:19001", "-address", "127.0.0.1:19101", "-proxy-id", "p", "-bootstrap")
         config = {"envoy_stats_tags": ["nomad.job=shop"], "Envoy_Prometheus_Bind_Addr": "0.0.0.0:9102"}
@@ -113,7 +119,10 @@ class EnvoyTests(SynchronousTestCase):
         self.assertEqual(metrics["address"], {"socket_address": {"address": "0.0.0.0", "port_value": 9102}})
 
     def test_gateways(self) -> None:
-        """The agent's only gateway of a kind needs no ID. An ingress gateway says at -address whether it is ready."""
+        """
+        C{-gateway} finds the agent's only gateway of that kind, and fails if there is none or several and no ID is
+        given. An ingress gateway gets a readiness listener at C{-address}.
+        """
         gateway = {"Kind": "ingress-gateway", "Service": "in"}
         services = {"p": gateway, "q": {"Kind": "mesh-gateway"}, "r": {"Kind": "mesh-gateway"}}
         flags = ("-bootstrap", "-address=127.0.0.1:19100", "-grpc-addr=127.0.0.1:1")
@@ -171,7 +180,10 @@ class EnvoyTests(SynchronousTestCase):
         self.assertEqual(sent["Proxy"]["Config"]["envoy_gateway_bind_addresses"], bound)
 
     def test_kindsOfGateways(self) -> None:
-        """A mesh gateway can expose the servers. An API gateway has no check. That of an ingress gateway can pass."""
+        """
+        C{-expose-servers} marks a registered mesh gateway for WAN federation. An API gateway is registered without a
+        check, and an ingress gateway with a check of its readiness listener.
+        """
         sent, _ = self.registered("-gateway=", "-mesh-gateway", "-expose-servers")
         self.assertEqual((sent["Kind"], sent["Meta"]), ("mesh-gateway", {"consul-wan-federation": "1"}))
         sent, found = self.registered("-gateway=api")
@@ -220,7 +232,10 @@ class EnvoyTests(SynchronousTestCase):
         self.assertEqual((len(bootstrap["stats_sinks"]), bootstrap["static_resources"]["listeners"]), (1, []))
 
     def test_tls(self) -> None:
-        """With the authority, Envoy verifies the agent, at the port with TLS."""
+        """
+        With C{-grpc-ca-file}, Envoy connects to the agent's TLS port and trusts that certificate. If the agent has no
+        such port, the command says so.
+        """
         path = self.mktemp()
         with open(path, "w", encoding="ascii") as file:
             file.write(CERTIFICATE)
@@ -234,7 +249,10 @@ class EnvoyTests(SynchronousTestCase):
         self.assertIn("has no TLS for Envoys", self.envoy(*flags).err)
 
     def test_run(self) -> None:
-        """Envoy replaces the process. Its configuration has no name and is no argument, and may be large."""
+        """
+        The command replaces itself with Envoy, which can read even a large configuration from C{--config-path}.
+        C{--disable-hot-restart} is added unless C{--restart-epoch} is given.
+        """
         ran: list[Any] = []
 
         def become(program: str, words: list[str], environment: dict[str, str]) -> None:
@@ -270,7 +288,7 @@ class EnvoyTests(SynchronousTestCase):
         self.assertEqual(("envoy_statsd_url" in outcome.err, unused in outcome.err), (True, False))
 
     def test_runWithoutLogFile(self) -> None:
-        """Envoy would not start with an access log that it cannot open."""
+        """If the access log's file cannot be opened, the admin interface gets no access log, and a warning says so."""
         has_log = []
 
         def become(program: str, words: list[str], environment: dict[str, str]) -> None:
@@ -333,7 +351,10 @@ class SettingsTests(SynchronousTestCase):
         return json.loads(outcome.out)
 
     def test_severalObjects(self) -> None:
-        """Objects are separated by commas. The user's cluster for the admin interface replaces ours."""
+        """
+        A JSON setting may have several objects, separated by commas. A user's cluster named C{self_admin} replaces the
+        generated one.
+        """
         clusters = '{"name": "a"}, {"name": "self_admin"}'
         made = self.bootstrap(envoy_extra_static_clusters_json=clusters, envoy_stats_bind_addr="127.0.0.1:3")
         self.assertEqual(made["static_resources"]["clusters"][1:], [{"name": "a"}, {"name": "self_admin"}])
@@ -348,7 +369,10 @@ class SettingsTests(SynchronousTestCase):
         self.bootstrap(envoy_bootstrap_json_tpl='{"admin": {"address": 1}}', warning="admin interface is unknown")
 
     def test_invalid(self) -> None:
-        """The error names the setting."""
+        """
+        An invalid JSON or template setting makes the command fail without output, and the error names the setting and
+        the fault.
+        """
         for name, value, message in (
             ("envoy_extra_static_clusters_json", '{\n"name" }', "invalid JSON in line 2"),
             ("envoy_extra_static_listeners_json", "[{}]", "expected JSON objects, without brackets"),
@@ -365,7 +389,7 @@ class SettingsTests(SynchronousTestCase):
             self.assertIn(f"{name}: {message}", outcome.err)
 
     def test_ignored(self) -> None:
-        """What has no effect is named in a warning."""
+        """A setting or flag without effect leaves the bootstrap configuration unchanged, and is named in a warning."""
         plain = self.bootstrap()
         for name, value in (
             ("envoy_telemetry_collector_bind_socket_dir", "/run"),
@@ -379,12 +403,12 @@ class SettingsTests(SynchronousTestCase):
         self.assertEqual(made["stats_config"], {})
 
     def test_flushInterval(self) -> None:
-        """Envoy knows only seconds."""
+        """C{envoy_stats_flush_interval} is converted to seconds, the only unit that Envoy accepts."""
         for written, seconds in (("10s", "10s"), ("1m40s", "100s"), ("1ms", "0.001s")):
             self.assertEqual(self.bootstrap(envoy_stats_flush_interval=written)["stats_flush_interval"], seconds)
 
     def test_templateStrings(self) -> None:
-        """A value with quotation marks stays one string."""
+        """A token with quotation marks stays one JSON string when a bootstrap template inserts it."""
         template = '{"token": "{{.Token}}", "listeners": [{{.StaticListenersJSON}}]}'
         made = self.bootstrap(
             '-token=a", "b', envoy_bootstrap_json_tpl=template, envoy_extra_static_listeners_json="{}"
@@ -392,13 +416,18 @@ class SettingsTests(SynchronousTestCase):
         self.assertEqual(made, {"token": 'a", "b', "listeners": [{}]})
 
     def test_deprecatedTags(self) -> None:
-        """Only the old names are left out."""
+        """
+        C{-omit-deprecated-tags} leaves out the stats tag C{consul.service}, and keeps C{consul.destination.service}.
+        """
         for flags, expected in (((), True), (("-omit-deprecated-tags",), False)):
             names = [tag["tag_name"] for tag in self.bootstrap(*flags)["stats_config"]["stats_tags"]]
             self.assertEqual(("consul.service" in names, "consul.destination.service" in names), (expected, True))
 
     def test_accessLogs(self) -> None:
-        """The proxy's access logs replace the flag."""
+        """
+        The admin interface uses the proxy's access logs if they are enabled, and C{-admin-access-log-path} is then
+        ignored with a warning.
+        """
         logs = {"Enabled": True, "Type": "file", "Path": "/log"}
         made = self.bootstrap("-admin-access-log-path=/old", logs=logs, warning="-admin-access-log-path is ignored")
         (logger,) = (one["typed_config"] for one in made["admin"]["access_log"])
@@ -420,19 +449,25 @@ class SettingsTests(SynchronousTestCase):
         self.assertIn('"p" not found on the node none', self.run_command("-node-name=none").err)
 
     def test_noCentralConfig(self) -> None:
-        """The settings are ignored, and the agent need not respond."""
+        """
+        With C{-no-central-config}, the proxy's settings are ignored, and a failed request for the proxy is only a
+        warning.
+        """
         self.assertEqual(self.bootstrap("-no-central-config", envoy_tracing_json="{"), self.bootstrap())
         made = self.bootstrap("-no-central-config", "-proxy-id=q", warning="Error asking for the proxy q")
         self.assertEqual((made["node"]["id"], made["node"]["cluster"]), ("q", "q"))
 
     def test_logging(self) -> None:
-        """The log changes nothing, and has no token."""
+        """C{-enable-config-gen-logging} writes debug lines without the token, and does not change the configuration."""
         outcome = self.run_command("-enable-config-gen-logging", "-token=secret")
         self.assertEqual(json.loads(outcome.out), self.bootstrap("-token=secret"))
         self.assertEqual(("[DEBUG]" in outcome.err, "secret" in outcome.err), (True, False))
 
     def test_authorities(self) -> None:
-        """A folder has the certificates, but keys in it stay there. With https, that for HTTP is the default."""
+        """
+        Envoy trusts the certificates in a CA folder, and gets none of its private keys. C{-ca-path} applies to gRPC
+        only with an C{https} address, and an C{http} address turns TLS off with a warning.
+        """
         folder = Path(self.mktemp())
         folder.mkdir(parents=True)
         (folder / "a.pem").write_text(CERTIFICATE)
@@ -473,7 +508,7 @@ class PipeTests(SynchronousTestCase):
         self.assertEqual((outcome.status, read, self.pipe.exists()), (0, [2_000_000], False))
 
     def test_notRead(self) -> None:
-        """The command gives up."""
+        """C{pipe-bootstrap} exits with status 99 and removes the pipe if nobody reads it in time."""
         self.addCleanup(os.close, os.open(self.pipe, os.O_RDONLY | os.O_NONBLOCK))
         self.assertEqual((self.copy(0).status, self.pipe.exists()), (99, False))
 

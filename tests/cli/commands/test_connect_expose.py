@@ -54,13 +54,16 @@ class ExposeTests(SynchronousTestCase):
             )
 
     def test_changedMeanwhile(self) -> None:
-        """If the entry is not written, no intention is."""
+        """If the gateway's entry was changed meanwhile, C{connect expose} fails and writes no intention."""
         outcome, bodies = self.expose("-port=81", is_written=False)
         self.assertEqual((outcome.status, len(bodies)), (1, 1))
         self.assertIn("was changed while attempting to update", outcome.err)
 
     def test_mistakes(self) -> None:
-        """Nothing is written."""
+        """
+        C{connect expose} fails without writing anything if a flag is missing or invalid, or if the protocol conflicts
+        with the listener's.
+        """
         for flags, message in (
             ((), "A port must be provided"),
             (("-port=80",), 'Listener on port 80 already configured with conflicting protocol "http"'),
