@@ -39,7 +39,10 @@ class HTTPTests(SynchronousTestCase):
         self.assertIn(text, response.text)
 
     def test_largeRequests(self) -> None:
-        """Large requests of users work."""
+        """
+        Large but legitimate requests are not refused for their size: a 512 KiB value, a full transaction, a node with
+        700 checks, 1,000 intentions, and a long policy, filter, header and login token.
+        """
         limited = self.agents.tokens["limited"]
         self.check(200, "true", "PUT", "kv/shop/large", bytes(range(256)) * 2048, limited)
         value = base64.b64encode(bytes(2900)).decode()
@@ -56,7 +59,10 @@ class HTTPTests(SynchronousTestCase):
         self.check(500, "", "POST", "acl/login", {"AuthMethod": "method", "BearerToken": "a" * 100_000}, "")
 
     def test_forwarded(self) -> None:
-        """A follower passes a large request on to the leader."""
+        """
+        A follower forwards an RPC request of 1.5 MB to the leader if its token may write, and refuses it for its size
+        without a token.
+        """
         cluster = self.agents.cluster
         follower = cluster.add()
         follower.configuration.pop("bootstrap_expect", None)
@@ -73,7 +79,11 @@ class HTTPTests(SynchronousTestCase):
             self.assertIn(outcome.decode("latin-1"), self.agents.measure(case, 0, token).outcome)
 
     def test_largestRPC(self) -> None:
-        """A service's token cannot send more by RPC than by HTTP. An administrator's can."""
+        """
+        An RPC registration with more than C{ITEMS_MAX} items is refused for its size with a service's token, but
+        validated with the C{limited} token. A config entry of 5 MiB needs an administrator's permission, and one of 3
+        MiB does not.
+        """
         meta = {f"k{number}": "" for number in range(ITEMS_MAX + 1)}
 
         def send(_, secret):
@@ -98,7 +108,10 @@ class HTTPTests(SynchronousTestCase):
             self.check(200, "web", "PUT", "txn", [{kind: {**fields, kind: shown}}] * 128, "")
 
     def test_permissionFirst(self) -> None:
-        """A large body is not decoded for a token that cannot use it. A small one is, as in Consul."""
+        """
+        A large body is refused with status 403 before it is decoded if its token is missing or unknown. A smaller body,
+        or one with a token that may write, is decoded, so its unknown field gives status 400.
+        """
         body = json.dumps({**registration(700), "Unknown": 1})
         self.check(403, TOO_LARGE_FOR_TOKEN, "PUT", "catalog/register", body, "")
         self.check(403, "ACL not found", "PUT", "catalog/register", body, "unknown")
@@ -107,7 +120,10 @@ class HTTPTests(SynchronousTestCase):
         self.check(403, TOO_LARGE_FOR_TOKEN, "PUT", "%63onfig", body, "")
 
     def test_largestBodies(self) -> None:
-        """The token of a service may write large config entries, but not the largest."""
+        """
+        A config entry with 4,000 objects is decoded for a service's token, but one with 6,000 is refused for its size.
+        With the management token, the larger one is decoded too.
+        """
         identity = {"ServiceIdentities": [{"ServiceName": "web"}]}
         token = json.loads(self.agents.server.ask("PUT", "/v1/acl/token", identity, {"X-Consul-Token": ROOT}).body)
         self.check(400, "kind", "PUT", "config", {"Sources": [{}] * 4000}, token["SecretID"])
@@ -115,7 +131,10 @@ class HTTPTests(SynchronousTestCase):
         self.check(400, "kind", "PUT", "config", {"Sources": [{}] * 6000})
 
     def test_archives(self) -> None:
-        """A snapshot is not stored for a token that cannot restore it, neither from HTTP nor from RPC."""
+        """
+        A snapshot upload of 2 MiB without a token is refused for its size, over HTTP and over RPC. With the management
+        token, it gets as far as the error about its content.
+        """
         self.check(403, TOO_LARGE_FOR_TOKEN, "PUT", "snapshot", bytes(2 << 20), "")
         self.check(500, "snapshot", "PUT", "snapshot", bytes(2 << 20))
         start = b"\5" + pack({"Datacenter": "dc1", "Op": 1})
@@ -123,7 +142,10 @@ class HTTPTests(SynchronousTestCase):
         self.assertIn(TOO_LARGE_FOR_TOKEN, self.agents.measure(case, 2 << 20, "none").outcome)
 
     def test_refusals(self) -> None:
-        """Each refusal names its limit."""
+        """
+        An HTTP request that exceeds a limit on its path, parameters, headers or body gets an error that states the
+        limit. An overlong duration is refused as invalid.
+        """
         self.check(414, "65536 bytes", "GET", "kv/" + "a/" * 33_000)
         self.check(400, "1024 parameters", "GET", "kv/a?" + "a&" * 1024)
         self.check(431, "x-consul-token has more than 32768 bytes", "GET", "kv/a", token="a" * 33_000)
@@ -141,7 +163,10 @@ class RPCTests(SynchronousTestCase):
     form = SERVED["KVS.Get"].request
 
     def test_findToken(self) -> None:
-        """The token is found behind long values, in each format."""
+        """
+        L{find_token} finds the top-level token behind long values in each body format, ignores nested tokens, and
+        raises L{BadMessage} for a malformed body.
+        """
         fields = {"A": [{"Token": "inner"}] * 20_000, "B": "b" * 200_000, "Token": "secret"}
         typed = b"\xc1" + pack(["secret", "", fields])
         for form, body in ((self.form, pack(fields)), (self.form, typed), (CHANGE, pack(pack("mesh") + pack(fields)))):
@@ -152,13 +177,19 @@ class RPCTests(SynchronousTestCase):
             self.assertRaises(BadMessage, finish, find_token(self.form, body))
 
     def test_encodedTwice(self) -> None:
-        """The maps in an entry that is a string count, too."""
+        """
+        L{is_small} also counts the maps inside a config entry that is packed as a string: 2,000 are small, and 3,000
+        are not.
+        """
         for count, expected in ((2000, True), (3000, False)):
             body = pack(pack("proxy-defaults") + pack({"Entry": pack({"EnvoyExtensions": [{}] * count})}))
             self.assertEqual(is_small("ConfigEntry.Apply", CHANGE, body), expected)
 
     def test_limit(self) -> None:
-        """Too many lists and maps are refused, since each is one byte but needs much memory. Bytes are accepted."""
+        """
+        L{check_large} refuses a body with too many lists, maps or values, but accepts 4 MiB of bytes and 20,000 small
+        maps.
+        """
         for item in ([], {}, [None]):
             self.assertRaises(BadMessage, check_large, self.form, pack([item] * LARGE.containers))
         self.assertRaises(BadMessage, check_large, self.form, pack([1] * (LARGE.values + 1)))

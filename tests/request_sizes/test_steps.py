@@ -52,11 +52,17 @@ class StepTests(SynchronousTestCase):
         self.assertGreater(checked, 0)
 
     def test_anyRoute(self) -> None:
-        """Method, path, number of parameters, headers, chunks and pipelining."""
+        """
+        A large method, path, number of parameters, number of chunks or pipeline causes only short turns of the reactor,
+        and work that grows linearly.
+        """
         self.check(case for case in self.cases if case.request == "any route" and case.part != "headers")
 
     def test_segments(self) -> None:
-        """No lines run for each segment of a path. One that copies the path would take quadratic time."""
+        """
+        A path with 64,000 bytes of slashes runs fewer than 20,000 lines of Python in a turn, so no code runs once for
+        each segment.
+        """
         cases = [case for case in self.cases if case.part == "path" and case.shape in ("slashes", "escaped slashes")]
         for case in (*cases[:4], *sample(cases[4:], 10)):
             self.agents.measure(case, 100, "none")
@@ -64,20 +70,28 @@ class StepTests(SynchronousTestCase):
             self.assertLess(longest * StepCounter.LINES_PER_SECOND, 20_000, case[:3])
 
     def test_filters(self) -> None:
-        """The shapes of filters, at one route."""
+        """
+        Large filter expressions of various shapes cause only short turns of the reactor, and work that grows linearly.
+        """
         cases = [case for case in self.cases if case[:2] == ("GET catalog/nodes?filter=Node==one", "filter")]
         self.check(sample(cases, 20))
 
     def test_routes(self) -> None:
-        """The names, parameters and bodies of the routes."""
+        """
+        On a sample of HTTP routes, large names, parameters and bodies cause only short turns of the reactor, and work
+        that grows linearly.
+        """
         self.check(sample([case for case in self.cases if case.port == HTTP and case.request != "any route"], 25))
 
     def test_rpcFloods(self) -> None:
-        """Thousands of calls, streams or pings on one connection to the server port."""
+        """
+        A flood of calls, streams or pings on one RPC connection causes only short turns of the reactor, and work that
+        grows linearly.
+        """
         self.check(case for case in self.cases if case[:2] == ("RPC", "connection"))
 
     def test_otherProtocols(self) -> None:
-        """DNS, gRPC and RPC."""
+        """Large DNS, gRPC and RPC requests cause only short turns of the reactor, and work that grows linearly."""
         for port, number in ((DNS, 20), (GRPC, 20), (RPC, 10)):
             self.check(sample([case for case in self.cases if case.port == port and case.part != "connection"], number))
 
@@ -86,7 +100,10 @@ class OtherClientsTests(SynchronousTestCase):
     """Clients that are idle, or stop in the middle of a request, cause no work."""
 
     def test_manyConnections(self) -> None:
-        """Requests, and the seconds between them, take as many lines beside 600 such connections as without them."""
+        """
+        Beside 600 idle or half-sent connections, eight requests and the time between them cost fewer than two extra
+        lines of Python for each connection. The connections stay open.
+        """
         limits = {"http_max_conns_per_client": 0}
         cluster = MemoryCluster(configuration={"limits": limits}).start()
         self.addCleanup(cluster.stop)

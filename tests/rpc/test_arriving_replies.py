@@ -39,9 +39,17 @@ class ArrivingTests(WireCase):
         self.assertLess(self.most, 8 * MIB)
 
     def test_frames(self):
+        """
+        Of ten long replies in frames, all but a cancelled one arrive whole, and less than 8 MiB are incomplete at any
+        time.
+        """
         self.check(framed=True)
 
     def test_yamux(self):
+        """
+        Of ten long replies over yamux, all but a cancelled one arrive whole, and less than 8 MiB are incomplete at any
+        time.
+        """
         self.check(framed=False)
 
     def test_timeout(self):

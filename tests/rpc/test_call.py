@@ -58,13 +58,15 @@ class ReaderTests(SynchronousTestCase):
     """Other data."""
 
     def test_errorsHaveAnEmptyBody(self) -> None:
-        """With an error, the body is an empty map."""
+        """A reply with an error is encoded with an empty map in place of the given body."""
         reader = ReplyReader()
         reader.feed(reply(3, "KVS.Get", b"\x01", "No cluster leader"))
         self.assertEqual(reader.next(), Reply(3, "KVS.Get", "No cluster leader", EMPTY))
 
     def test_within(self) -> None:
-        """A reader knows whether its stream ended inside a message."""
+        """
+        After any incomplete part of a request, the reader returns no message, and its C{within} attribute is true.
+        """
         sent = request(1, "Status.Ping", EMPTY)
         for size in range(1, len(sent)):
             reader = RPCRequestReader()

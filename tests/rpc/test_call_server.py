@@ -87,7 +87,7 @@ class SingleTests(WireCase):
         self.assertTrue(raw.lost)
 
     def test_noDot(self) -> None:
-        """For a name without a service, the error is Go's."""
+        """A call to a method name without a dot gets an "ill-formed" error, and the connection is closed."""
         raw = self.raw()
         raw.send(b"\x00" + request(5, "Nope", EMPTY))
         self.settle()
@@ -165,7 +165,7 @@ class MultiplexedTests(WireCase):
         self.successResultOf(self.call("Test.Echo", b"\x80"))
 
     def test_loggedOnce(self) -> None:
-        """Repeated errors of a client are logged once a minute."""
+        """Twenty connections from one client that send an invalid frame produce a single warning."""
         said = []
 
         def heard(event: object) -> None:
@@ -248,7 +248,9 @@ class MultiplexedTests(WireCase):
         self.successResultOf(finished)
 
     def test_brokenPieces(self) -> None:
-        """If the production of a response fails, its stream ends, and so it does after a disconnect."""
+        """
+        The generator of a long response is finished both when it raises an error and when the client resets the stream.
+        """
         closed: list[int] = []
 
         def pieces() -> Iterator[bytes]:
@@ -307,7 +309,10 @@ class MultiplexedTests(WireCase):
         self.assertEqual((self.calling.held.taken, self.cancelled), (0, 2))
 
     def test_answersNotTaken(self) -> None:
-        """Responses without a window are limited in size."""
+        """
+        If responses that the client has not read exceed the memory limit, the stream of the newest is reset. The memory
+        is released once the others are read.
+        """
         size = 2 * INITIAL_WINDOW
         self.calling.serve = lambda method, body, source: bytes(size)
         self.calling.unread.most = 5 * size // 2
@@ -321,7 +326,8 @@ class MultiplexedTests(WireCase):
 
     def test_tooManyStreams(self) -> None:
         """
-        Above the limit for streams, the client with the most is refused; when it disconnects, they are free again.
+        If a client opens six streams with a limit of four, its two oldest are reset. All are released when it
+        disconnects.
         """
         self.calling.streams.most = 4
         raw = self.connect(*[frame(1, SYN, 2 * number + 1) for number in range(6)])

@@ -72,7 +72,10 @@ class PoolTests(WireCase):
         return self.successResultOf(self.call("Test.Source", EMPTY))
 
     def test_onlyWhenCrowded(self) -> None:
-        """Only urgent calls use it, and only while the first has many calls."""
+        """
+        An urgent call uses a second connection only while the first has many pending calls, and the first again once
+        those have ended.
+        """
         first = self.source()
         self.crowd(CROWDED_CALLS - 1)
         self.assertEqual(self.source(), first)
@@ -87,7 +90,10 @@ class PoolTests(WireCase):
         self.assertEqual(self.source(), first)
 
     def test_closed(self) -> None:
-        """The second connection to a server is closed with the first."""
+        """
+        C{disconnect} closes the idle second connection to a server and leaves the one with pending calls open, while
+        C{give_up} closes all connections.
+        """
         self.crowd(CROWDED_CALLS)
         self.source()
         self.pool.disconnect(PEER)

@@ -106,7 +106,10 @@ class CallTests(FrameCase):
         self.assertEqual(self.connections, 1)
 
     def test_errors(self) -> None:
-        """An error keeps its text, that of a bug is only logged, and other calls continue."""
+        """
+        An unknown method's error reaches the caller with its text. An unexpected exception is logged and sent as
+        "Internal error", and a pending call is not affected.
+        """
         waiting = self.call("Test.Wait")
         error = self.failureResultOf(self.call("Test.Nope"), RemoteError).value
         self.assertEqual(str(error), "rpc: can't find method Test.Nope")
@@ -117,7 +120,10 @@ class CallTests(FrameCase):
         self.assertEqual(len(self.flushLoggedErrors(ZeroDivisionError)), 2)
 
     def test_cancelAndTimeout(self) -> None:
-        """Both end the call on the server too. A reply that was on its way is ignored."""
+        """
+        A call that is cancelled or times out is cancelled on the server too. A reply that crosses its cancellation is
+        ignored, and the connection stays open.
+        """
         slow, cancelled, crossed = self.call("Test.Wait", timeout=5.0), self.call("Test.Wait"), self.call("Test.Wait")
         self.waiting[2].callback(b"late")
         for response in (cancelled, crossed):
@@ -128,7 +134,10 @@ class CallTests(FrameCase):
         self.assertEqual((self.cancelled, self.connections), (2, 1))
 
     def test_lost(self) -> None:
-        """The outcome of sent calls is unknown, the server cancels them, and the next call connects again."""
+        """
+        When the connection is lost, its pending calls fail with L{CallLost} and are cancelled on the server. The next
+        call connects again.
+        """
         waits = [self.call("Test.Wait") for _ in range(40)]
         self.port.stop()
         self.settle()
@@ -137,7 +146,10 @@ class CallTests(FrameCase):
         self.successResultOf(self.call("Test.Echo"))
 
     def test_serverWithoutFrames(self) -> None:
-        """A server that was downgraded closes the connection. The call was not sent, so even a write is repeated."""
+        """
+        A call in frames to a server that does not support them fails with L{ServerUnreachable}, which means that it was
+        not sent.
+        """
         del self.port.protocols[FirstByte.FRAMES]
         self.failureResultOf(self.call("Test.Echo"), ServerUnreachable)
 
@@ -192,7 +204,9 @@ class CallTests(FrameCase):
         self.failureResultOf(response, CallTimedOut)
 
     def test_slowUpload(self) -> None:
-        """Calls that get no reply do not make a connection silent while they are on their way."""
+        """
+        During a slow upload of calls that get no reply, the client still receives data from the server every second.
+        """
         self.wire.limit([self.server.name], set(self.wire.hosts) - {self.server.name}, 2, 0.3)
         calls = [self.send("Test.Wait", bytes(10_000)).addErrback(lambda _: None) for _ in range(200)]
         while len(self.waiting) < len(calls):
@@ -216,13 +230,16 @@ class CallTests(FrameCase):
         self.assertTrue(self.successResultOf(response) == PIECE * PIECES)
 
     def test_abortedReply(self) -> None:
-        """A reply that cannot be completed is lost, and no part of it is returned."""
+        """A call fails with L{CallLost} if the server fails after sending part of its reply."""
         response = self.send("Test.Long", b"fail")
         self.until(lambda: response.called)
         self.failureResultOf(response, CallLost)
 
     def test_replyTooLong(self) -> None:
-        """The call fails, and the server makes no more of it."""
+        """
+        A call whose reply exceeds the client's limit fails with L{PeerMisbehaved}, and the server stops producing the
+        reply.
+        """
         self.pool.reply_bytes_max = WINDOW_STEP
         self.failureResultOf(self.call("Test.Long"), PeerMisbehaved)
         self.assertEqual(self.calling._pending, 0)
@@ -282,7 +299,10 @@ class TurnTests(FrameCase):
         self.assertEqual(len(self.calls), 21)
 
     def test_manyReplies(self) -> None:
-        """The client handles them in several turns."""
+        """
+        Of 100 replies that arrive together, the client handles only a few at once, and the rest in later turns of the
+        reactor.
+        """
         self.call("Test.Read")
         (link,) = self.pool._links.values()
         connection = link._connection  # type: ignore[attr-defined]
@@ -308,7 +328,9 @@ class FaultyClientTests(FrameCase):
         self.assertEqual([*read_frames(client.received)], [(frames.REPLY, 7, b"abc"), (frames.READY, 0, b"")])
 
     def test_malformed(self) -> None:
-        """The connection is closed, and its calls are cancelled."""
+        """
+        After a malformed frame, the server closes the connection, cancels its pending call, and runs no later one.
+        """
         for count, data in enumerate(
             (
                 frame(99, 2),
@@ -362,7 +384,7 @@ class FaultyClientTests(FrameCase):
         self.assertEqual(self.connections, 0)
 
     def test_silent(self) -> None:
-        """A client that sends no pings has failed, and its blocking queries end."""
+        """The server closes a connection that sends nothing for C{SILENT_SECONDS_MAX}, and cancels its pending call."""
         self.connect().send(frame(frames.CALL, 1, b"Test.Wait "))
         self.settle(SILENT_SECONDS_MAX - 5)
         self.assertEqual(self.cancelled, 0)
@@ -374,7 +396,10 @@ class CycleTests(FrameCase):
     """Long-lived objects are frozen, so that the garbage collector would never free a cycle of them."""
 
     def test_connections(self) -> None:
-        """Closed streams and connections of both kinds leave none, on either side."""
+        """
+        Closed streams and connections, with frames or yamux, leave no reference cycles of RPC objects on the client or
+        the server.
+        """
         gc.freeze()  # what earlier tests have left may become garbage during this one
         self.addCleanup(gc.unfreeze)
         self.addCleanup(gc.enable)

@@ -42,7 +42,10 @@ class PoolTests(WireCase):
         self.assertEqual([self.successResultOf(one) for one in waits], [b"\x01"] * 3)
 
     def test_manyAtOnce(self) -> None:
-        """More calls than the backlog allows all get a response; the maximum number of idle streams is kept."""
+        """
+        Three times as many concurrent calls as the backlog holds all get their responses, and only C{IDLE_STREAMS_MAX}
+        streams stay open afterwards.
+        """
         calls = [self.pool.call(PEER, "Test.Echo", b"\xcd%c%c" % divmod(number, 256)) for number in range(3 * BACKLOG)]
         self.settle()
         for number, one in enumerate(calls):
@@ -73,7 +76,10 @@ class PoolTests(WireCase):
         self.assertEqual(len(self.flushLoggedErrors(ZeroDivisionError)), 1)
 
     def test_refused(self) -> None:
-        """If the port is closed, the call was not sent, and the next one tries to connect again."""
+        """
+        Each call to a closed port fails with L{ServerUnreachable} and the reason, and the pool keeps no entry for that
+        server.
+        """
         unknown = Peer("other", f"{SERVER}:8301", "dc1")
         for _ in range(2):
             called = self.pool.call(unknown, "Test.Echo", b"\x80")
@@ -88,7 +94,10 @@ class PoolTests(WireCase):
             self.failureResultOf(self.pool.call(Peer("bad", address), "Test.Echo", b"\x80"), ServerUnreachable)
 
     def test_lost(self) -> None:
-        """After a lost connection, the result of its calls is unknown; the next call opens a new one."""
+        """
+        Pending calls fail with L{CallLost} when their connection is lost, and the server cancels them. The next call
+        opens a new connection.
+        """
         waits = [self.call("Test.Wait", b"\x80") for _ in range(2)]
         self.port.stop()
         self.settle()
@@ -124,7 +133,10 @@ class PoolTests(WireCase):
         self.assertEqual(self.successResultOf(other), b"\x02")
 
     def test_timeoutWhileConnecting(self) -> None:
-        """Without a connection in time, the call was not sent."""
+        """
+        A call fails with L{ServerUnreachable} if no connection is made within the call's timeout or the timeout for
+        connecting.
+        """
         self.wire.part(["client"], ["server"])
         slow = self.call("Test.Echo", b"\x80", 3.0)
         self.clock.advance(3.0)

@@ -35,17 +35,20 @@ class LocalTests(SynchronousTestCase):
     """Servers of the own datacenter."""
 
     def test_none(self) -> None:
-        """Without servers, there is an error."""
+        """A router that knows no server raises L{NoKnownServers}."""
         self.assertRaises(NoKnownServers, knowing().local)
 
     def test_spread(self) -> None:
-        """Agents with the same servers in the same order prefer different ones."""
+        """Routers with different random seeds and the same three servers spread their first choice over all three."""
         first = Counter(knowing(A, B, C, seed=seed).local().name for seed in range(300))
         self.assertEqual(sorted(first), ["a", "b", "c"])
         self.assertGreater(min(first.values()), 60)
 
     def test_failed(self) -> None:
-        """Only the first server moves to the end after a failure, since the failure may be reported several times."""
+        """
+        A failure of the preferred server moves it to the end of the order. A failure of any other server changes
+        nothing, so a repeated report has no effect.
+        """
         router = knowing(A, B, C)
         order = router.locals()
         router.failed(order[1])
@@ -84,7 +87,10 @@ class LocalTests(SynchronousTestCase):
         self.assertIs(router.at(A.address), heir)
 
     def test_outdatedClaim(self) -> None:
-        """A server is still found at its address after gossip has corrected another one that had it before."""
+        """
+        If gossip briefly reports a second server at a server's address and then corrects that, the address leads to the
+        first server again.
+        """
         router = knowing(A)
         router.lan_changed(Known("h", A.address), True, 1.0)
         router.lan_changed(Known("h", B.address), True, 2.0)
@@ -118,7 +124,9 @@ class DistantTests(SynchronousTestCase):
         self.assertIs(router.remote_server("dc2"), FARTHER)
 
     def test_suspectedAndGossip(self) -> None:
-        """Gossip ends a suspicion only with a new address."""
+        """
+        A suspected server stays unreachable when gossip reports it again, unless gossip reports a new address for it.
+        """
         router = knowing()
         router.wan_changed(FAR, True, 0.0)
         router.suspect(FAR)
@@ -173,7 +181,10 @@ class RebalanceTests(SynchronousTestCase):
     """Shuffling the servers."""
 
     def test_firstIsAsked(self) -> None:
-        """The new first server gets a ping, and becomes the first if it responds."""
+        """
+        At the time for rebalancing, the router pings one server, prefers it if it responds, and schedules the next
+        rebalancing.
+        """
         router = knowing(A, B, C)
         self.assertEqual(router.next_deadline(), REBALANCE_SECONDS)
         router.wake(REBALANCE_SECONDS - 1)
@@ -188,7 +199,9 @@ class RebalanceTests(SynchronousTestCase):
         self.assertTrue(REBALANCE_SECONDS <= deadline - 121.0 < REBALANCE_SECONDS + REBALANCE_JITTER_SECONDS)
 
     def test_nextIsAsked(self) -> None:
-        """If it does not respond, the next one gets a ping; if none responds, the old order stays."""
+        """
+        During rebalancing, the router pings one server after another while none responds, and then keeps its old order.
+        """
         router = knowing(A, B, C)
         before = router.locals()
         router.wake(REBALANCE_SECONDS)
@@ -201,8 +214,8 @@ class RebalanceTests(SynchronousTestCase):
 
     def test_changesMeanwhile(self) -> None:
         """
-        Servers that were added meanwhile are at the end, removed ones are missing, and a removed first server is not
-        restored.
+        A server that joins during a rebalancing ping is placed last. A server that leaves during its ping stays
+        removed, although it responds.
         """
         router = knowing(A, B)
         router.wake(REBALANCE_SECONDS)
@@ -237,7 +250,10 @@ class RebalanceTests(SynchronousTestCase):
         self.assertEqual(router.local(), A)
 
     def test_bigPools(self) -> None:
-        """In large clusters this is rarer, so that a server gets at most 64 pings a second."""
+        """
+        In a cluster of 100,000 nodes, the time until the next rebalancing is C{SECONDS_PER_NODE} for each node, divided
+        by the number of servers.
+        """
         router = knowing(A, B)
         router.resized("lan", 100_000)
         router.wake(REBALANCE_SECONDS)

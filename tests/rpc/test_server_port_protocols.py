@@ -202,7 +202,7 @@ class ServerPortTests(SynchronousTestCase):
             self.assertTrue(transport.disconnecting)
 
     def test_serversOnly(self) -> None:
-        """Inside TLS, Raft is only for servers; the rest is for all."""
+        """Inside TLS, a peer that is not verified as a server is refused for Raft, but accepted for RPC."""
         self.port.protocols[FirstByte.RPC] = self.make
         protocol, transport = self.inside(_TLS("for reasons"))
         protocol.dataReceived(b"\x01")
@@ -212,7 +212,10 @@ class ServerPortTests(SynchronousTestCase):
         self.assertEqual(len(self.made), 1)
 
     def test_insists(self) -> None:
-        """If client certificates become required, connections without one are closed."""
+        """
+        C{close_anonymous_connections} closes plain connections in use and TLS connections without a client certificate.
+        Those with a certificate, and those that have sent nothing yet, stay open.
+        """
         served, silent = self.connect(), self.connect()
         served[0].dataReceived(b"\x01")
         known, anonymous = self.inside(_TLS()), self.inside(_TLS())

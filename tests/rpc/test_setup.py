@@ -72,6 +72,10 @@ class SetupConnectionTests(SynchronousTestCase):
         return self.failureResultOf(self.call(**arguments), SetupRefused).value
 
     def test_provenKey(self):
+        """
+        A setup call gives the handler the request, the caller's host and the fingerprint of its key, returns the
+        response, and leaves no connection or timer.
+        """
         self.assertEqual(self.successResultOf(self.call()), SetupResponse())
         ((request, caller),) = self.received
         self.assertEqual((request.secret, caller.host), ("hush", "10.0.0.2"))
@@ -79,7 +83,10 @@ class SetupConnectionTests(SynchronousTestCase):
         self.assertEqual((self.server.connections, self.clock.getDelayedCalls()), (set(), []))
 
     def test_falseServer(self):
-        """A false server gets no byte inside TLS, although it presents the real root."""
+        """
+        The caller sends nothing inside TLS to a server whose certificate is from another CA, is for a client, has
+        expired or has a removed key. A trusted server does get the secret.
+        """
         inside = []
         self.patch(server._SetupConnection, "dataReceived", lambda connection, data: inside.append(data))
         for identity, cause in (
@@ -98,7 +105,10 @@ class SetupConnectionTests(SynchronousTestCase):
         self.assertIn(b"hush", b"".join(inside))
 
     def test_refusals(self):
-        """Only the handler's own refusals are final. An unexpected error does not reach the caller."""
+        """
+        A handler's L{SetupRefused} reaches the caller as a final refusal, and L{NoLeader} as one that is not final. An
+        unexpected exception is logged, and the caller gets only a general message.
+        """
         for error, text, is_final in (
             (SetupRefused("no"), "no", True),
             (NoLeader(), NoLeader.text, False),
@@ -114,6 +124,10 @@ class SetupConnectionTests(SynchronousTestCase):
         self.assertEqual(len(self.flushLoggedErrors(KeyError)), 1)
 
     def test_badRequests(self):
+        """
+        A request of an unknown kind, a malformed or overlong one, and one from a key that is not P-256 are refused
+        without reaching the handler.
+        """
         self.assertIn("kind", str(self.refusal(kind="other")))
         self.assertIn("malformed", str(self.refusal(secret=1)))
         self.assertIn("longer than", str(self.refusal(secret="x" * server.REQUEST_BYTES_MAX)))
@@ -122,22 +136,34 @@ class SetupConnectionTests(SynchronousTestCase):
         self.assertEqual(self.received, [])
 
     def test_relayedKeys(self):
+        """
+        C{caller_with_key} refuses text that is empty, is no key, is a private key, or is a public key on the curve
+        P-384.
+        """
         other = new_key("ec", 384, self.entropy)[0].public_key()
         for text in ("", "é", self.key, other.public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo).decode()):
             self.assertRaises(SetupRefused, server.caller_with_key, text, [], "")
 
     def test_largeRequest(self):
+        """A request above C{REQUEST_BYTES_MAX} is accepted if C{may_send_more} allows it for the caller."""
         self.server.may_send_more = lambda caller: True
         self.successResultOf(self.call(secret="x" * 2 * server.REQUEST_BYTES_MAX))
 
     def test_noResponse(self):
+        """
+        If the handler never responds, the call times out, the handler is cancelled, and the server drops the
+        connection.
+        """
         cancelled = []
         self.respond = lambda: Deferred(cancelled.append)
         self.failureResultOf(self.call(30), CallTimedOut)
         self.assertEqual((len(cancelled), self.server.connections), (1, set()))
 
     def test_silentConnections(self):
-        """Their number is limited, and they are closed."""
+        """
+        A setup connection beyond C{CONNECTIONS_MAX} is closed at once, and those that send no request are closed after
+        C{REQUEST_SECONDS}. A real call then succeeds.
+        """
         self.patch(server, "CONNECTIONS_MAX", 2)
         silent = [_Silent() for _ in range(3)]
         for protocol in silent:

@@ -92,7 +92,10 @@ class TLSTests(WireCase):
         self.until(lambda: not self.connections)
 
     def test_withoutCertificate(self) -> None:
-        """Byte 7: a client without a certificate uses its own connection, inside TLS and without another first byte."""
+        """
+        A client without a certificate can make a call inside TLS by starting with the byte C{TLS_INSECURE}. A dialer
+        without TLS settings cannot open such a connection.
+        """
         self.port.protocols[FirstByte.TLS_INSECURE] = self.calling.single
         asking, dialled = Raw(), []
         self.pool.dialer.dial(PEER, FirstByte.TLS_INSECURE, asking).addCallback(dialled.append)
@@ -103,7 +106,10 @@ class TLSTests(WireCase):
         self.failureResultOf(Dialer(self.client, no_tls).dial(PEER, FirstByte.TLS_INSECURE, Raw()), ServerUnreachable)
 
     def test_serversDoNotWait(self) -> None:
-        """While handshakes are queued, that of a server is done at once."""
+        """
+        While the queue of TLS handshakes is stalled, a connection from an ordinary host waits, but one from a known
+        server's host is served at once.
+        """
         self.patch(self.port.handshakes, "run", lambda step, is_first: None)
         waiting = self.call("Test.Echo", b"\x80")
         self.assertNoResult(waiting)

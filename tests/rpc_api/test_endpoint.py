@@ -116,7 +116,7 @@ class ServingTests(SynchronousTestCase):
         self.assertRaises(BadRequest, self.there.serving.serve, "KVS.Get", b"\x90")
 
     def test_refused(self) -> None:
-        """The errors of endpoints are returned."""
+        """A call with an unknown KV operation raises the endpoint's L{InvalidRequest}."""
         self.assertRaises(InvalidRequest, self.there.call, "KVS.Apply", KVSRequest(op="fly"))
 
     def test_noLeader(self) -> None:
@@ -131,7 +131,10 @@ class RefusalTests(SynchronousTestCase):
     """The classes of other servers' errors."""
 
     def test_meanings(self) -> None:
-        """The class follows from the text, however many servers forwarded it; the text does not change."""
+        """
+        L{error_from_message} picks the exception class and HTTP status from an error's text, behind the prefixes of
+        forwarding servers, and keeps the text unchanged.
+        """
         for text, kind, status in (
             (
                 "Permission denied: token with AccessorID 'x' lacks permission 'key:write' on \"a\"",

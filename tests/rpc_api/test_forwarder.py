@@ -72,7 +72,10 @@ class LeaderTests(SynchronousTestCase):
                 self.assertEqual(getattr(answer.value, "results_filtered_by_acls", is_reported), is_reported)
 
     def test_lists(self) -> None:
-        """Summaries of this program use Consul's methods, and are computed here."""
+        """
+        A follower answers C{UI.Nodes} and C{UI.Services} by calling the leader's C{Internal} dump methods, and returns
+        the same records as the leader.
+        """
         service = NodeService(id="web1", service="web", address="10.9.9.9")
         gateway = NodeService(id="out", service="out", kind="terminating-gateway", port=443)
         for one in (service, gateway):
@@ -108,7 +111,10 @@ class LeaderTests(SynchronousTestCase):
         self.assertEqual(request.options, QueryOptions())
 
     def test_maxStaleOfKeys(self) -> None:
-        """The leader's response counts, also its refusal. If it is silent or unknown, the old response is used."""
+        """
+        If a follower's data is older than C{max_stale}, a key read returns the leader's result or refusal. If the
+        leader does not respond or is unknown, the stale local result is returned.
+        """
         follower, key = self.follower, get(allow_stale=True, max_stale_duration=1)
         follower.consensus.contact = 0.25
         self.assertEqual(self.successResultOf(follower.call("KVS.Get", key)).last_contact, 0.0)
@@ -206,7 +212,10 @@ class LeaderTests(SynchronousTestCase):
         self.assertGreater(tries[9], 1)
 
     def test_notLeaderThere(self) -> None:
-        """A server that is no leader any more returns an error after a while, which is passed on."""
+        """
+        A write that is forwarded to a server which is no longer the leader waits at first, and then fails with "No
+        cluster leader".
+        """
         self.leader.follow(None)
         asked = self.follower.call("KVS.Apply", put())
         self.advance(6.9)
@@ -226,7 +235,9 @@ class LeaderTests(SynchronousTestCase):
         self.assertIsNotNone(self.third.call("KVS.Get", get()).value)
 
     def test_unknownLeader(self) -> None:
-        """A leader that is missing in gossip cannot be reached."""
+        """
+        A write at a follower fails with L{LeaderNotTracked} after the hold timeout if gossip does not list the leader.
+        """
         self.follower.router.lan_changed(self.leader.known, False, 0.0)
         asked = self.follower.call("KVS.Apply", put())
         self.advance(7.1)
@@ -235,7 +246,7 @@ class LeaderTests(SynchronousTestCase):
         self.assertEqual(str(error), "Raft leader not found in server lookup mapping")
 
     def test_leadsNowItself(self) -> None:
-        """If the waiting server becomes the leader, it answers itself."""
+        """A follower that holds a write while the leader is gone applies it itself when it becomes the leader."""
         self.leader.gone(self.agents)
         asked = self.follower.call("KVS.Apply", put())
         self.follower.lead()
@@ -287,22 +298,33 @@ class TransferTests(SynchronousTestCase):
         )
 
     def test_olderRelease(self) -> None:
-        """Older releases of txconsul have the method only by RPC."""
+        """
+        A forwarded leadership transfer returns the result of the RPC method if the leader has that method, as older
+        releases of txconsul do.
+        """
         self.assertTrue(self.successResultOf(self.transfer(succeed(pack({"Success": True})))).success)
 
     def test_consul(self) -> None:
-        """Consul has it only by gRPC."""
+        """
+        A forwarded leadership transfer falls back to gRPC if the leader does not know the RPC method, as with Consul.
+        """
         unknown = RemoteError("rpc: can't find method Operator.TransferLeader")
         self.assertEqual(self.successResultOf(self.transfer(fail(unknown))), "by gRPC")
 
     def test_consulForOtherDatacenter(self) -> None:
-        """A gRPC call cannot name a datacenter, so Consul would transfer the leadership of its own."""
+        """
+        A leadership transfer for another datacenter fails instead of falling back to gRPC, because a gRPC call cannot
+        name a datacenter.
+        """
         unknown = RemoteError("rpc: can't find method Operator.TransferLeader")
         failure = self.failureResultOf(self.transfer(fail(unknown), "dc2"))
         self.assertIn("cannot pass this request on", str(failure.value))
 
     def test_refused(self) -> None:
-        """After another error, it is not tried again."""
+        """
+        A forwarded leadership transfer that the leader refuses with "Permission denied" fails, and is not retried by
+        gRPC.
+        """
         self.failureResultOf(self.transfer(fail(RemoteError("Permission denied"))), PermissionDenied)
 
 
@@ -325,7 +347,10 @@ class ClientTests(SynchronousTestCase):
         self.assertEqual(str(error), "No known Consul servers")
 
     def test_asks(self) -> None:
-        """The client returns the same results as the servers."""
+        """
+        A client agent writes a key, reads it back and lists the datacenters through the servers that gossip has
+        reported.
+        """
         self.know()
         self.assertIsNone(self.successResultOf(self.client.call("KVS.Apply", put())))
         answer = self.successResultOf(self.client.call("KVS.Get", get()))
@@ -368,7 +393,10 @@ class DatacenterTests(SynchronousTestCase):
                 one.router.wan_changed(wide, True, 0.0)
 
     def test_asks(self) -> None:
-        """Any server forwards the request to one of the other datacenter, which finds its leader."""
+        """
+        A write and a read for C{dc2}, sent to servers of C{dc1}, use the data of C{dc2} and leave that of C{dc1}
+        unchanged.
+        """
         self.successResultOf(self.here[1].call("KVS.Apply", put(datacenter="dc2")))
         self.assertIsNone(self.here[0].call("KVS.Get", get()).value)
         answer = self.successResultOf(self.here[0].call("KVS.Get", get(datacenter="dc2")))
@@ -389,7 +417,10 @@ class DatacenterTests(SynchronousTestCase):
         self.assertEqual(len(self.here[0].calls.made), 2)
 
     def test_allGone(self) -> None:
-        """Each server is tried once, without a pause."""
+        """
+        If all servers of another datacenter are unreachable, each is tried once without a pause, and the request fails
+        with L{ServerUnreachable}.
+        """
         for one in self.there:
             one.gone(self.agents)
         self.failureResultOf(self.here[0].call("KVS.Get", get(datacenter="dc2")), ServerUnreachable)

@@ -62,7 +62,10 @@ class AnsweringTests(SynchronousTestCase):
         return self.client.messages(number), self.client.ended.get(number, {})
 
     def test_peerings(self) -> None:
-        """One peering, all of them, and a missing one, with the metadata of the response."""
+        """
+        C{PeeringList} and C{PeeringRead} return the stored peering with its stream status and the query's metadata in
+        the headers. Reading an unknown peering returns an empty message.
+        """
         for path, request in ((f"{PEERING}PeeringList", b""), (f"{PEERING}PeeringRead", b"\x0a\x04east")):
             (message,), headers = self.ask(path, request)
             self.assertEqual(message[:1], b"\x0a")
@@ -76,12 +79,15 @@ class AnsweringTests(SynchronousTestCase):
         self.assertEqual(self.ask(f"{PEERING}PeeringRead", b"\x0a\x04west")[0], [b""])
 
     def test_exported(self) -> None:
-        """The exported services, with their consumers."""
+        """C{GetResolvedExportedServices} returns the service C{web} with its consumer, the peer C{east}."""
         (message,), _ = self.ask(EXPORTED)
         self.assertEqual(message, b"\x0a\x0d\x0a\x03web\x1a\x06\x0a\x04east")
 
     def test_refused(self) -> None:
-        """Errors have the endpoint's text; a malformed request is an error of the client."""
+        """
+        An invalid peer name gets the gRPC status C{INVALID_ARGUMENT} with the endpoint's error text, and a malformed
+        request gets that status too.
+        """
         _, headers = self.ask(f"{PEERING}GenerateToken", b"\x0a\x01-")
         self.assertEqual(headers["grpc-status"], str(int(StatusCode.INVALID_ARGUMENT)))
         self.assertIn("- is not a valid peer name", headers["grpc-message"])

@@ -134,7 +134,7 @@ class VectorTests(SynchronousTestCase):
         self.assertGreater(count, 10)
 
     def test_entriesAndConfigurations(self) -> None:
-        """Separate log entries and configurations."""
+        """Each log entry and configuration recorded from hashicorp/raft is decoded and encoded to the same bytes."""
         for vector in self.each("raft"):
             for begin, record in (("log-entry", Entry), ("configuration", Configuration)):
                 if vector["name"].startswith(begin):
@@ -151,7 +151,10 @@ class VectorTests(SynchronousTestCase):
         self.assertEqual(read_requests(RequestEncoder(A).encode(message)), [RaftRequest(message, A)])
 
     def test_noSpace(self) -> None:
-        """A follower with a full disk reports it; otherwise the field is missing."""
+        """
+        A reply's C{no_space} flag survives encoding and decoding, and the field C{NoSpace} is written only if the flag
+        is set.
+        """
         request = AppendEntries(3, A.address, 4, 2, 4, (Entry(index=5, term=3),), 7)
         for no_space in (False, True):
             reply = AppendEntriesReply(3, False, 4, False, 5, 4, 7, no_space)
@@ -161,7 +164,10 @@ class VectorTests(SynchronousTestCase):
             self.assertEqual(b"NoSpace" in written, no_space)
 
     def test_lag(self) -> None:
-        """The commit index is only sent to a follower that lacks committed entries."""
+        """
+        The C{committed} index of AppendEntries survives encoding and decoding, and the field C{Committed} is written
+        only if it is above zero.
+        """
         for committed in (0, 9, 1 << 40):
             message = AppendEntries(3, A.address, 4, 2, 4, (), committed=committed)
             written = RequestEncoder(A).encode(message)
@@ -237,7 +243,10 @@ class RoundTripTests(SynchronousTestCase):
 
     @given(st.lists(st.tuples(messages, headers), max_size=4), st.randoms(use_true_random=False))
     def test_requests(self, sent: list[tuple[Message, RaftHeader]], rng: Random) -> None:
-        """Several requests on a connection, with the data of snapshots, in any pieces."""
+        """
+        A series of encoded requests, including the data of snapshots, is decoded to the same messages wherever the
+        bytes are split.
+        """
         data, expected = b"", []
         for message, header in sent:
             data += RequestEncoder(header).encode(message)
@@ -254,7 +263,10 @@ class RoundTripTests(SynchronousTestCase):
     def test_answers(
         self, term: int, last: int, success: bool, back_off: bool, header: RaftHeader, error: str, rng: Random
     ) -> None:
-        """A response gets missing fields from its request."""
+        """
+        Encoded replies are decoded to the same messages wherever the bytes are split. Fields that are not transmitted,
+        such as the round, are taken from the request.
+        """
         append = AppendEntries(1, "a", 7, 1, 0, (Entry(index=8), Entry(index=9)), round=5)
         pairs: list[tuple[Message, Message]] = [
             (append, AppendEntriesReply(term, success, last, back_off, 9, 7, 5)),
@@ -273,7 +285,10 @@ class RoundTripTests(SynchronousTestCase):
         self.assertEqual((found[-1].header, found[-1].reply(TimeoutNow())), (NOBODY, None))
 
     def test_encodedOnce(self) -> None:
-        """The same entries for another follower are not encoded again; other entries are."""
+        """
+        One encoder that is given equal, overlapping and different ranges of entries in turn writes the right entries
+        each time.
+        """
         encoder = RequestEncoder(A)
         held = [Entry(index=n, term=1, data=b"%d" % n) for n in range(1, 9)]
         for low, high in ((0, 4), (0, 4), (0, 3), (1, 4), (4, 8), (0, 8), (2, 3)):
@@ -312,18 +327,18 @@ class ReadingTests(SynchronousTestCase):
         self.assertEqual(request.message.entries[0].appended_at.hex(), "010000000ee0e92ca500001770ffff")
 
     def test_snapshotVersion(self) -> None:
-        """Only version 1 of a snapshot request is supported."""
+        """A snapshot request with version 0 is decoded with that version number, followed by its data."""
         events = read_requests(self.request(2, SnapshotVersion=0, Size=3) + b"abc")
         self.assertEqual(events, [RaftRequest(InstallSnapshot(0, size=3), RaftHeader(version=0), 0), b"abc"])
 
     def test_errors(self) -> None:
-        """An error may have no body."""
+        """An error response is decoded with its text and no body, and taking a reply from it raises L{BadRaft}."""
         (answer,) = read_answers(encode_error("unexpected command"))
         self.assertEqual(answer, RaftResponse("unexpected command", None))
         self.assertRaises(BadRaft, answer.reply, RequestVote(1))
 
     def test_nonsense(self) -> None:
-        """Malformed data ends the connection, with one kind of error."""
+        """Decoding a malformed request or response raises L{BadRaft}."""
         for data in (
             b"\x05\x80",
             b"\x00\x90",
@@ -345,7 +360,7 @@ class ReadingTests(SynchronousTestCase):
             self.assertRaises(BadRaft, lambda data=data: [a.reply(RequestVote(1)) for a in read_answers(data)])
 
     def test_tooLarge(self) -> None:
-        """The buffered data is limited to the longest message."""
+        """An unfinished request or response raises L{BadRaft} once its buffered bytes exceed the size limit."""
         self.patch(raft_decoding, "REQUEST_BYTES_MAX", 2000)
         self.assertRaises(BadRaft, read_requests, b"\x00\x81\xa4Data\xdb\x7f\xff\xff\xff" + bytes(3000), 1000)
         self.assertRaises(

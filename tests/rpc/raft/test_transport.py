@@ -118,7 +118,10 @@ class AskingTests(TransportTestCase):
         self.assertEqual(self.heard.messages[1:], [(B.id, AppendEntriesReply(7, False, 6, True, 7, 6, 7))])
 
     def test_oneServerAtTwoAddresses(self) -> None:
-        """The vote of a server that has got the address of another one counts only for itself."""
+        """
+        If vote requests for two server IDs reach the same server, only the reply to the request for its own ID is
+        passed on.
+        """
         for id in (B.id, "id-c"):
             self.transport.send(id, B.address, RequestVote(8, A.address, 4, 7))
         for number in range(2):
@@ -126,7 +129,10 @@ class AskingTests(TransportTestCase):
         self.assertEqual(self.heard.messages, [(B.id, VoteReply(8, True))])
 
     def test_connectionsOfTheirOwn(self) -> None:
-        """Heartbeats, entries and votes do not wait for each other."""
+        """
+        The transport opens three connections to a server: one for heartbeats, one for entries, and one for votes and
+        TimeoutNow.
+        """
         self.send(HEARTBEAT, append(5), RequestVote(8, A.address, 4, 7), append(6), TimeoutNow(7))
         self.assertEqual([address for address, _, _ in self.dialled.attempts], [B.address] * 3)
         kinds = [[type(m).__name__ for m in asked(self.dialled.connect(n))] for n in range(3)]
@@ -153,13 +159,16 @@ class AskingTests(TransportTestCase):
         self.assertEqual([m.round for _, m in self.heard.messages if isinstance(m, AppendEntriesReply)], [1, 4])
 
     def test_oldPeersGrantPreVotes(self) -> None:
-        """For a server without pre-votes, they count as granted."""
+        """If a server answers a pre-vote request with "unexpected command", the pre-vote counts as granted."""
         self.send(RequestPreVote(8, 4, 7, round=3))
         self.dialled.connect().give(encode_error("unexpected command"))
         self.assertEqual(self.heard.messages, [(B.id, PreVoteReply(8, True, 3))])
 
     def test_errors(self) -> None:
-        """Another error is no response: a vote is ignored, and an append may not have arrived."""
+        """
+        Error responses to a pre-vote and to an append are not passed on as replies, and the server is reported
+        unreachable once.
+        """
         self.send(RequestPreVote(8, 4, 7), append(5))
         for number in (0, 1):
             self.dialled.connect(number).give(encode_error("raft is already shutdown"))
@@ -181,7 +190,10 @@ class AskingTests(TransportTestCase):
         self.assertEqual(set(self.heard.missing), {B.id})
 
     def test_brokenConnection(self) -> None:
-        """Pending requests of a lost connection may not have arrived; the next message opens a new one."""
+        """
+        If a connection with a pending request is lost, the server is reported unreachable, and a message after the
+        retry pause opens a new connection.
+        """
         self.send(append(5))
         wire = self.dialled.connect()
         wire.lose()
@@ -222,7 +234,10 @@ class AskingTests(TransportTestCase):
         self.assertFalse(wire.lost)
 
     def test_slowDisk(self) -> None:
-        """A follower that needs 8 s for each append loses one connection. When it is quick again, so is the limit."""
+        """
+        After a timeout has closed one connection, the next one tolerates replies that take 8 seconds. After several
+        quick replies, the normal timeout applies again.
+        """
         self.send(append(5))
         self.dialled.connect()
         self.clock.advance(LOST_SECONDS + 1)
@@ -237,7 +252,10 @@ class AskingTests(TransportTestCase):
         self.assertTrue(wire.lost)
 
     def test_slowHandshake(self) -> None:
-        """TCP and TLS each have the whole time limit."""
+        """
+        The timeout for connecting starts again when the dialer reports progress, so two slow steps together may take
+        longer than one timeout.
+        """
         self.send(append(5))
         self.clock.advance(LOST_SECONDS - 1)
         self.dialled.on_progress(False)
@@ -253,21 +271,27 @@ class AskingTests(TransportTestCase):
         return old, entries, self.dialled.connect(2)
 
     def test_slowHeartbeat(self) -> None:
-        """If the old connection responds first, nothing is replaced."""
+        """
+        A late heartbeat opens a second connection. If the old connection replies first, the new one is closed, and the
+        server is not reported unreachable.
+        """
         old, entries, new = self.lateHeartbeat()
         self.assertEqual(len(asked(old)), 2)
         old.give(encode_reply(AppendEntriesReply(7, True, 4), B))
         self.assertEqual((old.lost, entries.lost, new.lost, self.heard.missing), (False, False, True, []))
 
     def test_forgottenConnections(self) -> None:
-        """If the new connection responds first, it replaces the old one, and entries are sent again."""
+        """
+        A late heartbeat opens a second connection. If that replies first, the old connections for heartbeats and
+        entries are closed, and the server is reported unreachable.
+        """
         old, entries, new = self.lateHeartbeat()
         new.give(encode_reply(AppendEntriesReply(7, True, 4), B))
         self.assertEqual((old.lost, entries.lost, new.lost, self.heard.missing), (True, True, False, [B.id]))
         self.assertEqual(len(self.heard.messages), 1)
 
     def test_dialledTooLong(self) -> None:
-        """Connecting has a timeout, too."""
+        """An attempt to connect is cancelled after C{TIMEOUT_SECONDS}, and the server is reported unreachable."""
         self.send(append(5))
         self.clock.advance(TIMEOUT_SECONDS + 0.1)
         self.assertEqual(self.dialled.cancelled, [B.address])
@@ -283,12 +307,14 @@ class AskingTests(TransportTestCase):
         self.assertEqual(self.heard.missing, [])
 
     def test_oldestWaitersAreLost(self) -> None:
-        """While connecting, only a limited number of messages is queued."""
+        """Of 29 appends that are sent while the connection is being opened, the newest is the last one written."""
         self.send(*[append(number) for number in range(1, 30)])
         self.assertEqual([m.prev_log_entry for m in asked(self.dialled.connect())][-1], 28)  # type: ignore[union-attr]
 
     def test_movedServer(self) -> None:
-        """A server with a new address gets a new connection; responses from the old one are ignored."""
+        """
+        When a server's address changes, the next message closes the old connection and opens one to the new address.
+        """
         self.send(append(5))
         old = self.dialled.connect()
         self.moved = "10.0.0.9:8300"
@@ -297,7 +323,10 @@ class AskingTests(TransportTestCase):
         self.assertEqual(self.dialled.attempts[-1][0], "10.0.0.9:8300")
 
     def test_lateConnection(self) -> None:
-        """A connection that succeeds after its timeout is closed."""
+        """
+        When a server's address changes during an attempt to connect, that attempt is cancelled, and its connection is
+        closed if it still succeeds.
+        """
         self.send(append(5))
         self.moved = "10.0.0.9:8300"
         self.send(append(6))
@@ -411,7 +440,10 @@ class ServingTests(TransportTestCase):
         self.assertEqual(self.heard.snapshots, [])
 
     def test_halves(self) -> None:
-        """Incomplete requests are limited in size, and in the time without data."""
+        """
+        A connection is closed if its incomplete request exceeds the memory limit that all connections share, or if it
+        sends nothing more for C{SILENCE_SECONDS}. The memory is released afterwards.
+        """
         half = self.encoder.encode(append(5))[:-10]
         self.transport.held.most = 2 * len(half) + 1
         wires = [wired(self.transport.factory.buildProtocol(None)) for _ in range(3)]
@@ -434,7 +466,7 @@ class ServingTests(TransportTestCase):
         self.assertEqual(self.heard.pieces.events[-1], "lost")
 
     def test_loggedOnce(self) -> None:
-        """Repeated errors of a server are logged once a minute."""
+        """Twenty connections that send the same invalid byte produce a single log event."""
         said: list[object] = []
         globalLogPublisher.addObserver(said.append)  # type: ignore[arg-type]
         self.addCleanup(globalLogPublisher.removeObserver, said.append)
@@ -582,7 +614,7 @@ class SnapshotTests(TransportTestCase):
         self.failureResultOf(done, Unavailable)
 
     def test_unanswered(self) -> None:
-        """The response has a timeout, which grows with the size; then the connection is closed."""
+        """If a snapshot that was sent completely gets no response within the timeout, its connection is closed."""
         done, _ = self.start()
         wire = self.connect()
         while wire.producer is not None:
@@ -592,7 +624,10 @@ class SnapshotTests(TransportTestCase):
         self.successResultOf(done)
 
     def test_tooShort(self) -> None:
-        """A file that ends too early is an error."""
+        """
+        Sending a snapshot fails with L{Unavailable}, and closes the connection, if the file is shorter than the
+        announced size.
+        """
         done, _ = self.start(1000)
         wire = self.connect()
         self.pull(wire)
@@ -626,7 +661,7 @@ class SnapshotTests(TransportTestCase):
         self.assertEqual(self.heard.pieces.events, [b"abc", "lost"])
 
     def test_emptySnapshot(self) -> None:
-        """An empty snapshot ends immediately."""
+        """A received snapshot of size 0 is reported as finished right after its request."""
         wire = wired(self.transport.factory.buildProtocol(None))
         wire.give(RequestEncoder(B).encode(InstallSnapshot(7, B.address, 40, 6)))
         self.assertEqual(self.heard.pieces.events, ["finished"])

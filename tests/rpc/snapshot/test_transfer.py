@@ -81,7 +81,10 @@ class Operations:
         limit.assert_called_once()
 
     def test_piecesThatAreNotThereYet(self) -> None:
-        """The pieces of a forwarded archive may arrive later."""
+        """
+        If the server must wait for a piece of the archive, the reader gets the earlier data, then a Deferred, and the
+        rest once the piece has arrived.
+        """
         late: Deferred[bytes] = Deferred()
         whole = b"".join(self.door.pieces)
         self.door.pieces = [whole[:1], late, whole[2:]]
@@ -137,12 +140,12 @@ class Operations:
         self.assertGreater(len(pieces), 30)
 
     def test_refused(self) -> None:
-        """An error is returned unchanged."""
+        """If the server refuses a save, the caller gets a L{RemoteError} with the server's text."""
         error = self.failureResultOf(self.save("bad"), RemoteError).value
         self.assertEqual(str(error), "Permission denied")
 
     def test_cancel(self) -> None:
-        """Cancelling ends it on both sides."""
+        """Cancelling a pending save also cancels the operation on the server, and closes the connection."""
         saved = self.save("slow")
         saved.cancel()
         self.failureResultOf(saved, CancelledError)
@@ -151,12 +154,12 @@ class Operations:
         self.assertEqual(self.connections, 0)
 
     def test_unreachable(self) -> None:
-        """If the port is closed, no request was sent."""
+        """A save fails with L{ServerUnreachable} if the server's port is closed."""
         self.listening.stopListening()
         self.failureResultOf(self.save(), ServerUnreachable)
 
     def test_lost(self) -> None:
-        """Without a response, the result is unknown."""
+        """A save fails with L{CallLost} if the server closes the connection before it responds."""
         saved = self.save("slow")
         self.port.stop()
         self.settle()
@@ -174,7 +177,7 @@ class Operations:
         self.assertFalse(archive.closed)
 
     def test_restoreRefused(self) -> None:
-        """The error of a restore is returned unchanged."""
+        """If the server refuses a restore, the caller gets a L{RemoteError}."""
         restored = self.asker.restore(PEER, SnapshotRequest("dc1", archive=BytesIO(b"x")), "bad", self.sized)
         self.settle()
         self.failureResultOf(restored, RemoteError)
@@ -221,7 +224,10 @@ class Operations:
         self.assertEqual((self.door.closed, self.connections), (True, 0))
 
     def test_tooMany(self) -> None:
-        """The number of concurrent operations is limited."""
+        """
+        A save beyond C{OPERATIONS_MAX} concurrent ones is refused with "try again later", and a new one succeeds after
+        another was closed.
+        """
         self.door.pieces = archive_of(500)
         saved = [self.save() for _ in range(OPERATIONS_MAX)]
         self.assertIn("try again later", str(self.failureResultOf(self.save(), RemoteError).value))
