@@ -14,7 +14,7 @@ class StepTests(SynchronousTestCase):
     """L{sort_rows} and L{gather}."""
 
     def test_ordered(self) -> None:
-        """As C{sorted}, rows with equal keys keep their order. Only a long list needs steps."""
+        """C{sort_rows} gives the same stable order as C{sorted}. Sorting pauses for 3,500 rows, but not for 1,000."""
         for count, steps in ((0, 0), (1000, 0), (3500, 39)):
             random = Random(count)
             rows = [(random.randrange(50), random.random()) for _ in range(count)]
@@ -22,7 +22,7 @@ class StepTests(SynchronousTestCase):
             self.assertEqual(len([*sort_rows(rows, lambda row: row[0])]), steps)
 
     def test_gather(self) -> None:
-        """A step takes only some rows."""
+        """The first step of C{gather} takes 100 rows from its iterator, and the later steps take the remaining ones."""
         rows = iter(range(250))
         steps = gather(rows)
         next(steps)

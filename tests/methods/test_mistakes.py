@@ -25,7 +25,7 @@ class MistakeTests(SynchronousTestCase):
 
     @slow
     def test_none(self) -> None:
-        """Without a mistake nothing is found."""
+        """The random comparison finds no difference from the model when no mistake is planted."""
         self.assertIsNone(self.search(tries(40)))
 
     def find(self, name: str) -> int | None:

@@ -72,17 +72,21 @@ class NamedPortsTests(MixedTestCase):
                 self.assertEqual(self.stored(), stored, (before, after))
 
     def test_otherSpellingOfNode(self):
+        """
+        A change of only the named ports is ignored even if the registration spells the node's name in another case.
+        """
         self.register(web(1))
         self.served.call("Catalog.Register", replace(registration(web(2), "N"), skip_node_update=True))
         self.assertEqual(self.stored().ports, web(1).ports)
 
     def test_storedByEarlierLeader(self):
+        """Named ports that an earlier leader has stored are kept when a registration would remove only them."""
         self.served.store.registrations.register(1, registration(web(1)))
         self.register(web())
         self.assertEqual(self.stored().ports, web(1).ports)
 
     def test_otherChange(self):
-        """Ports change together with anything that Consul sees."""
+        """New named ports are stored if the registration also changes a field that Consul 1.21 knows."""
         for fields in ({"tags": ("a",)}, {"tags": ()}, {"meta": {"a": "b"}}, {"address": "10.0.0.2"}, {"id": "WEB"}):
             self.setUp()
             self.register(web(1))
@@ -90,7 +94,7 @@ class NamedPortsTests(MixedTestCase):
             self.assertEqual(self.stored().ports, web(2).ports, fields)
 
     def test_versions(self):
-        """Ports are kept only while some server lacks them."""
+        """A change of only the named ports is ignored only while some server runs a Consul older than 1.22."""
         for versions, metrics in (([], 2), ([(1, 22, 0)], 2), ([(1, 22, 0), (1, 21, 9)], 1)):
             self.setUp()
             self.run_consul(*versions)
@@ -159,18 +163,25 @@ class DeletedPrefixTests(MixedTestCase):
         return [*self.served.store.kv.keys(b"")[1]]
 
     def test_refused(self):
+        """
+        Deleting a tree whose prefix ends with a zero byte is refused, and the error names the server that runs Consul.
+        """
         error = self.assertRaises(InvalidRequest, self.delete, b"y\0")
         self.assertIn("These run Consul: old", str(error))
 
     def test_refusedInTransaction(self):
+        """A transaction that deletes a tree whose prefix ends with a zero byte fails beside a server of Consul."""
         self.assertIn("ends with a zero byte", self.transact(key_op("delete-tree", b"y\0")).errors[0].what)
 
     def test_withoutConsul(self):
+        """Without a server of Consul, a tree whose prefix ends with a zero byte is deleted."""
         self.run_consul()
         self.assertEqual(self.delete(b"y\0"), [b"y"])
 
     def test_zeroByteWithinPrefix(self):
+        """A tree with a zero byte in the middle of its prefix is deleted, even beside a server of Consul."""
         self.assertEqual(self.delete(b"y\0z"), [b"y", b"y\0"])
 
     def test_singleKey(self):
+        """A single key that ends with a zero byte is deleted, even beside a server of Consul."""
         self.assertEqual(self.delete(b"y\0", "delete"), [b"y", b"y\0z"])

@@ -70,34 +70,46 @@ class LockDelayTests(EndpointTestCase):
         return isinstance(alone, NoCommit), isinstance(in_txn, NoCommit)
 
     def test_ending(self):
-        """No lock is proposed behind a command that may end the holder's session."""
+        """
+        Another session's lock is refused while an unapplied command may end the holder's session, which has a lock
+        delay.
+        """
         self.hold(1)
         for command in _endings("N", an_id(1)):
             self.assertEqual(self.refusals([command]), (True, True), command)
 
     def test_harmless(self):
-        """Other nodes, other sessions and passing checks do not count."""
+        """
+        A lock is proposed although unapplied commands end other sessions, remove other nodes or write a passing check.
+        """
         self.hold(1)
         self.assertEqual(self.refusals(_endings("o", an_id(3)) + _endings("n", "", "passing")[:2]), (False, False))
 
     def test_other_service(self):
-        """Other services and checks of the holder's node do not count."""
+        """
+        A lock is proposed although unapplied commands fail or remove a service or check that the holder does not use.
+        """
         self.hold(1)
         self.assertEqual(self.refusals(_failures("n", "d", "t")), (False, False))
 
     def test_imported_node(self):
-        """A peer's node with the same name does not count."""
+        """A lock is proposed although an unapplied command removes a peer's node with the name of the holder's node."""
         self.hold(1)
         self.assertEqual(self.refusals([DeregisterRequest(node="n", peer_name="p")]), (False, False))
 
     def test_moved_check(self):
-        """The removal of a service counts if a proposal gives it the session's check."""
+        """
+        A lock is refused if unapplied commands move the holder's check to another service and then remove that service.
+        """
         self.hold(1)
         move = _failures("n", "c", "t", "passing")[0]
         self.assertEqual(self.refusals([move, DeregisterRequest(node="n", service_id="t")]), (True, True))
 
     def test_renamed(self):
-        """A write of a node counts if it gives another name to the ID of the holder's node."""
+        """
+        A lock is refused if an unapplied write gives the ID of the holder's node another name. Another letter case,
+        another ID or no ID causes no refusal.
+        """
         self.hold(1)
         for name, id, ends in (("m", an_id(7), True), ("N", an_id(7), False), ("m", an_id(8), False), ("m", "", False)):
             op = TxnOp(node=TxnNodeOp(verb="set", node=Node(node=name, id=id)))
@@ -111,7 +123,10 @@ class LockDelayTests(EndpointTestCase):
         return RegisterRequest(node=node, skip_node_update=True, checks=(check,))
 
     def test_chain(self):
-        """Another check counts if its session is followed by the holder's check. Both may be only proposed."""
+        """
+        A lock is refused if an unapplied command fails the check of a second session, which the holder's check follows.
+        The holder's check and the second session may themselves be applied or only proposed.
+        """
         self.hold(1)
         other = SessionRequest(op="create", session=Session(id=an_id(3), node="n", name="x", checks=("d",)))
         proposed = [(Command.REGISTER, self.follow()), (Command.SESSION, other)]
@@ -124,7 +139,9 @@ class LockDelayTests(EndpointTestCase):
                 self.served.write(*write)
 
     def test_other_session_check(self):
-        """The end of a session does not count if the holder has no check that follows one."""
+        """
+        A lock is proposed behind the end of another session if the check that follows that session is not the holder's.
+        """
         self.hold(1)
         self.served.write(Command.REGISTER, self.follow(check_id="e"))
         self.served.write(
@@ -133,7 +150,10 @@ class LockDelayTests(EndpointTestCase):
         self.assertEqual(self.refusals([SessionRequest(op="destroy", session=Session(id=an_id(3)))]), (False, False))
 
     def test_other_written_check(self):
-        """A proposed check counts for the sessions that it follows only if it has the type session."""
+        """
+        A lock is proposed behind the end of another session if the proposed check that names it is not of the type
+        C{session}.
+        """
         self.hold(1)
         self.served.write(Command.REGISTER, self.follow())
         other = Session(id=an_id(3), node="n", name="y")
@@ -145,7 +165,10 @@ class LockDelayTests(EndpointTestCase):
         self.assertEqual(self.refusals(commands), (False, False))
 
     def test_moved_check_of_chain(self):
-        """A proposal that moves the check of a followed session counts only if its new service is removed."""
+        """
+        If an unapplied command moves the check of a session that the holder's check follows, a lock is refused behind
+        the removal of that check's new service, but not of another service.
+        """
         self.hold(1)
         self.served.write(Command.REGISTER, self.follow())
         other = Session(id=an_id(3), node="n", name="x", checks=("d",))
@@ -155,7 +178,10 @@ class LockDelayTests(EndpointTestCase):
             self.assertEqual(self.refusals([move, DeregisterRequest(node="n", service_id=service)]), (ends, ends))
 
     def test_session_check(self):
-        """The end of another session counts if the holder's check follows it."""
+        """
+        A lock is refused behind the end of a session that the holder's check follows, but not behind the end of one
+        with another name or on another node.
+        """
         self.hold(1)
         for node in "no":
             self.served.write(Command.REGISTER, self.follow(node))
@@ -173,12 +199,14 @@ class LockDelayTests(EndpointTestCase):
             self.assertEqual(self.refusals([write, DeregisterRequest(node="n")]), (holds, holds))
 
     def test_holder(self):
-        """The holder's own lock is proposed."""
+        """The holder's own lock is proposed even behind commands that may end its session."""
         self.hold(1)
         self.assertEqual(self.refusals(_endings("n", an_id(1)), session=1), (False, False))
 
     def test_no_delay(self):
-        """Without a lock delay, the lock is proposed."""
+        """
+        If the holder's session has no lock delay, another session's lock is proposed even behind commands that end it.
+        """
         self.hold(0)
         self.assertEqual(self.refusals(_endings("n", an_id(1))), (False, False))
 
@@ -193,7 +221,9 @@ class QueryTests(EndpointTestCase):
     """Prepared queries."""
 
     def test_deleted(self):
-        """An update is refused only behind the deletion of the same query."""
+        """
+        Updating a prepared query is refused while its deletion waits to be applied, and updating another query is not.
+        """
 
         def prepare(op, query):
             return self.call("PreparedQuery.Apply", op=op, query=query)
@@ -235,7 +265,10 @@ class CustomizationTests(EndpointTestCase):
             self.assertRefused("mesh:write", keep_behind, removal)
 
     def test_registration(self):
-        """A registration cannot keep it behind a command that removes it from that instance."""
+        """
+        A service's token cannot keep Envoy's JSON in a registration while an unapplied command removes it from that
+        instance. Unapplied commands for other nodes, services or checks cause no refusal.
+        """
         plain = NodeService(id="ID", service="web")
         service = replace(plain, id="Id", proxy=ConnectProxyConfig(config={"envoy_local_cluster_json": "{}"}))
         stored = RegisterRequest(node="N", address="a", service=service)

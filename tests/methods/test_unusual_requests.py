@@ -34,11 +34,16 @@ class MatchTests(EndpointTestCase):
         return [*map(len, self.call("Intention.Match", who, match=_sources(*names)))]
 
     def test_empty_name(self):
-        """An empty name needs no permission, so it finds only what the token may read."""
+        """
+        C{Intention.Match} for an empty name is not denied, but returns only the intentions that the token may read.
+        """
         self.assertEqual([self.counts(who, "") for who in (permitted(), READER)], [[0], [1]])
 
     def test_limit(self):
-        """The matches of further names are limited, even if the token may not read them."""
+        """
+        C{Intention.Match} is refused when the names after the first have more than C{MATCHES_MAX} matches, even if the
+        token may not read them.
+        """
         self.patch(intentions, "MATCHES_MAX", 2)
         self.assertEqual(self.counts(READER, *"abc"), [1, 1, 1])
         self.assertRefused("fewer names", self.counts, permitted(), "", "", "", "")

@@ -54,7 +54,7 @@ class UsageTests(SynchronousTestCase):
         self.assertEqual(far.tokens, ["t", "t"])
 
     def test_withoutLeader(self) -> None:
-        """A server answers from its own state, once that has all that its leader knew."""
+        """A follower answers C{Operator.Usage} from its own state, but only after it has caught up with its leader."""
         served = Served(is_leader=False)
         answer = served.call("Operator.Usage", OperatorUsageRequest())
         served.clock.advance(6.9)

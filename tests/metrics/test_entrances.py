@@ -14,6 +14,10 @@ from txconsul.records.operator.entrances import CONNECTIONS, FAULT, HTTP, LIMIT,
 
 class CauseTests(SynchronousTestCase):
     def test_causes(self):
+        """
+        C{cause_of} gives no cause for a client's mistake or a missing leader, C{LIMIT} for rate limits, and C{FAULT}
+        for errors of the agent itself.
+        """
         for cause, kinds in {
             "": (errors.BadRequest, errors.NotFound, errors.InvalidRequest, errors.NoPathToDatacenter, errors.NoLeader),
             LIMIT: (errors.RetryLater, errors.RetryElsewhere, errors.TooManyRequests, SigningTooOften),
@@ -23,7 +27,10 @@ class CauseTests(SynchronousTestCase):
                 self.assertEqual(cause_of(kind()), cause, kind)
 
     def test_tokens(self):
-        """Only a token of the agent counts, and only if it does not exist."""
+        """
+        "ACL not found" has the cause C{OWN_TOKEN} only if the request used the agent's own token. Other denials have no
+        cause.
+        """
         unknown = errors.PermissionDenied("rpc error making call: ACL not found")
         self.assertEqual((cause_of(unknown), cause_of(unknown, True)), ("", OWN_TOKEN))
         for text in ("Permission denied", "Requested token does not exist: ACL not found"):
@@ -47,14 +54,17 @@ class LastingTests(SynchronousTestCase):
         return [failure.percentage for failure in self.entrances.failures()]
 
     def test_duration(self):
-        """Bursts are no finding, however large."""
+        """Failures are reported once they have lasted six seconds. Bursts of five seconds are not, however large."""
         for _ in range(3):
             self.assertEqual(self.send(5, 100, 0), [])
             self.send(10, 0, 1)
         self.assertEqual(self.send(6, 1, 0), [100])
 
     def test_rareRequests(self):
-        """Three failures without a success between them last, until two more requests are due."""
+        """
+        Three failures a minute apart are reported for two more minutes. Failures with successes between them, or more
+        than two minutes apart, are not reported.
+        """
         for gap, served, expected in ((59, 1, []), (125, 0, []), (59, 0, [100])):
             self.setUp()
             for _ in range(3):
@@ -64,13 +74,17 @@ class LastingTests(SynchronousTestCase):
         self.assertEqual(self.send(1, 0, 0), [])
 
     def test_end(self):
-        """Requests that succeed end a finding sooner than silence does."""
+        """A failure is reported for ten more seconds if no requests follow, but only for two if successful ones do."""
         for served, seconds in ((0, 10), (1, 2)):
             self.send(20, 1, 0)
             self.assertEqual(self.send(seconds, 0, served), [100])
             self.assertEqual(self.send(1, 0, served), [])
 
     def test_shares(self):
+        """
+        Failures are reported only above a share of the requests, which depends on the cause and the entrance. Refusals
+        by a limit are not reported while many requests are still served.
+        """
         for failed, served, cause, name, is_found in (
             (1, 9, FAULT, HTTP, True),
             (1, 500, FAULT, HTTP, False),
@@ -84,6 +98,7 @@ class LastingTests(SynchronousTestCase):
             self.assertEqual(bool(self.send(8, failed, served, cause, name)), is_found, (failed, served, cause))
 
     def test_recentShare(self):
+        """The reported percentage covers only recent requests, not an earlier period with many successes."""
         self.send(100, 1, 50)
         self.assertEqual(self.send(20, 1, 0), [100])
 
@@ -93,6 +108,10 @@ class LastingTests(SynchronousTestCase):
         self.assertEqual(self.entrances.failures()[0].error, "Internal error (KeyError); the log has its traceback")
 
     def test_connectedClient(self):
+        """
+        A connected client that keeps failing is reported after six seconds, as one of the entrance's four requests, and
+        no longer once it is forgotten.
+        """
         entrance = self.entrances[HTTP]
         entrance.requests = 4
         for expected in ([], [25]):
@@ -110,7 +129,8 @@ class LastingTests(SynchronousTestCase):
 
     def test_addressWithManyConnections(self):
         """
-        An address that is refused while others are accepted is no failure, unless its limit of connections is low.
+        Refusing one address's connections is reported as a failure only if no other address is accepted meanwhile, or
+        if the limit for each address is very low.
         """
         for maximum, accepted, is_found in ((200, "other", False), (200, "noisy", True), (2, "other", True)):
             clock = Clock()

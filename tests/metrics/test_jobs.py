@@ -35,12 +35,15 @@ class JobTests(SynchronousTestCase):
         return status
 
     def test_neverRan(self) -> None:
-        """Having nothing to do is not a success."""
+        """A job that has had nothing to do is still C{WAITING} after a day, and has no time of a last success."""
         self.job.idle()
         self.assertEqual((self.after(86400).state, self.after().last_success), (WAITING, 0))
 
     def test_repeatedErrors(self) -> None:
-        """A job's repeated errors count after the grace period, and end with a success, which keeps the last error."""
+        """
+        A job with repeated errors is C{RETRYING} during the grace period and failing after it. A success makes it C{OK}
+        again, and its status keeps the last error.
+        """
         self.job.failed("first")
         self.clock.advance(1)
         self.job.failed(OSError("second"))
@@ -58,7 +61,10 @@ class JobTests(SynchronousTestCase):
         )
 
     def test_manyErrors(self) -> None:
-        """The third failed backup counts at once. Quick attempts of other jobs may all fail in one election."""
+        """
+        A backup job is C{FAILING} at its third error in a row, without a grace period. Another kind of job is still
+        C{RETRYING} then.
+        """
         other = Job("key_expiry", self.clock.seconds)
         for state in (RETRYING, RETRYING, FAILING):
             self.job.failed("full")
@@ -66,16 +72,20 @@ class JobTests(SynchronousTestCase):
             self.assertEqual((self.after().state, other.status(0).state), (state, RETRYING))
 
     def test_singleError(self) -> None:
-        """A job's single error counts only if no success follows for long."""
+        """A job with a single error is C{RETRYING} until C{SINGLE_ERROR_SECONDS} have passed, and then C{FAILING}."""
         self.job.failed("no leader")
         self.assertEqual([self.after(SINGLE_ERROR_SECONDS - 1).state, self.after(1).state], [RETRYING, FAILING])
 
     def test_lastingError(self) -> None:
+        """A job with one error that is marked as lasting is C{FAILING} as soon as the grace period is over."""
         self.job.failed("no stream", lasting=True)
         self.assertEqual([self.after(GRACE_SECONDS - 1).state, self.after(1).state], [RETRYING, FAILING])
 
     def test_hangs(self) -> None:
-        """Further attempts do not hide one that hangs. The result of a tracked attempt is passed on."""
+        """
+        A job whose attempt exceeds its time limit is overdue and C{FAILING}, even if another attempt has started. When
+        the attempt fails, its error is recorded and passed on.
+        """
         attempt: Deferred[int] = Deferred()
         self.job.track(attempt)
         self.assertEqual(self.after(TIME_LIMIT).state, WAITING)
@@ -88,6 +98,7 @@ class JobTests(SynchronousTestCase):
         self.assertEqual((status.state, status.overdue, status.last_error), (FAILING, False, "timeout"))
 
     def test_doesNotStart(self) -> None:
+        """A job becomes C{FAILING} when its next run has not happened within the time limit after it was due."""
         self.job.succeeded()
         self.job.due_in(3600)
         self.assertEqual([self.after(3600 + TIME_LIMIT).state, self.after(1).state], [OK, FAILING])
@@ -99,7 +110,10 @@ class JobTests(SynchronousTestCase):
         self.assertEqual((self.after(GRACE_SECONDS).state, self.after().last_success), (FAILING, BEGAN - 7200))
 
     def test_clockSet(self) -> None:
-        """Times follow the time of day when it is set, but not its jitter."""
+        """
+        The time of a job's last success moves when the wall clock is set by an hour, but not when it drifts by 0.6
+        seconds.
+        """
         self.job.succeeded()
         self.began += 0.6
         self.assertEqual(self.after().last_success, BEGAN)
@@ -107,6 +121,9 @@ class JobTests(SynchronousTestCase):
         self.assertEqual(self.after().last_success, BEGAN + 3600)
 
     def test_gauges(self) -> None:
+        """
+        A job has labelled gauges for whether it is failing and for the time of its last success, which is NaN at first.
+        """
         failing, last_success = self.registry.gauges()
         self.assertEqual(dict(failing.labels), {"area": "backups", "name": "backup", "subject": "/backups"})
         self.assertEqual((failing.value, isnan(last_success.value)), (0, True))
@@ -118,6 +135,9 @@ class JobTests(SynchronousTestCase):
 
 class PublicTextTests(SynchronousTestCase):
     def test_secrets(self) -> None:
+        """
+        C{public_text} hides tokens, passwords, URL queries and key names in an error, and leaves other text unchanged.
+        """
         for error, text in {
             "token 5D6F1C0E-7b52-4c1e-9a3d-0c8e2f4b6a71 not found": "token <hidden> not found",
             "Vault refuses hvs.CAESIJ-x_1": "Vault refuses <hidden>",
@@ -133,6 +153,9 @@ class PublicTextTests(SynchronousTestCase):
             self.assertEqual(public_text(error), text)
 
     def test_oneShortLine(self) -> None:
+        """
+        C{public_text} joins an error's lines, limits its length, and uses the class name if the error has no text.
+        """
         self.assertEqual(public_text("2 errors:\n\t* a\n\t* b"), "2 errors: * a * b")
         self.assertEqual(len(public_text("x" * 100_000)), ERROR_LENGTH_MAX)
         self.assertEqual(public_text(TimeoutError()), "TimeoutError")

@@ -132,7 +132,9 @@ class IntervalTests(SynchronousTestCase):
         self.assertIsNot(metrics.counter("a", b="c"), metrics.counter("a", b="d"))
 
     def test_countedElsewhere(self) -> None:
-        """For external counters, an interval has the difference."""
+        """
+        For a counter that is read from a function, each interval reports the increase, and Prometheus gets the total.
+        """
         metrics, count = Metrics(), [5]
         metrics.counted("asked", lambda: count[0])
         self.assertEqual(self.rows(metrics.roll(10.0), "Counters"), [("consul.asked", 5)])
@@ -156,7 +158,7 @@ class IntervalTests(SynchronousTestCase):
         self.assertEqual((both.count, both.value), (3, 8.0))
 
     def test_hostname(self) -> None:
-        """Gauges have the host's name in theirs, unless that is not wanted."""
+        """When a host name is given, it becomes part of the names of gauges, but not of counters."""
         metrics = Metrics(prefix="c", hostname="h1")
         metrics.gauges(lambda: [Gauge("up", 1)])
         metrics.counter("asked").add()
@@ -165,7 +167,10 @@ class IntervalTests(SynchronousTestCase):
         self.assertEqual(self.rows(document, "Counters"), [("c.asked", 1)])
 
     def test_rules(self) -> None:
-        """The longest prefix decides, and rules may change while all is counted."""
+        """
+        The longest matching prefix decides whether a metric is reported, and blocking wins a tie. A blocked counter is
+        still counted, and appears when the rules change.
+        """
         rules = PrefixRules(("consul.raft.apply", "consul.http.GET", "twice"), ("consul.http", "twice"), True)
         for name, is_reported in {
             "consul.raft.apply": True,
@@ -229,7 +234,7 @@ class FamilyTests(SynchronousTestCase):
         self.assertEqual([one.name for one in metrics.prometheus_metrics()], names[:3])
 
     def test_withoutExpiry(self) -> None:
-        """A family for an alert keeps its idle series."""
+        """A family of counters with C{expire=False} keeps its series through 100 idle intervals."""
         metrics = Metrics()
         metrics.counters("refused", "op", expire=False).add("read")
         for _ in range(100):
@@ -237,7 +242,10 @@ class FamilyTests(SynchronousTestCase):
         self.assertEqual([one.value for one in metrics.prometheus_metrics()], [0, 1])
 
     def test_levels(self) -> None:
-        """A level is a gauge; a gauge without a value is only for Prometheus."""
+        """
+        A level is reported as a gauge with its present value. A gauge whose value is NaN is reported only to
+        Prometheus.
+        """
         metrics = Metrics()
         metrics.level("open", kind="x").value += 2
         metrics.level("open", kind="x").value -= 1

@@ -16,7 +16,7 @@ class NameTests(SynchronousTestCase):
     """The table of all metrics."""
 
     def test_documented(self) -> None:
-        """The document ends with the table as it is now."""
+        """The page C{docs/metrics.md} ends with the current generated table of metrics."""
         if not DOCUMENT.is_file():
             self.skipTest("the documents are not here")
         self.assertTrue(DOCUMENT.read_text(encoding="utf-8").endswith(metrics_table()), "run script/generate")
@@ -28,7 +28,10 @@ class NameTests(SynchronousTestCase):
             self.assertTrue(it.help, name)
 
     def test_several(self) -> None:
-        """One row may describe several names."""
+        """
+        C{help_of} finds a description for names that match a pattern and for an exact name, and none for an unknown
+        name.
+        """
         self.assertEqual(help_of("client.api.success.catalog_nodes"), help_of("client.api.success.x"))
         self.assertIsNotNone(help_of("cache.health-services.hit"))
         self.assertEqual(help_of("version"), "Always 1; the labels have the version")

@@ -27,7 +27,10 @@ class ConditionTests(SynchronousTestCase):
     """The mutants of a module."""
 
     def test_changes(self) -> None:
-        """Refusals, their operands, filters and demands are changed. Other conditions are not."""
+        """
+        Mutants delete a call of C{require}, and force the conditions that lead to an error or filter rows, but no other
+        condition. With C{only_permissions}, only the lines that use the authorizer have mutants.
+        """
         self.assertEqual(
             [mutant.change for mutant in Probed("a.py", SOURCE, only_permissions=False).mutants],
             [
@@ -43,7 +46,10 @@ class ConditionTests(SynchronousTestCase):
         self.assertEqual([one.line for one in Probed("a.py", SOURCE, only_permissions=True).mutants], [3, 8, 8])
 
     def test_connections(self) -> None:
-        """Where the parts of an agent are connected, calls and assignments to other objects are deleted too."""
+        """
+        In a module under C{agent/lifecycle}, mutants also delete calls and assignments to other objects. The same
+        source in another folder has no mutants.
+        """
         source = "def f(self, a):\n self.a = b = a\n a.listen(b)\n self.a.on_end = b\n log.info('')"
         connecting, other = (
             [one.change for one in Probed(f"txconsul/agent/{folder}/a.py", source, only_permissions=False).mutants]
@@ -52,12 +58,12 @@ class ConditionTests(SynchronousTestCase):
         self.assertEqual((connecting, other), (["a.listen(b) -> deleted", "self.a.on_end = b -> deleted"], []))
 
     def test_nested(self) -> None:
-        """A condition also decides if the demand that it leads to is within another statement."""
+        """A condition has mutants even if the call of C{require} that it guards is nested in a C{with} statement."""
         source = "def f(a):\n if a:\n  with b:\n   require(a)"
         self.assertEqual([one.line for one in Probed("a.py", source, only_permissions=True).mutants], [2, 2, 4])
 
     def test_methodNamedAll(self) -> None:
-        """A method may be named C{all} and have no argument."""
+        """A call of a method named C{all} without arguments gets two mutants and causes no error."""
         self.assertEqual(len(Probed("a.py", "def f(a):\n return a.all()", only_permissions=False).mutants), 2)
 
     def test_probes(self) -> None:
@@ -70,7 +76,10 @@ class ConditionTests(SynchronousTestCase):
         self.assertRaises(ValueError, names["admit"], None, "", None)
 
     def test_keys(self) -> None:
-        """Results stay valid if a function moves within its file, but not if its text changes."""
+        """
+        A mutant keeps its key when its function moves within the file, and gets a new one when the function's text
+        changes.
+        """
         plain, moved, changed = (
             {mutant.key for mutant in Probed("a.py", text, only_permissions=False).mutants}
             for text in (SOURCE, "\n\n" + SOURCE, SOURCE.replace("[]", "()"))
@@ -87,7 +96,7 @@ class ListTests(SynchronousTestCase):
     """The declared code and the explained survivors."""
 
     def test_declared(self) -> None:
-        """Each pattern matches something, so that no code leaves the list by a move."""
+        """Each file pattern in the scope of the mutation check matches at least one file of the package."""
         patterns = (*scope.DECIDING, *scope.CHECKING_PERMISSIONS)
         self.assertEqual([one for one in patterns if not list((ROOT / "txconsul").glob(one))], [])
 

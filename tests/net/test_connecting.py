@@ -52,7 +52,10 @@ class ConnectingTests(SynchronousTestCase):
         self.patch(ConnectionAttempt, "_connect", lambda attempt: connect(attempt) and False)
 
     def test_connected(self) -> None:
-        """The connection has no delay, and the factory runs until it ends."""
+        """
+        A new connection has C{TCP_NODELAY} and keeps its factory started until it ends, whether it connects at once or
+        later.
+        """
         for _ in "at once", "after a wait":
             factory = Factory.forProtocol(Protocol)
             connected = self.connect(factory, ":bindAddress=127.0.0.1")
@@ -76,7 +79,10 @@ class ConnectingTests(SynchronousTestCase):
         self.failureResultOf(connected, ConnectionRefusedError)
 
     def test_errors(self) -> None:
-        """The errors are those of Twisted's endpoints."""
+        """
+        A missing protocol, a source address that cannot be bound and a closed port fail with Twisted's errors, and
+        leave no timer or descriptor behind.
+        """
         with socket.socket() as closed:
             closed.bind(("127.0.0.1", 0))
             for description, error in (
@@ -91,7 +97,10 @@ class ConnectingTests(SynchronousTestCase):
                 self.assert_nothing_left(factory)
 
     def test_laterResult(self) -> None:
-        """An event that comes too early is ignored, and an error that comes later is reported."""
+        """
+        An attempt keeps waiting while its socket says that connecting is in progress, and fails when it reports a
+        refusal.
+        """
         results = iter([errno.EINPROGRESS, errno.EALREADY, errno.EALREADY, errno.ECONNREFUSED])
         with mock.patch.object(socket.socket, "connect_ex", lambda *_: next(results)):
             connected = self.connect(factory := Nobody())
@@ -119,7 +128,10 @@ class ConnectingTests(SynchronousTestCase):
             self.be_slow()
 
     def test_others(self) -> None:
-        """Names, zones, unknown arguments and invalid strings are left to Twisted."""
+        """
+        C{parse_destination} returns C{None} for a host name, an IPv6 zone, an unknown argument, an invalid string and
+        TLS.
+        """
         for description in (
             "tcp:localhost:80",
             r"tcp:fe80\:\:1%lo:80",

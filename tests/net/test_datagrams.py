@@ -95,7 +95,9 @@ class DirectDatagramsTests(SynchronousTestCase):
         self.assertEqual(len(receiver.got), TURN_DATAGRAMS_MAX + 5)
 
     def test_troubles(self) -> None:
-        """News of undelivered datagrams, and mistakes in dealing with one, do not stop the next."""
+        """
+        A UDP port delivers the next datagram after socket errors and after an exception in its protocol, which it logs.
+        """
         port, receiver, _ = self.make([ConnectionRefusedError(), OSError("network"), b"bad", b"a"])
         port.doRead()
         self.assertEqual((receiver.got, receiver.refused), ([b"a"], 0))

@@ -16,7 +16,10 @@ class DialErrorTests(SynchronousTestCase):
     """The text for each error."""
 
     def test_words(self) -> None:
-        """Each kind of connection error has its message. Other errors are not handled."""
+        """
+        C{dial_error} gives each kind of connection error its text in Go's wording, and returns C{None} for other
+        errors.
+        """
         for error, why in (
             (ConnectionRefusedError(), "dial tcp h:1: connect: connection refused"),
             (NoRouteError(errno.ENETUNREACH, "x"), "dial tcp h:1: connect: network is unreachable"),
@@ -32,6 +35,6 @@ class DialErrorTests(SynchronousTestCase):
 
 class PortTests(SynchronousTestCase):
     def test_outOfRange(self) -> None:
-        """A port that sockets refuse is a failed attempt, so that callers try the next instance."""
+        """A port above 65535 is described as a failed dial with "invalid port"."""
         reason = Failure(OverflowError("connect_ex(): port must be 0-65535."))
         self.assertEqual(dial_error(reason, "tcp 10.0.0.1:80800"), "dial tcp 10.0.0.1:80800: invalid port")

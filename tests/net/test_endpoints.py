@@ -67,15 +67,19 @@ class EndpointTests(SimulatedHosts, SynchronousTestCase):
         return self.successResultOf(self.finish(running))
 
     def test_longPost(self):
+        """A POST of a million bytes comes back at its full length over the simulated network."""
         self.assertEqual(len(self.successResultOf(self.post(f"http://{NAME}/", body=bytes(10**6)))), 10**6)
 
     def test_ipv6(self):
+        """The HTTP agent reaches a URL with an IPv6 address."""
         self.assertEqual(self.successResultOf(self.post("http://[fd00::2]:80/")), b"blue")
 
     def test_ownCA(self):
+        """An HTTPS request succeeds with a policy that trusts the server's CA."""
         self.assertEqual(self.successResultOf(self.post(f"https://{NAME}/", self.policy)), b"blue")
 
     def test_finalDot(self):
+        """An HTTPS request succeeds if the host name ends with a dot that the certificate does not have."""
         connect = self.network.connect
         self.network = SimpleNamespace(clock=self.clock, connect=lambda _, factory: connect(f"tcp:{NAME}:443", factory))
         self.assertEqual(self.successResultOf(self.post(f"https://{NAME}./", self.policy)), b"blue")
@@ -90,6 +94,8 @@ class EndpointTests(SimulatedHosts, SynchronousTestCase):
         self.failureResultOf(self.post(f"ftp://{NAME}/"), SchemeNotSupported)
 
     def test_lastLayerIsNextToTheProtocol(self):
+        """When an endpoint is wrapped twice, the protocol's transport belongs to the wrapper that was added last."""
+
         class Last(WrappingFactory):
             pass
 
@@ -98,21 +104,25 @@ class EndpointTests(SimulatedHosts, SynchronousTestCase):
         self.assertIsInstance(protocol.transport.factory, Last)
 
     def test_treqOfAnAuthMethod(self):
+        """The manual's example of an auth method sends its token over the simulated network and returns the reply."""
         self.assertIn("s3cret", self.run_example("auth-methods", "identify", "s3cret")["key.owner"])
 
     def test_treqOfAMetricSink(self):
+        """The manual's example of a metric sink posts its metrics as JSON over the simulated network."""
         self.run_example("metric-sinks", "send", [SimpleNamespace(name="a", labels=[("b", "c")], values=[1, 2])])
         self.assertEqual(json.loads(self.page.body), [["a", {"b": "c"}, 2]])
 
 
 class CooperatorTests(SynchronousTestCase):
     def test_restoredAfterAnError(self):
+        """The simulated clock restores Twisted's global cooperator after a scheduled call has raised an error."""
         clock, before = SimulatedClock(), task._theCooperator
         clock.callLater(0, int, "one")
         self.assertRaises(ValueError, clock.step)
         self.assertIs(task._theCooperator, before)
 
     def test_endlessTaskEndsWithItsProcess(self):
+        """An endless cooperative task takes no more steps after its simulated process has ended."""
         clock, steps = SimulatedClock(), count()
         process = ProcessClock(clock)
         process.callLater(0, task.coiterate, steps)

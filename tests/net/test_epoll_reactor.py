@@ -49,7 +49,10 @@ class AgentReactorTests(SynchronousTestCase):
         self.assertEqual((self.calls, self.reactor.timeout()), (["a", "b", "c"], 1))
 
     def test_nextTurn(self) -> None:
-        """A call that a call schedules runs in the next turn, without a wait; one for the turn's end runs in this."""
+        """
+        A timer of zero seconds that a timer schedules runs in the next turn, without a wait. A function given to
+        C{call_before_wait} runs at the end of the current turn.
+        """
         self.reactor.callLater(0, self.later, 0, "next turn")
         self.reactor.callLater(0, self.reactor.call_before_wait, lambda: self.calls.append("end"))
         self.later(0, "this turn")
@@ -60,7 +63,10 @@ class AgentReactorTests(SynchronousTestCase):
         self.assertGreater(self.reactor.timeout(), 60)
 
     def test_callFromThread(self) -> None:
-        """Each call from a thread ends one wait, also if such a call adds it. An error does not affect the others."""
+        """
+        Calls from threads wake the reactor, and a call that one of them adds runs in the next turn. An error in one
+        call is logged and does not affect the others.
+        """
         self.reactor.callFromThread(lambda: 1 / 0)
         self.reactor.callFromThread(self.reactor.callFromThread, self.calls.append, "next turn")
         self.reactor.callFromThread(self.calls.append, "this turn")

@@ -109,7 +109,9 @@ class FailedPollTests(SynchronousTestCase):
         self.assertGreater(number, 4)
 
     def test_ownEpoll(self):
-        """The port serves the next client, and its limit counts no connection that has ended."""
+        """
+        Whichever call of C{epoll_ctl} fails, the port serves the next client, and its limit counts no ended connection.
+        """
         self.check_each_call()
 
     def test_reactorsEpoll(self):
@@ -118,7 +120,7 @@ class FailedPollTests(SynchronousTestCase):
         self.check_each_call()
 
     def test_otherConnections(self):
-        """The other connections of the port stay open."""
+        """An established connection keeps working when C{epoll_ctl} fails for another connection of its port."""
         port = self.listen()
         with self.connect(port) as first:
             self.assertTrue(self.echoes(first))
@@ -140,17 +142,22 @@ class FailedPollTests(SynchronousTestCase):
         return connected
 
     def test_outgoing(self):
-        """An outgoing connection is reported, and ends."""
+        """
+        If C{epoll_ctl} fails for a new outgoing connection, the caller gets its protocol, with a closed transport.
+        """
         self.assertEqual(self.successResultOf(self.connect_with_failure()).transport.fileno(), -1)
 
     def test_attempt(self):
-        """An attempt that has to wait for its socket fails."""
+        """If C{epoll_ctl} fails for a connection attempt that has to wait, the attempt fails with C{ConnectError}."""
         connect = ConnectionAttempt._connect
         self.patch(ConnectionAttempt, "_connect", lambda attempt: connect(attempt) and False)
         self.failureResultOf(self.connect_with_failure(), ConnectError)
 
     def test_datagrams(self):
-        """A new UDP socket is refused and closed."""
+        """
+        If C{epoll_ctl} fails for a new UDP socket, the caller gets C{CannotListenError} and the protocol is not left
+        started.
+        """
         self.calls_left, receiver = 0, DatagramProtocol()
         self.failureResultOf(self.network.datagrams("udp:0:interface=127.0.0.1", receiver), CannotListenError)
         self.assertEqual(receiver.numPorts, 0)

@@ -15,7 +15,10 @@ class SharesTests(SynchronousTestCase):
     """Which owners can take more."""
 
     def test_oneTakesAll(self) -> None:
-        """A single owner may use everything; with several, those with little can continue when it is full."""
+        """
+        A single owner may take the whole quota. A second owner still gets its equal share, and more once the first has
+        given its amount back.
+        """
         shares = FairQuota(10)
         self.assertTrue(shares.take("a", 10))
         self.assertFalse(shares.take("a", 1))
@@ -26,7 +29,7 @@ class SharesTests(SynchronousTestCase):
 
     @given(st.lists(st.tuples(st.sampled_from("abcd"), st.integers(1, 9), st.booleans()), max_size=60))
     def test_bounded(self, steps: list[tuple[str, int, bool]]) -> None:
-        """If refused amounts are returned, the total never exceeds the limit plus one equal share for each owner."""
+        """For any takes and returns by four owners, the quota's total is right and never exceeds twice its limit."""
         shares, own = FairQuota(20), Counter[str]()
         for owner, size, gives in steps:
             if gives and own[owner]:

@@ -36,7 +36,10 @@ class ConnectionTests(Files):
         gc.disable()
 
     def test_http2(self) -> None:
-        """Both sides of an H2PING check with TLS."""
+        """
+        After an H2PING check with TLS is deregistered, no object of its handshakes or pings remains, without any
+        collection.
+        """
         before = count(TLSHandshake), count(SinglePing)
         check = {"Name": "ping", "H2PING": f"{self.server.address}:8503", "TLSSkipVerify": True, "Interval": "1s"}
         self.server.ask("PUT", "/v1/agent/check/register", check)
@@ -47,7 +50,7 @@ class ConnectionTests(Files):
         self.assertEqual((count(TLSHandshake), count(SinglePing)), before)
 
     def test_failedDial(self) -> None:
-        """The protocol for a server that refuses the connection, if the dial was frozen while it waited."""
+        """The protocol of a refused dial is freed, even if the garbage collector froze it while the dial waited."""
 
         class Unused(Protocol):
             """Is never connected."""
@@ -64,7 +67,10 @@ class ConnectionTests(Files):
         self.assertEqual(count(Unused), 0)
 
     def test_failedLink(self) -> None:
-        """The connections of the pool to a server that refuses them, if they were frozen while they waited."""
+        """
+        The pool's connection objects for a refusing server are freed, even if the garbage collector froze them
+        meanwhile.
+        """
         kinds = FrameLink, _ClientConnection, StreamLink, Multiplex
         before = [*map(count, kinds)]
         pool = ConnectionPool(self.cluster.clock, Dialer(self.cluster.client, no_tls))

@@ -24,7 +24,7 @@ class InheritedTests(SynchronousTestCase):
         return str(self.assertRaises(CannotListenError, inherited.inherited_listener, arguments).socketError)
 
     def test_again(self) -> None:
-        """A port can be opened again, as that for cluster peers is."""
+        """An inherited socket can be opened as a listener again after the first listener was closed."""
         with socket.create_server(("127.0.0.1", 0)) as held:
             self.inherit(held.fileno(), "http")
             for _ in range(2):
@@ -32,7 +32,10 @@ class InheritedTests(SynchronousTestCase):
                     self.assertEqual(listener.getsockname(), held.getsockname())
 
     def test_wrongArguments(self) -> None:
-        """The error says what there is."""
+        """
+        An unknown index or name, an ambiguous name and a wrong domain are each refused with their reason. The error for
+        an unknown index lists the inherited sockets.
+        """
         with socket.create_server(("127.0.0.1", 0)) as held:
             self.inherit(held.fileno(), "http", "http")
             self.assertIn("inherited: index=0 name=http, index=1 name=http", self.reason(domain="INET", index="2"))
@@ -41,7 +44,7 @@ class InheritedTests(SynchronousTestCase):
             self.assertIn("has domain=INET", self.reason(domain="UNIX", index="0"))
 
     def test_wrongDescriptor(self) -> None:
-        """Only a listening stream socket will do."""
+        """An inherited UDP socket, a socket that does not listen, and a file are each refused with the reason."""
         with socket.socket(type=socket.SOCK_DGRAM) as udp, socket.socket() as idle, open(os.devnull) as file:
             for held, reason in ((udp, "not a listening"), (idle, "not a listening"), (file, "not a socket")):
                 self.inherit(held.fileno(), "http")

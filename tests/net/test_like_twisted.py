@@ -98,7 +98,7 @@ class CommonCases:
         return near, far
 
     async def test_pullProducer(self):
-        """A close waits for the whole file."""
+        """A connection that is closed during a C{FileSender}'s transfer still delivers the whole file."""
         near, far = await self.connect()
         FileSender().beginFileTransfer(BytesIO(bytes(1_000_000)), near.transport)
         near.transport.loseConnection()
@@ -144,7 +144,10 @@ class CommonCases:
         self.assertEqual((await near.ended, await far.ended), (ConnectionAborted, ConnectionLost))
 
     async def test_halfClose(self):
-        """Both protocols learn of it."""
+        """
+        After C{loseWriteConnection}, the writer gets C{writeConnectionLost}, and the other side gets the data and
+        C{readConnectionLost}.
+        """
         near, far = await self.connect(HalfCloseable)
         near.transport.write(b"abc")
         near.transport.loseWriteConnection()
@@ -175,7 +178,7 @@ class DirectTests(TwistedTests):
         return DirectNetwork(reactor)
 
     async def test_producerAfterClose(self):
-        """A producer may begin in the turn of the close."""
+        """All data of a producer arrives even if it starts writing just after C{loseConnection}, in the same turn."""
         near, far = await self.connect()
         near.transport.registerProducer(producer := Pieces(near.transport), True)
         near.transport.loseConnection()

@@ -58,7 +58,10 @@ class LookupTests(SynchronousTestCase):
         self.assertEqual(str(error), f"lookup {name}: {text}")
 
     def test_hanging(self):
-        """Equal lookups share a thread. At the limit only ordinary names wait, and a cancelled one is dropped."""
+        """
+        Lookups of one name share a thread. While all threads hang, an ordinary name waits, but C{localhost} and
+        members' names are resolved. A cancelled waiting lookup never runs, and one above C{NAMES_MAX} fails.
+        """
         slow = [self.resolve("slow1") for _ in range(3)]
         self.assertFound(self.resolve("quick"))
         slow += [self.resolve("slow2"), self.resolve("waiting")]
@@ -77,7 +80,7 @@ class LookupTests(SynchronousTestCase):
         self.assertCountEqual(self.asked, ["slow1", "quick", "slow2", "localhost", "server", "waiting"])
 
     def test_errors(self):
-        """An unknown name differs from a resolver that does not respond."""
+        """A lookup fails with "no such host" for an unknown name, and with "try again" for a temporary error."""
         self.assertFails("EAI_NONAME", "no such host")
         self.assertFails("EAI_AGAIN", "try again")
 
@@ -106,7 +109,10 @@ class ConnectorTests(SynchronousTestCase):
         return NameConnector(target, factory_for(Protocol), lookup, connect, self.clock).connected
 
     def test_staggered(self):
-        """The families take turns, after a pause or an error. Only the first connection gets a protocol."""
+        """
+        Attempts alternate between IPv4 and IPv6 addresses, and the next one starts after a pause or an error. Only the
+        first connection gets a protocol, and the other attempts are ended.
+        """
         connected = self.start(succeed(["::1", "::2", "10.0.0.1", "10.0.0.2"]))
         self.assertEqual([*self.attempts], ["10.0.0.1"])
         self.clock.advance(STAGGER_SECONDS)
@@ -126,7 +132,9 @@ class ConnectorTests(SynchronousTestCase):
         self.failureResultOf(connected)
 
     def test_source(self):
-        """A source address allows only its family."""
+        """
+        With a C{bindAddress}, only addresses of its IP version are tried, and the connection fails if there is none.
+        """
         self.start(succeed(["10.0.0.1", "::1"]), r":bindAddress=\:\:2")
         self.assertEqual([*self.attempts], ["::1"])
         self.failureResultOf(self.start(succeed(["::1"]), ":bindAddress=10.0.0.2"), LookupFailed)

@@ -160,7 +160,10 @@ class StreamTests(WireCase):
         self.assertEqual([call for call in self.clock.getDelayedCalls() if call.active()], [])
 
     def test_noProtocol(self) -> None:
-        """Either factory may return no protocol."""
+        """
+        If the connecting factory builds no protocol, the attempt fails with C{NoProtocol}. If the listening factory
+        builds none, the client loses its connection.
+        """
         failing = self.dial(kind=lambda: None)
         self.clock.advance(1)
         self.failureResultOf(failing, NoProtocol)
@@ -189,7 +192,10 @@ class StreamTests(WireCase):
         self.assertEqual((here.reason, there.reason), (ConnectionAborted, ConnectionLost))
 
     def test_halfClosed(self) -> None:
-        """A direction may end before the other."""
+        """
+        After one side has ended its writing, the other can still answer, and the connection ends cleanly when both
+        have.
+        """
         self.listening.kind = HalfSide
         here, there = self.connect(HalfSide)
         here.transport.write(b"question")
@@ -244,7 +250,9 @@ class StreamTests(WireCase):
         self.assertEqual(producer.said[-2:], ["stop", "stop"])
 
     def test_pullProducer(self) -> None:
-        """A pull producer is only asked when the reader has received its data."""
+        """
+        A pull producer is no longer asked for data while its reader is paused, and finishes when the reader resumes.
+        """
         here, there = self.connect()
 
         @implementer(IPullProducer)
@@ -284,7 +292,7 @@ class StreamTests(WireCase):
         self.assertEqual(len(self.flushLoggedErrors(ZeroDivisionError)), 1)
 
     def test_unix(self) -> None:
-        """A path leads to another process of the same host only, and to one."""
+        """A Unix socket carries data within its host, and a second listener on its path is refused."""
         factory = Sides()
         self.listen(self.a, "unix:/run/a:mode=600", factory)
         self.failureResultOf(self.a.listen("unix:/run/a", factory), CannotListenError)
@@ -295,7 +303,7 @@ class StreamTests(WireCase):
         self.assertEqual(factory.made[0].data, b"x")
 
     def test_loopback(self) -> None:
-        """Connections within a host have no delay, and its loopback ports can only be reached from there."""
+        """A host reaches its own loopback port without delay, and cannot listen at another host's address."""
         factory = Sides()
         port = self.listen(self.a, "tcp:0:interface=127.0.0.1", factory)
         here = self.dial(f"tcp:localhost:{port.getHost().port}")
@@ -304,7 +312,7 @@ class StreamTests(WireCase):
         self.failureResultOf(self.a.listen("tcp:1:interface=10.0.0.2", factory), CannotListenError)
 
     def test_names(self) -> None:
-        """Hosts are found by their names, and what has none is not."""
+        """A host's name can be resolved and connected to, and an unknown name fails with C{DNSLookupError}."""
         self.assertEqual(self.successResultOf(self.a.resolve("b")), "10.0.0.2")
         self.failureResultOf(self.a.resolve("c"), DNSLookupError)
         here = self.dial("tcp:b:8300")
@@ -313,7 +321,7 @@ class StreamTests(WireCase):
         self.failureResultOf(self.dial("tcp:c:8300"), DNSLookupError)
 
     def test_ipv6(self) -> None:
-        """IPv6 is as good, and a name that is no description is refused."""
+        """A connection to an IPv6 address works, and an endpoint string of an unsupported type raises C{ValueError}."""
         factory = Sides()
         self.listen(self.a, r"tcp6:80", factory)
         here = self.dial(r"tcp:fd00\:\:1:80")
@@ -427,7 +435,10 @@ class ProcessTests(WireCase):
         self.assertEqual(self.clock.getDelayedCalls(), [])
 
     def test_silent(self) -> None:
-        """A machine without power sends nothing, and has no old connections after the restart."""
+        """
+        When a host is killed silently, its peer loses the connection only after the host has restarted, and then
+        reaches it by name at its new address. A name or an address that is in use cannot be given to a new host.
+        """
         here, _ = self.connect()
         self.clocks["b"].end()
         self.b.kill(silent=True)
@@ -497,7 +508,7 @@ class DatagramTests(WireCase):
         self.assertEqual((here.got, here.refused), ([], 1))
 
     def test_badReceiver(self) -> None:
-        """A receiver that raises gets the next one."""
+        """A protocol that raises an error for one datagram still gets the next, and both errors are logged."""
         here, there = self.places()
         there.datagramReceived = lambda datagram, addr: 1 / 0  # type: ignore[method-assign]
         for _ in range(2):

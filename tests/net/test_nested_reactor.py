@@ -43,7 +43,7 @@ class TimerTests(SynchronousTestCase):
         self.assertEqual(self.called, ["a"])
 
     def test_setBack(self) -> None:
-        """A timer is called although the outer reactor's time for it has not come."""
+        """A timer runs when the monotonic clock reaches its time, even if the outer reactor's clock has not moved."""
         self.nested.callLater(10, self.called.append, "a")
         self.now += 11
         self.from_threads.get(timeout=DEADLINE_SECONDS)()
@@ -59,7 +59,7 @@ class TimerTests(SynchronousTestCase):
             self.assertEqual(self.called, expected)
 
     def test_close(self) -> None:
-        """No timer remains in the outer reactor, and none is added."""
+        """Closing the nested reactor removes its timers from the outer reactor, and a later C{callLater} adds none."""
         self.nested.callLater(10, self.called.append, "a")
         self.close()
         self.nested.callLater(0, self.called.append, "b")

@@ -89,7 +89,9 @@ class DirectNetworkTests(SocketContract, TestCase):
 
     @inlineCallbacks
     def test_early(self) -> Any:
-        """Connections to a socket that was opened before the network are served as soon as the network exists."""
+        """
+        A client that connects to an already open socket before the network exists is served once the network listens.
+        """
         listener = open_listener("127.0.0.1", 0)
         number = listener.getsockname()[1]
         client = yield ReactorNetwork(reactor).connect(f"tcp:127.0.0.1:{number}", Factory.forProtocol(Collector))
@@ -117,7 +119,7 @@ class DirectNetworkTests(SocketContract, TestCase):
 
     @inlineCallbacks
     def test_others(self) -> Any:
-        """Other endpoint descriptions are handled by Twisted."""
+        """Listening with an unknown or malformed endpoint string fails with C{ValueError}."""
         yield self.assertFailure(self.make_network().listen("nonsense:1", Factory.forProtocol(Echo)), ValueError)
         yield self.assertFailure(self.make_network().listen("tcp:x", Factory.forProtocol(Echo)), ValueError)
         yield self.assertFailure(self.make_network().listen("tcp", Factory.forProtocol(Echo)), ValueError)
@@ -205,7 +207,9 @@ class AcceptTests(SynchronousTestCase):
         self.assertEqual(self.factory.offered, 1)
 
     def test_exhaustedForLong(self) -> None:
-        """The agent counts that for the doctor, if it lasts."""
+        """
+        A lack of file descriptors is reported as a failure of the entrance after six failed accepts, and not before.
+        """
         entrances = Entrances(self.clock.seconds)
         limit = ConnectionLimit("HTTP", self.clock, has_spare=lambda: True, entrance=entrances[CONNECTIONS])
         self.factory = limit.apply_to(self.factory)  # type: ignore[assignment]
@@ -218,7 +222,7 @@ class AcceptTests(SynchronousTestCase):
         self.assertEqual((failure.kind, failure.subjects, failure.percentage), ("connections.files", ("HTTP",), 100))
 
     def test_goneBefore(self) -> None:
-        """A connection that went away before it was taken does not keep the next one out."""
+        """A port accepts the next connection after one that was aborted before it could be accepted."""
         port = self.port([OSError(errno.ECONNABORTED, "gone"), self.connected()])
         port.doRead()
         self.assertEqual(self.factory.offered, 1)
@@ -250,7 +254,10 @@ class DescriptionTests(SynchronousTestCase):
     """Endpoint strings."""
 
     def test_parts(self) -> None:
-        """Kind, positional and named arguments, with colons escaped."""
+        """
+        C{parse_description} splits an endpoint string into its kind, positional and named arguments, and resolves
+        escapes.
+        """
         for description, parts in [
             ("tcp:8500", ("tcp", ["8500"], {})),
             ("tcp:8500:interface=127.0.0.1", ("tcp", ["8500"], {"interface": "127.0.0.1"})),

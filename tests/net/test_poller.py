@@ -71,7 +71,7 @@ class EpollPollerTests(SynchronousTestCase):
         self.assertIsInstance(poller_for(self.reactor), EpollPoller)
 
     def test_oneReader(self) -> None:
-        """The reactor watches it while there is a connection, and nothing else."""
+        """The reactor watches only the poller, and only while the poller has at least one connection."""
         self.assertEqual(self.reactor.readers, set())
         first, second = self.add(2)
         self.assertEqual(self.reactor.readers, {self.poller})
@@ -149,7 +149,10 @@ class EpollPollerTests(SynchronousTestCase):
         self.assertTrue(all(one.calls == ["read"] for one in descriptors))
 
     def test_answersLeaveTogether(self) -> None:
-        """Output is sent after all connections have been read. A connection may end in this step."""
+        """
+        Output is flushed only after all connections have been read. A connection that ends while flushing does not keep
+        the next from being flushed.
+        """
         first, last = self.add(2)
         said: list[str] = []
         first.calls = last.calls = said

@@ -58,7 +58,10 @@ class ProgressTests(SynchronousTestCase):
         self.assertEqual(stalled_seconds(tls), inf)
 
     def test_sentAndAcknowledged(self) -> None:
-        """Progress needs both sent data and acknowledgements. Fields that a sandbox leaves empty show none."""
+        """
+        The time without progress is the longer of the times since the last sent data and the last acknowledgement, and
+        is infinite if the kernel leaves these fields empty.
+        """
         for segment, sent, acknowledged, seconds in ((1400, 5, 9000, 9), (1400, 9000, 5, 9), (0, 0, 0, inf)):
             connected = mock.Mock()
             connected.getsockopt.return_value = struct.pack(

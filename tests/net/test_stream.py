@@ -101,7 +101,7 @@ class StreamTests(SynchronousTestCase):
         self.assertEqual(self.poller.changes, 0)
 
     def test_spuriousEvents(self) -> None:
-        """A call without input does no harm."""
+        """A connection stays open after read and write events for which there is no data."""
         stream, protocol, _ = self.open()
         self.poller.read(stream)
         self.poller.write(stream)
@@ -140,7 +140,7 @@ class StreamTests(SynchronousTestCase):
         self.assertEqual(theirs.recv(10), b"")
 
     def test_answerAndClose(self) -> None:
-        """An answer and a close from within data arrive both."""
+        """If a protocol writes and closes within C{dataReceived}, the other side gets the data and then the end."""
         stream, protocol, theirs = self.open()
 
         def react(data: bytes) -> None:

@@ -29,14 +29,16 @@ class ThrottledLogTests(SynchronousTestCase):
         )
 
     def test_kinds(self):
-        """Each kind of line has a limit of its own, with many subjects or without any."""
+        """
+        Each log format has its own limit of C{LINES_MAX} lines, whether its lines have different subjects or none.
+        """
         for number in range(LINES_MAX + 10):
             self.log.warn(number, "junk")
             self.log.info(None, "connected")
         self.assertEqual(self.lines, ["junk", "connected"] * LINES_MAX)
 
     def test_flood(self):
-        """The size of a flood is logged while it lasts."""
+        """During a flood of one line, the log says when 100 and when 1,000 lines have been left out."""
         for _ in range(2000):
             self.log.warn("a", "junk")
         self.assertEqual(self.lines, ["junk", *[f"junk (similar lines left out: {count})" for count in (100, 1000)]])

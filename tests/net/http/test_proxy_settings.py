@@ -28,7 +28,8 @@ class ChoiceTests(SynchronousTestCase):
 
     def test_schemes(self) -> None:
         """
-        Each scheme has its own variable. Capitals have priority over small letters, and C{http://} is optional.
+        Each URL scheme takes its proxy from its own variable, in which capitals win and C{http://} is optional. A proxy
+        that is not HTTP raises C{ValueError}, as does C{HTTP_PROXY} in a CGI environment.
         """
         both = {"HTTP_PROXY": "http://p:1", "http_proxy": "other:1", "https_proxy": "q:2"}
         self.assertEqual(self.chosen("http://web/", **both), "p:1")
@@ -44,7 +45,10 @@ class ChoiceTests(SynchronousTestCase):
             self.assertEqual(self.chosen(f"http://{host}/", HTTP_PROXY="p:1"), "", host)
 
     def test_exceptions(self) -> None:
-        """Names with all below them, names below only, addresses, networks, ports, and everything."""
+        """
+        C{NO_PROXY} exempts hosts by domain, subdomain, address, network, port or C{*}, and malformed entries exempt
+        nothing.
+        """
         for host, exceptions, excepted in (
             ("a.example", "example", True),
             ("example", "example", True),
@@ -95,7 +99,7 @@ class ProxyTests(PeerCase):
         return await self.listen(Factory.forProtocol(Proxy))
 
     async def test_plain(self) -> None:
-        """The proxy gets the whole URL, and its password."""
+        """An HTTP check sends the proxy the whole URL, and the credentials from the proxy's URL."""
         address = await self.proxy("")
         result = await self.ask("http://web.example/p?q", {"HTTP_PROXY": f"http://me:se%40cret@{address}"})
         self.assertEqual(result.output, "HTTP GET http://web.example/p?q: 200 OK Output: proxy")
@@ -103,7 +107,10 @@ class ProxyTests(PeerCase):
         self.assertIn("Proxy-Authorization: Basic bWU6c2VAY3JldA==", Proxy.asked[0])
 
     async def test_tls(self) -> None:
-        """A page with TLS is reached through the proxy; the certificate must be the page's."""
+        """
+        An HTTPS check opens a tunnel with C{CONNECT} and the proxy's credentials, and verifies the certificate of the
+        page.
+        """
         address = await self.proxy(await self.listen(Factory.forProtocol(Page), tls=True))
         environment = {"HTTPS_PROXY": f"http://me:it@{address}"}
         result = await self.ask("https://web.example/", environment, secure())

@@ -65,7 +65,10 @@ class ResponseTests(SynchronousTestCase):
         self.assertEqual(read(OK + b"Content-Length: 4\r\n\r\n", has_body=False), (200, b"", False))
 
     def test_malformed(self):
-        """The error names the problem. Headers have a limit, also one that never ends."""
+        """
+        A malformed status line, length or chunk size raises an error that names it. Headers and trailers above
+        C{HEADER_BYTES_MAX} are refused, even in a line that never ends.
+        """
         for pieces, text in (
             ([b"SSH-2.0\r\n"], 'malformed HTTP response "SSH-2.0"'),
             ([OK + b"Content-Length: -1\r\n\r\n"], "Content-Length"),
@@ -77,7 +80,9 @@ class ResponseTests(SynchronousTestCase):
             self.assertIn(text, str(self.assertRaises(TransportFailed, read, *pieces)))
 
     def test_more_bytes(self):
-        """Bytes after the response are an error. A health check still gets the response."""
+        """
+        Bytes after a response make C{ResponseReader} fail, while C{HTTPClientProtocol} still delivers the response.
+        """
         data = OK + b"Content-Length: 2\r\n\r\nok\nmore"
         self.assertRaises(TransportFailed, read, data)
         self.assertEqual(self.successResultOf(request(data)).body, b"ok")

@@ -70,7 +70,10 @@ class TunnelTests(SynchronousTestCase):
         self.assertIn(b"\r\nProxy-Authorization: Basic bWU6c2VjcmV0\r\n\r\n", self.proxy_side.data)
 
     def test_socksRequest(self) -> None:
-        """Addresses of both families and names have their own types. The password is sent only on demand."""
+        """
+        A SOCKS5 request encodes an IPv4 address, an IPv6 address and a name each with its own type. The password is
+        sent only if the proxy asks for it.
+        """
         for host, address in (
             ("10.2.0.1", b"\x01\x0a\x02\x00\x01"),
             ("fd00::1", b"\x04\xfd" + bytes(14) + b"\x01"),
@@ -104,7 +107,7 @@ class TunnelTests(SynchronousTestCase):
         self.assertEqual(self.successResultOf(self.open(HTTP, HTTP_OK + data)).data, data)
 
     def test_secondHandOver(self) -> None:
-        """The protocol inside may hand the connection over again, as that of a call does for TLS."""
+        """The protocol inside a tunnel can hand the connection over to another protocol, which then gets the data."""
         self.inside.kind = ProtocolSwitch
         switch, last = self.successResultOf(self.open(HTTP, HTTP_OK)), Side()
         switch.hand_over(last)
@@ -124,7 +127,11 @@ class TunnelTests(SynchronousTestCase):
             self.assertEqual((protocol.reason is None, self.proxy_side.data.endswith(b"late")), (is_open, is_open))
 
     def test_httpRefusals(self) -> None:
-        """The error has the status at once, with only a short and printable phrase, and without the password."""
+        """
+        A proxy's refusal fails the tunnel after the status line, with the status and at most 100 printable characters
+        of the reason. A reason that contains the password is left out, and a response that is not HTTP has its own
+        error.
+        """
         for line, problem in (
             (b"407 Proxy Authentication Required", "407 Proxy Authentication Required"),
             (b"403 Denied\x1b[2J", "403 Denied"),
@@ -136,7 +143,9 @@ class TunnelTests(SynchronousTestCase):
         self.assert_fails("the response is not HTTP", HTTP, b"SSH-2.0-OpenSSH\r\n")
 
     def test_socksRefusals(self) -> None:
-        """Each step can fail, with its own text."""
+        """
+        A response that is not SOCKS5, a failed authentication and a refused connection each give their own error text.
+        """
         self.assert_fails("the response is not SOCKS5", SOCKS, b"HTTP/1.1 400 Bad Request\r\n")
         self.assert_fails("the response is not SOCKS5", SOCKS, b"\x05\x00", b"\x05\x00\x00\x09")
         for response in b"\x05\xff", b"\x05\x02":
@@ -146,19 +155,22 @@ class TunnelTests(SynchronousTestCase):
         self.assert_fails("unknown error (SOCKS5 code 99)", SOCKS, b"\x05\x00", b"\x05\x63")
 
     def test_longResponse(self) -> None:
-        """A line, the headers and the interim responses have a limit together."""
+        """A tunnel fails when the proxy's status line, headers or interim responses exceed C{RESPONSE_BYTES_MAX}."""
         for start, more in (b"", b"x"), (b"HTTP/1.1 200 OK\r\n", b"A: b\r\n"), (b"", b"HTTP/1.1 100\r\n\r\n"):
             self.assert_fails("the response is too long", HTTP, start + more * RESPONSE_BYTES_MAX)
 
     def test_closed(self) -> None:
-        """The proxy closes the connection in the middle of its response."""
+        """A tunnel fails with C{ProxyError} if the proxy closes the connection in the middle of its response."""
         opening = self.open(HTTP, HTTP_OK[:-2])
         self.proxy_side.transport.loseConnection()
         self.clock.advance(1)
         self.assertIn("closed before the tunnel was open", str(self.failureResultOf(opening, ProxyError).value))
 
     def test_unreachable(self) -> None:
-        """The error tells the proxy from the destination."""
+        """
+        The error for an unreachable proxy names both the destination and the proxy, and the proxy's C{repr} has no
+        password.
+        """
         self.port.stopListening()
         self.assertEqual(
             dial_error(self.failureResultOf(self.open(HTTP_WITH_USER)), "tcp 10.2.0.1:8300"),
@@ -167,7 +179,9 @@ class TunnelTests(SynchronousTestCase):
         self.assertNotIn("secret", repr(HTTP_WITH_USER))
 
     def test_invalidHost(self) -> None:
-        """A host cannot add to the request."""
+        """
+        A host with line breaks, spaces or another invalid form fails with C{ProxyError} before the proxy is contacted.
+        """
         for host in "a\r\nX: y", "a b", "", "a" * 300, "fe80::1%a\r\nb", "a:1":
             self.failureResultOf(self.open(HTTP, host=host), ProxyError)
         self.assertEqual(self.accepted.made, [])
@@ -182,7 +196,7 @@ class TunnelTests(SynchronousTestCase):
             self.assertEqual((self.inside.made, list(self.network.streams)), ([], []))
 
     def test_noProtocol(self) -> None:
-        """A factory may refuse the connection."""
+        """If the factory builds no protocol, opening the tunnel fails with C{NoProtocol} and leaves no connection."""
         self.inside.kind = lambda: None
         self.failureResultOf(self.open(HTTP, HTTP_OK), NoProtocol)
         self.assertEqual(list(self.network.streams), [])

@@ -26,7 +26,9 @@ class CurrentAuthoritiesTests(SynchronousTestCase):
         self.assertEqual(CurrentAuthorities(self.roots).certificates, self.roots)
 
     def test_outdated(self):
-        """Only a later expiry makes them outdated."""
+        """
+        The chosen authorities are not outdated by a root that had already expired, but are when another root expires.
+        """
         current = CurrentAuthorities(self.roots)
         self.assertFalse(current.is_outdated)
         self.now += 100

@@ -36,7 +36,10 @@ class OptionTests(Files):
         return str(raised.exception)
 
     def test_usable(self) -> None:
-        """Certificate, chain and key from PEM files; every name of Consul's is known."""
+        """
+        Options are built from PEM files for several spellings of the minimum TLS version and for all known cipher
+        suites.
+        """
         for version in ("", "TLSv1_2", "TLSv1_3", "tls12"):
             self.made(min_version=version)
         self.made(cipher_suites=list(CIPHER_SUITES))
@@ -76,7 +79,9 @@ class OptionTests(Files):
         self.assertIn("do not go together", self.refused(key_file=self.write(key_pem(CLIENT[1]))))
 
     def test_names(self) -> None:
-        """The error has the unknown name, and the known ones."""
+        """
+        An unknown TLS version or cipher suite is refused by name, and the error for a version lists the known ones.
+        """
         self.assertIn("'TLSv9' is unknown; known are TLS_AUTO, TLSv1_0", self.refused(min_version="TLSv9"))
         self.assertIn("unknown RC4", self.refused(cipher_suites=["RC4"]))
 
@@ -140,7 +145,7 @@ class ConversationTests(Files, TestCase):
         self.flushLoggedErrors(SSL.Error)
 
     def test_handshakeTimeout(self) -> None:
-        """A client that does not get to its first request is cut off."""
+        """A client that sends nothing is disconnected after C{handshake_seconds_max}, and not before."""
         clock = Clock()
         factory = HTTPFactory(lambda request: HTTPResponse(200), clock, handshake_seconds_max=5.0)
         wrapped = wrap(self.made(), factory, clock)

@@ -123,7 +123,10 @@ class HalvesTests(SynchronousTestCase):
             self.assertEqual(client.happened, ["read ended", "lost"])
 
     def test_whoKnowsNothingOfHalves(self) -> None:
-        """For other protocols the end of one half is the end of both, as ever."""
+        """
+        A protocol without half-close gets the data and then loses its whole connection when the other side ends its
+        writing.
+        """
         server, client = Plain(), Half(first=b"q")
         self.connect(server, client)
         self.assertEqual(server.received, b"q")

@@ -40,7 +40,10 @@ class ProtocolTests(SynchronousTestCase):
         return client.get_alpn_proto_negotiated()
 
     def test_agreed(self) -> None:
-        """The server's first that the client offers; none is no reason to refuse a client."""
+        """
+        ALPN selects the first of the server's protocols that the client offers. Without a common one, the handshake
+        succeeds with no protocol.
+        """
         for offered, known, wanted in (
             ((b"h2", b"http/1.1"), (b"http/1.1",), b"http/1.1"),
             ((b"h2", b"http/1.1"), (), b""),
@@ -55,14 +58,20 @@ class TrustTests(SynchronousTestCase):
     """An authority whose certificate another one has signed, without that one."""
 
     def test_server(self) -> None:
-        """A client believes a server by it, and no other."""
+        """
+        A client that trusts only the intermediate CA accepts the server's certificate, and one that trusts another
+        refuses it.
+        """
         options = RenewableOptions(server_options(identity(SERVER), verify_incoming=False))
         shake(ClientTLS(identity(CLIENT, INTERMEDIATE)).creator(None), options)
         with self.assertRaises(SSL.Error):
             shake(ClientTLS(identity(CLIENT, STRANGER)).creator(None), options)
 
     def test_client(self) -> None:
-        """A server believes a client by it, and no other."""
+        """
+        A server that trusts only the intermediate CA accepts a client with a certificate from it, and refuses a
+        stranger.
+        """
         options = RenewableOptions(server_options(identity(SERVER, INTERMEDIATE), verify_incoming=True))
         _, server = shake(ClientTLS(identity(CLIENT), verify=False).creator(None), options)
         self.assertEqual(untrusted_reason(server), "")

@@ -35,7 +35,9 @@ def certificate(*names):
 
 class NameTests(SynchronousTestCase):
     def test_unusualNames(self):
-        """An unusual name spoils no other name, and matches nothing."""
+        """
+        An unusual alternative name in a certificate matches nothing, and the certificate's other names still match.
+        """
         valid = ["server.dc1.consul", "SERVER.dc1.consul", "s1.server.dc1.consul", "10.0.0.1"]
         others = ["server.dc2.consul", "a.b.server.dc1.consul", "a.consul-server", "a.consul", "10.0.0.2", "host", ""]
         for unusual in UNUSUAL:
@@ -55,7 +57,7 @@ class NameTests(SynchronousTestCase):
             self.assertFalse(has_name(presented, "common"))
 
     def test_onePlace(self):
-        """No other module verifies names with service-identity, or with Twisted's use of it."""
+        """Only C{names.py} imports service-identity or mentions Twisted's C{optionsForClientTLS}."""
         pattern = re.compile(r"import service_identity|from service_identity|optionsForClientTLS")
         users = [path.name for path in (ROOT / "txconsul").rglob("*.py") if pattern.search(path.read_text("utf-8"))]
         self.assertEqual(users, ["names.py"])
