@@ -119,7 +119,10 @@ class CompareTests(SynchronousTestCase):
         self.assertEqual([one.deleted for one in self.local.checks.values()], [True] * len(checks))
 
     def test_changedMeanwhile(self) -> None:
-        """Objects that change between two steps are compared in their current state, or sent after that."""
+        """
+        Services that are added, changed or removed between two steps of L{compare} are afterwards marked as out of
+        sync, and the removed ones as deleted.
+        """
         del self.services["s1"]
         steps = compare(self.local, self.services, [])
         next(steps)

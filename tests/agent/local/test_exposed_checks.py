@@ -27,7 +27,10 @@ class AddressTests(SynchronousTestCase):
     """The changed addresses."""
 
     def test_http(self) -> None:
-        """Only host and port change; a string that is not a URL does not change."""
+        """
+        L{through_http} replaces only the host and port of a check's URL with the proxy's, and returns an invalid URL
+        unchanged.
+        """
         for url, expected in (
             ("http://web/", "http://p:1/"),
             ("https://me:it@[::1]:80/a?b=c#d", "https://me:it@p:1/a?b=c#d"),
@@ -40,7 +43,10 @@ class AddressTests(SynchronousTestCase):
         self.assertEqual(through_http("http://web/", "", 1), "http://:1/")
 
     def test_grpc(self) -> None:
-        """The service name stays."""
+        """
+        L{through_grpc} replaces the host and port of a gRPC check's target with the proxy's, and keeps the service name
+        after them.
+        """
         self.assertEqual(through_grpc("web:80", "p", 1), "p:1")
         self.assertEqual(through_grpc("[::1]:80/a/b", "::2", 1), "[::2]:1/a/b")
 
@@ -50,8 +56,9 @@ class ExposureTests(SynchronousTestCase):
 
     def test_ports(self) -> None:
         """
-        A check gets the lowest free port, and the same one again; released ports are reused; without a free one, there
-        is an error.
+        While a proxy exposes a service's checks, each HTTP check gets the lowest free port of the range and keeps it. A
+        full range raises L{InvalidRequest}, and a released port is reused. TCP checks and checks of other services get
+        no port.
         """
         exposure = ExposedChecks(10, 11, DefinitionFiles(None))
         expose = ExposeConfig(checks=True)
@@ -103,7 +110,10 @@ class RegistrationTests(SynchronousTestCase):
         return self.agent.network.dialled, self.own.checks()["page"].exposed_port
 
     def test_proxy(self) -> None:
-        """While the proxy exposes checks, a check goes through it, otherwise directly."""
+        """
+        An HTTP check connects to the proxy's exposed port while the proxy exposes checks, and directly to the service
+        before and afterwards.
+        """
         self.assertEqual(self.gone_to(), (["tcp:host=127.0.0.1:port=80"], 0))
         self.proxy(expose=ExposeConfig(checks=True))
         self.assertEqual(self.gone_to(), (["tcp:host=10.0.0.9:port=21500"], 21500))
@@ -114,7 +124,10 @@ class RegistrationTests(SynchronousTestCase):
         self.assertEqual(self.gone_to(), (["tcp:host=127.0.0.1:port=80"], 0))
 
     def test_paths(self) -> None:
-        """The proxy learns of each change of its listeners. A check with TLS cannot use one, and stays direct."""
+        """
+        A watcher of a proxy's exposed paths is called once for each actual change, and no longer after it is cancelled.
+        An HTTPS check has no exposed path.
+        """
         self.proxy(expose=ExposeConfig(checks=True))
         self.own.deregister_check(*self.own.checks())
         exposed, seen = self.own.exposed_checks, []
@@ -129,7 +142,10 @@ class RegistrationTests(SynchronousTestCase):
         self.assertEqual((exposed.paths("web-proxy"), len(seen)), ((), 3))
 
     def test_checkLater(self) -> None:
-        """A check that is registered after the proxy goes through it; a user's own value for the target is ignored."""
+        """
+        A check that is registered after its service's proxy connects through the proxy. A C{proxy_http} target that the
+        user supplies in a check's definition is ignored.
+        """
         self.proxy(expose=ExposeConfig(checks=True))
         more = CheckDefinition(id="more", name="more", service_id="web", grpc="127.0.0.1:80/pay", interval=SECOND)
         self.own.register_check(more, "")

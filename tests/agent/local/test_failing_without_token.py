@@ -70,7 +70,10 @@ class FailingWithoutTokenTests(LoggingTestCase):
         self.patch(AntiEntropy, "_send", older)
 
     def test_deleted(self):
-        """The catalog follows its check, also over full comparisons."""
+        """
+        After the token that registered a service is deleted, each new status and output of its check still reaches the
+        catalog, and the service is not removed.
+        """
         self.register(self.lease)
         self.delete(self.lease)
         for verb, status in (("fail", "critical"), ("warn", "warning"), ("fail", "critical"), ("pass", "passing")):
@@ -102,7 +105,7 @@ class FailingWithoutTokenTests(LoggingTestCase):
         self.assertEqual(self.statuses(), [["passing"]])
 
     def test_expired(self):
-        """The token expires, and then the check's TTL."""
+        """A check whose TTL runs out after the service's token has expired becomes critical in the catalog."""
         end = datetime.fromtimestamp(BEGAN_UTC + self.cluster.clock.now + 70, UTC).isoformat()
         token = ask(self.server, "PUT", "acl/token", {"Policies": self.lease["Policies"], "ExpirationTime": end}).json()
         self.register(token, Check={**PASSING, "TTL": "80s"})
@@ -121,7 +124,10 @@ class FailingWithoutTokenTests(LoggingTestCase):
         self.assertEqual(self.statuses(), [])
 
     def test_narrowed(self):
-        """A removed service comes back with its checks in their present state, seconds after its token works again."""
+        """
+        With older servers, a failing service whose token has lost its permissions is removed from the catalog. Seconds
+        after the permissions return, it is back with the current statuses of its checks.
+        """
         self.use_older_servers()
         self.register(self.lease)
         self.put("check/register", {"Name": "other", "ServiceID": "db", **PASSING})
@@ -134,7 +140,10 @@ class FailingWithoutTokenTests(LoggingTestCase):
         self.assertEqual(self.statuses(), [["critical", "warning"]])
 
     def test_sidecar(self):
-        """The sidecar fails and passes with its service. It also leaves the catalog with it, and comes back with it."""
+        """
+        While a service's token has no permissions, its sidecar still fails and passes with it in the catalog.
+        Maintenance mode removes both from the catalog, and both return when the permissions do.
+        """
         alias = {"Name": "alias", "AliasService": "db"}
         self.register(self.lease, Connect={"SidecarService": {"Checks": [alias]}})
         self.assertEqual(self.statuses("connect/db"), [["passing"]])
@@ -151,7 +160,10 @@ class FailingWithoutTokenTests(LoggingTestCase):
         self.assertEqual((self.statuses(), self.statuses("connect/db")), ([["passing"]], [["passing"]]))
 
     def test_maintenance(self):
-        """Maintenance mode counts as a failure. The agent still has the token in its cache."""
+        """
+        A service whose token was deleted is removed from the catalog when it enters maintenance mode. The request for
+        that succeeds because the agent still has the token in its cache.
+        """
         self.register(self.lease)
         self.delete(self.lease)
         self.put("service/maintenance/db?enable=true", secret=self.lease["SecretID"])
@@ -181,7 +193,10 @@ class FailingWithoutTokenTests(LoggingTestCase):
         self.assertEqual(self.statuses(), [["passing", "passing"]])
 
     def test_restart(self):
-        """After a restart, the initial status changes nothing. The first result does, if it is critical."""
+        """
+        After a restart with a deleted service token, a passing check stays passing in the catalog despite its initial
+        critical status. A real failure after another restart does reach the catalog.
+        """
         rules = 'node "client1" { policy = "write" } service_prefix "" { policy = "read" }'
         check = {"tcp": f"{self.server.address}:8500", "interval": "10s"}
         service = {"name": "db", "token": self.lease["SecretID"], "check": check}
@@ -197,7 +212,10 @@ class FailingWithoutTokenTests(LoggingTestCase):
         self.assertEqual(self.statuses(), [["critical"]])
 
     def test_noTokenWorks(self):
-        """If the agent's token may not remove it either, the log says so."""
+        """
+        If neither the service's token nor the agent's may update a failing service, the log warns that it may look
+        healthy.
+        """
         self.register(self.lease)
         self.put("token/agent", {"Token": self.token("")["SecretID"]})
         self.delete(self.lease)

@@ -49,7 +49,7 @@ class ConsulFileTests(SynchronousTestCase):
         self.assertEqual(self.started().services()["web"].tagged_addresses, {"lan_ipv4": own, "wan_ipv4": own})
 
     def test_oldNameOfState(self) -> None:
-        """A TTL check of Consul 1.10 keeps its status."""
+        """A TTL check keeps its status if its files have the MD5 names of Consul 1.10."""
         self.store(md5)
         self.assertEqual(self.started().checks()["beat"].status, PASSING)
 
@@ -60,7 +60,10 @@ class ConsulFileTests(SynchronousTestCase):
         self.assertEqual([path for path in self.root.glob("*/**/*") if path.is_file()], [])
 
     def test_bothNames(self) -> None:
-        """Of two files for one ID, that with the current name counts, and the other is deleted."""
+        """
+        If a service and its check have files with both MD5 and SHA-256 names, the agent loads the SHA-256 files and
+        deletes the others.
+        """
         self.store(md5, {"Service": SERVICE["Service"] | {"Port": 1}}, STATE | {"Status": "warning"})
         self.store(sha256)
         registrations = self.started()

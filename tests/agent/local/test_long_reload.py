@@ -30,7 +30,10 @@ class LongReloadTests(SynchronousTestCase):
         self.assertEqual(set(woken), {10})
 
     def test_requestsInBetween(self) -> None:
-        """After any step, a registration is kept with its check, and a deregistration leaves no check behind."""
+        """
+        Whichever step of a reload they follow, a registration through the API is kept with its check, and a
+        deregistration leaves no check of that service behind.
+        """
         files = [{"name": "new"}], [{"name": "of-api", "service_id": "api", "ttl": "1m"}]
         old = ServiceDefinition(name="old", check=CheckType(ttl=60 * 10**9))
         for count in range(1, 10):

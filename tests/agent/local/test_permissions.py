@@ -57,13 +57,17 @@ class PermissionsTests(SynchronousTestCase):
         self.assertNeeds(names, Permissions.register_service, definition, resolve=token)
 
     def test_replacedService(self) -> None:
-        """An ID in any letter case needs the permission for the service that has it."""
+        """
+        Registering a service under an ID that another service has, in any letter case, also needs write permission for
+        that other service.
+        """
         for id, names in (("web", "web"), ("db", "web db"), ("DB", "web db"), ("Consul", "web consul")):
             self.assertRegistrationNeeds(names, ServiceDefinition(name="web", id=id))
 
     def test_replacedCheck(self) -> None:
         """
-        A check's ID needs the permission for the service or node that has it: in a service, in a sidecar, and alone.
+        Registering a check under an ID that belongs to another service or to the node also needs write permission for
+        that owner. The rule applies to checks in a service, in a sidecar and on their own.
         """
         for id, more in (
             ("new", ""),
@@ -80,14 +84,20 @@ class PermissionsTests(SynchronousTestCase):
             self.assertNeeds(f"web {more}", Permissions.register_check, CheckDefinition(name=id, service_id="web"))
 
     def test_defaultCheckIDs(self) -> None:
-        """The IDs that the agent chooses count, too."""
+        """
+        If the ID that the agent generates for a service's or sidecar's check is taken, the registration also needs
+        write permission for the owner of the existing check.
+        """
         self.own.register_check(CheckDefinition(name="service:web", ttl=TTL), "")
         self.own.register_check(CheckDefinition(name="service:web-sidecar-proxy:2", service_id="db", ttl=TTL), "")
         self.assertRegistrationNeeds("web node", ServiceDefinition(name="web", check=CheckType(ttl=TTL)))
         self.assertRegistrationNeeds("web web-sidecar-proxy db", with_sidecar())
 
     def test_sidecar(self) -> None:
-        """A sidecar needs its name, its destination and the service that it replaces, from its own token if any."""
+        """
+        Registering a sidecar needs write permission for its own name, its destination and any service whose ID it
+        takes. If the sidecar has a token of its own, that token must have these permissions.
+        """
         proxy = ConnectProxyConfig(destination_service_name="db")
         self.assertRegistrationNeeds("web web-sidecar-proxy db", with_sidecar(proxy=proxy))
         self.assertRegistrationNeeds("web", with_sidecar(proxy=proxy, token="web-sidecar-proxy db"))
@@ -97,7 +107,10 @@ class PermissionsTests(SynchronousTestCase):
         self.assertRegistrationNeeds("web web-sidecar-proxy db", with_sidecar())
 
     def test_deregistration(self) -> None:
-        """The sidecar is removed, too. The catalog also removes what has the ID in another letter case."""
+        """
+        Deregistering a service needs write permission for its sidecar too. Removing a service or changing a check also
+        needs permission for any other whose ID differs only in letter case.
+        """
         self.assertNeeds("web", Permissions.deregister_service, "web")
         self.own.register_service(with_sidecar(name="web"), "", False)
         self.assertNeeds("web web-sidecar-proxy", Permissions.deregister_service, "web")
@@ -107,12 +120,18 @@ class PermissionsTests(SynchronousTestCase):
         self.assertNeeds("web node", Permissions.change_check, "DISK")
 
     def test_renamedService(self) -> None:
-        """The checks of a service that gets another name belong to the new name."""
+        """
+        After a service is registered again under another name, changing its check needs write permission only for the
+        new name.
+        """
         self.own.register_service(ServiceDefinition(name="store", id="db"), "", False)
         self.assertNeeds("store", Permissions.change_check, "service:db")
 
     def test_maintenance(self) -> None:
-        """Maintenance mode replaces a check with its ID, and needs the permission for that."""
+        """
+        Maintenance mode needs write permission for the node or service. If another service's check has the maintenance
+        check's ID, permission for that service is needed too, and the check is replaced.
+        """
         self.assertNeeds("node", Permissions.set_maintenance, "")
         self.assertNeeds("web", Permissions.set_maintenance, "web")
         self.own.register_check(CheckDefinition(name="_service_maintenance:web", service_id="db", ttl=TTL), "")

@@ -16,8 +16,8 @@ class DefinitionFilesTests(SynchronousTestCase):
 
     def test_unreadable(self) -> None:
         """
-        What cannot be read is an error. If a service were ignored, the agent would remove it from the catalog. Only the
-        state of a check may be ignored.
+        Reading the stored services raises an error if their folder or a file in it is unreadable, because the agent
+        would otherwise remove them from the catalog. An unreadable state of a check is treated as missing.
         """
         root = Path(self.mktemp())
         files = DefinitionFiles(root)
@@ -38,7 +38,10 @@ class DefinitionFilesTests(SynchronousTestCase):
         self.assertIsNone(files.state("c"))
 
     def test_unrecovered(self) -> None:
-        """A check from before a crash that the disk refuses to store is read as a check, and as nothing else."""
+        """
+        A check that exists only in the changes recovered after a crash is listed among the checks, and not among the
+        services.
+        """
         root = self.mktemp()
         changes = {f"{root}/checks/name": Content(b'{"Check":{"CheckID":"c"}}')}
         files = DefinitionFiles(root, Mock(recover=lambda: changes))

@@ -48,13 +48,19 @@ class ProxyPortTests(SynchronousTestCase):
         self.agent = self.cluster.servers[0]
 
     def test_existing(self) -> None:
-        """The agent starts, logs the conflict, and the catalog gets the sidecar."""
+        """
+        A sidecar in a configuration file whose upstream uses the sidecar's own port is still registered in the catalog,
+        and the conflict is logged once.
+        """
         self.cluster.until(lambda: self.agent.ask("GET", "/v1/catalog/connect/old").json() != [])
         conflict = "the upstream db at 127.0.0.1:7000 has the same port as the sidecar's own listener at 0.0.0.0:7000"
         self.assertEqual(sum(conflict in formatEvent(event) for event in self.events), 1)
 
     def test_refused(self) -> None:
-        """Each form of a new registration is refused."""
+        """
+        A new proxy with two listeners on the same address and port is refused with 400, as a sidecar, as a service of
+        its own and in the catalog. Proxies without such a collision are accepted.
+        """
         for port, proxy, collides in SIDECARS:
             alone = {"Kind": "connect-proxy", "Port": port, "Proxy": {"DestinationServiceName": "web", **proxy}}
             for path, body in (

@@ -70,7 +70,10 @@ class ServiceTests(RegistrationTestCase):
     """Services."""
 
     def test_completed(self) -> None:
-        """Id, weights and tagged addresses have defaults."""
+        """
+        A service that is registered with only a name, address and port gets its name as ID, weights of 1, and its
+        address as LAN and WAN tagged addresses.
+        """
         self.register("web", address="127.0.0.9", port=80)
         found = self.agent.registrations.services()["web"]
         own = ServiceAddress(address="127.0.0.9", port=80)
@@ -78,7 +81,10 @@ class ServiceTests(RegistrationTestCase):
         self.assertEqual(found.weights, Weights(passing=1, warning=1))
 
     def test_upstreamsThroughGateways(self) -> None:
-        """The mesh gateway mode of a proxy applies to its upstreams, in the agent and in the catalog."""
+        """
+        A proxy's upstreams inherit its mesh gateway mode, and the agent's JSON shows an exposed path with
+        C{ParsedFromCheck} false.
+        """
         proxy = ConnectProxyConfig(
             destination_service_name="web",
             mesh_gateway=MeshGatewayConfig(mode="local"),
@@ -93,7 +99,10 @@ class ServiceTests(RegistrationTestCase):
         self.assertEqual(json.loads(encode(shown))["Expose"]["Paths"][0]["ParsedFromCheck"], False)
 
     def test_centralUpstream(self) -> None:
-        """The defaults for all upstreams have no type, and no mark in the agent's response."""
+        """
+        The agent's JSON for the centrally configured wildcard upstream has neither C{DestinationType} nor
+        C{CentrallyConfigured}.
+        """
         proxy = ConnectProxyConfig(upstreams=(Upstream(destination_name="*", centrally_configured=True),))
         shown = to_agent_service(NodeService(kind="connect-proxy", proxy=proxy), "dc1").proxy
         assert shown is not None
@@ -148,7 +157,10 @@ class ServiceTests(RegistrationTestCase):
         self.assertEqual(self.agent.registrations.services(), {})
 
     def test_kindsNotRun(self) -> None:
-        """A check of an unsupported type is refused."""
+        """
+        A service is refused and not registered if it has an C{os_service} check, or a script check while scripts are
+        disabled.
+        """
         unit = CheckType(os_service="cron", interval=SECOND)
         error = self.assertRaises(InvalidRequest, self.register, "web", unit)
         self.assertEqual(str(error), "not implemented")
@@ -176,7 +188,10 @@ class ServiceTests(RegistrationTestCase):
         self.assertTrue(self.agent.network.dialled)
 
     def test_twice(self) -> None:
-        """Of two checks with the same id, the last one runs, with the status from before the registration."""
+        """
+        If a registration has two checks with the same ID, the last one wins, and does not inherit the first one's
+        status.
+        """
         checks = (self.ttl("same", status=PASSING), self.ttl("same", notes="last"))
         self.agent.registrations.register_service(ServiceDefinition(name="web", checks=checks), "", False)
         found = self.agent.registrations.checks()["same"]
@@ -184,7 +199,8 @@ class ServiceTests(RegistrationTestCase):
 
     def test_replaced(self) -> None:
         """
-        Checks that are missing in a new registration stay, or are removed if they are to be replaced; a status is kept.
+        Registering a service again keeps the checks that it omits, unless C{replace} is set. A check that is listed
+        again keeps its status.
         """
         self.register("web", self.ttl("a", status=PASSING), self.ttl("b"))
         self.register("web", self.ttl("a"))
@@ -202,7 +218,10 @@ class ServiceTests(RegistrationTestCase):
         self.assertIn('Unknown service ID "web"', str(error))
 
     def test_sidecar(self) -> None:
-        """A sidecar is registered and removed with its service, on a port of the configured range, with two checks."""
+        """
+        A sidecar gets its service's tags, the first free port of the range and two default checks. Registering again
+        keeps its port, a full range is an error, and deregistering the service removes the sidecar.
+        """
         nested = ServiceDefinition(
             proxy=ConnectProxyConfig(upstreams=(Upstream(destination_name="db", local_bind_port=9),))
         )
@@ -268,7 +287,10 @@ class CheckTests(RegistrationTestCase):
         self.assertEqual(self.status("beat"), (WARNING, "late"))
 
     def test_refused(self) -> None:
-        """Invalid definitions and updates."""
+        """
+        Invalid check definitions and statuses raise L{BadRequest}, and unknown services or checks raise L{NotFound}.
+        Updating a check that is not a TTL check raises L{InvalidRequest}.
+        """
         for definition, text in (
             ({}, "Missing check name"),
             ({"name": "a", "status": "good", "ttl": SECOND}, "Bad check status"),
@@ -345,7 +367,10 @@ class PersistenceTests(RegistrationTestCase):
         self.assertIn("_service_maintenance:web", self.agent.registrations.checks())
 
     def test_newTags(self) -> None:
-        """Changed tags that may be overridden count as new over a restart, until the catalog has had them."""
+        """
+        With C{enable_tag_override}, tags changed by a registration are still marked as new after a restart. Once they
+        are synced, the mark is gone, also after a further restart and an identical registration.
+        """
         for tag in ("standby", "primary"):
             self.register("db", tags=(tag,), enable_tag_override=True)
         local = self.started().local
@@ -392,7 +417,10 @@ class PersistenceTests(RegistrationTestCase):
             self.assertTrue(path.is_file())
 
     def test_flippedBit(self) -> None:
-        """A changed digit is detected. Files without a checksum are still read."""
+        """
+        A service whose file has one changed digit is not restored, because of its checksum. A file without a checksum
+        is restored.
+        """
         self.register("web", port=8080)
         (path,) = (Path(self.directory) / "services").iterdir()
         text = path.read_bytes()
@@ -442,14 +470,20 @@ class ConfiguredTests(RegistrationTestCase):
         self.assertEqual(from_configuration(ServiceDefinition, to_configuration(definition)), definition)
 
     def test_weights(self) -> None:
-        """If only one weight is given, the other is 1; a 0 does not change."""
+        """
+        A weight that the configuration omits is 1, and an explicit 0 stays 0, also after conversion to a configuration
+        and back.
+        """
         for given, wanted in (({"passing": 5}, (5, 1)), ({"warning": 0}, (1, 0)), ({}, (1, 1))):
             read = from_configuration(Weights, given)
             self.assertEqual((read.passing, read.warning), wanted)
             self.assertEqual(from_configuration(Weights, to_configuration(read)), read)
 
     def test_loaded(self) -> None:
-        """Services with their checks, and separate checks, which have no type."""
+        """
+        Services and checks from configuration files are registered, but not stored in the data directory. A check
+        inside a service has its type set, and a separate check has an empty type.
+        """
         self.agent = self.started(
             [{"name": "web", "check": {"id": "own", "ttl": "10m", "status": "passing"}}],
             [{"id": "disk", "name": "disk", "ttl": "1h"}, {"name": "more", "service_id": "web", "ttl": "1m"}],
@@ -461,7 +495,10 @@ class ConfiguredTests(RegistrationTestCase):
         self.assertFalse((Path(self.directory) / "services").exists())
 
     def test_cannotBeRun(self) -> None:
-        """An invalid definition is reported with its name; a reload with one changes nothing."""
+        """
+        A script check in a file fails both a reload and a start while scripts are disabled. The reload's error names
+        the check or service, and nothing changes.
+        """
         script = {"name": "s", "args": ["true"], "interval": "1s"}
         off = "Scripts are disabled on this agent; to enable, configure 'enable_script_checks'"
         self.agent = self.started([{"name": "web"}], [{"id": "disk", "name": "disk", "ttl": "1h"}])
@@ -478,7 +515,10 @@ class ConfiguredTests(RegistrationTestCase):
             self.assertRaises(InvalidRequest, self.started, services, checks)
 
     def test_nobodys(self) -> None:
-        """A service without a name, and a check of a missing service, stop a reload before any change."""
+        """
+        A reload fails without any change if a service has no name or a check names a missing service. A check may name
+        a service from a file, its sidecar, or a service from the API.
+        """
         self.agent = self.started([{"name": "web", "connect": {"sidecar_service": {}}}], [])
         self.register("by-api")
         ttl = {"name": "c", "ttl": "1h"}
@@ -495,7 +535,10 @@ class ConfiguredTests(RegistrationTestCase):
             self.assertEqual(self.agent.registrations.checks()["c"].service_id, owner)
 
     def test_everyKind(self) -> None:
-        """Each type in the format of a file; HTTP/2 pings use TLS and 4096 bytes of output are kept by default."""
+        """
+        Each type of check can be defined in a configuration file and gets that type. By default, an HTTP/2 ping uses
+        TLS and a check keeps 4096 bytes of output.
+        """
         every = {"interval": "10s"}
         kinds = {
             "http": {"http": "http://h/", "method": "POST", "body": "b", "disable_redirects": True},

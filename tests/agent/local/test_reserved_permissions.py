@@ -32,7 +32,9 @@ class ReservedTests(EndpointTestCase):
             )
 
     def test_checkIDs(self):
-        """The IDs of gossip's check and of others' maintenance need the node."""
+        """
+        A service's check needs C{node:write} if it takes the ID C{serfHealth} or the maintenance ID of another service.
+        """
         for id, node in (
             (SERF_HEALTH, True),
             (maintenance_id("db"), True),
@@ -46,7 +48,10 @@ class ReservedTests(EndpointTestCase):
             )
 
     def test_checksOfService(self):
-        """Removing or replacing a service needs its checks. In the catalog, C{serfHealth} is the node's check."""
+        """
+        Deregistering or renaming a service that has a check with the ID C{serfHealth} also needs C{node:write}, because
+        in the catalog that is the node's check.
+        """
         self.local.add_check(HealthCheck(check_id=SERF_HEALTH, service_id="web", service_name="web"))
         self.assertNeeds(
             "service:write:web node:write:n", lambda token: self.permissions.deregister_service("web", token)
@@ -58,6 +63,6 @@ class ReservedTests(EndpointTestCase):
         )
 
     def test_missing(self):
-        """A request for something that does not exist needs nothing, so that its error says so."""
+        """Changing a check or setting maintenance mode for an ID that does not exist needs no permission."""
         self.assertNeeds("", lambda token: self.permissions.change_check(SERF_HEALTH, token))
         self.assertNeeds("", lambda token: self.permissions.set_maintenance("WEB", token))

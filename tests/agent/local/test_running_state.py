@@ -31,7 +31,10 @@ class RunningState(ABC):
         """Define the only service."""
 
     def test_failureCount(self: Any) -> None:
-        """Failures in a row are still counted."""
+        """
+        Defining a service again does not reset its check's count of failures: the third failure in a row still makes it
+        critical.
+        """
         check = {"id": "c", "args": ["true"], "interval": "1s", "failures_before_critical": 3}
         statuses = []
         for exit_status in (0, 2, 2, 2):
@@ -42,7 +45,7 @@ class RunningState(ABC):
         self.assertEqual(statuses, [PASSING, PASSING, PASSING, CRITICAL])
 
     def test_maintenance(self: Any) -> None:
-        """A service and its sidecar stay in maintenance mode."""
+        """A service and its sidecar stay in maintenance mode when the service is defined again."""
         service = {"name": "web", "connect": {"sidecar_service": {}}}
         self.define(service)
         for id in self.own.services():
@@ -60,7 +63,10 @@ class ReloadTests(RunningState, SynchronousTestCase):
         self.own.loader.reload([service], [])
 
     def test_ttlDeadline(self) -> None:
-        """A TTL does not restart, also if the service or the check's notes change; unless the TTL changes."""
+        """
+        A reload that changes a service's tags and its check's notes does not restart the check's TTL. A reload that
+        changes the TTL itself does.
+        """
         for ttl, status in (("10s", CRITICAL), ("11s", PASSING)):
             self.define({"name": "web", "check": {"id": "c", "ttl": "10s"}})
             self.own.update_check("c", PASSING, "")
@@ -72,7 +78,10 @@ class ReloadTests(RunningState, SynchronousTestCase):
             self.assertEqual(self.own.checks()["c"].status, status)
 
     def test_storedState(self) -> None:
-        """The stored state stays, with its deadline."""
+        """
+        A reload keeps a TTL check's stored status and deadline: a restarted agent finds it passing until the original
+        deadline, and critical after it.
+        """
         service = {"name": "web", "check": {"id": "c", "ttl": "10m"}}
         self.define(service)
         self.own.update_check("c", PASSING, "")
@@ -85,7 +94,7 @@ class ReloadTests(RunningState, SynchronousTestCase):
             self.assertEqual(restarted.registrations.checks()["c"].status, status)
 
     def test_criticalSince(self) -> None:
-        """The time until a critical service is deregistered does not restart."""
+        """Reloads do not postpone the deregistration of a service whose check stays critical."""
         service = {"name": "web", "check": {"ttl": "1s", "deregister_critical_service_after": "80s"}}
         for _ in range(3):
             self.define(service)
@@ -101,7 +110,10 @@ class RegistrationTests(RunningState, SynchronousTestCase):
         self.own.register_service(from_configuration(ServiceDefinition, service), "", True)
 
     def test_ttlDeadline(self) -> None:
-        """The TTL starts anew, also in the stored state, and the status stays."""
+        """
+        Registering a service again keeps its TTL check passing and restarts the TTL, in the running agent and in the
+        stored state.
+        """
         service = {"name": "web", "check": {"id": "c", "ttl": "10s"}}
         self.define(service)
         self.own.update_check("c", PASSING, "fine")
@@ -117,7 +129,7 @@ class RegistrationTests(RunningState, SynchronousTestCase):
             self.assertEqual(self.own.checks()["c"].status, status)
 
     def test_criticalSince(self) -> None:
-        """The time until a critical service is deregistered starts anew."""
+        """Each repeated registration of a critical service restarts the time until it is deregistered."""
         service = {"name": "web", "check": {"ttl": "1s", "deregister_critical_service_after": "80s"}}
         for _ in range(3):
             self.define(service)

@@ -65,7 +65,10 @@ class SidecarPortTests(SynchronousTestCase):
             self.assertRegex(" ".join(self.agent.network.dialled), rf"[:=]{port}\b(?!\.)")
 
     def test_stay(self) -> None:
-        """Ports stay in any order of the files, beside new sidecars, and when a definition moves into a file."""
+        """
+        Sidecars keep their automatic ports across reloads and restarts, also when the definitions change order, new
+        sidecars are added, or a service moves from the API into a file.
+        """
         self.register(A)
         self.reload(B)
         self.restart(C, B)
@@ -78,7 +81,10 @@ class SidecarPortTests(SynchronousTestCase):
             self.assertNotIn("port", self.log)
 
     def test_freed(self) -> None:
-        """A sidecar that is no longer defined leaves its port to others, and no file."""
+        """
+        When a sidecar is no longer defined, its port goes to the next sidecar and its file in C{sidecar-ports} is
+        deleted.
+        """
         for load in (self.reload, self.restart):
             load(A)
             load(B)
@@ -87,7 +93,10 @@ class SidecarPortTests(SynchronousTestCase):
             self.assertEqual([*Path(self.directory, "sidecar-ports").iterdir()], [])
 
     def test_named(self) -> None:
-        """A sidecar from a file or the API moves for good if a definition names its port."""
+        """
+        If a definition in a file names a sidecar's automatic port, a reload or restart moves that sidecar to another
+        port and logs it. The sidecar keeps the new port after that definition is gone.
+        """
         for load in (self.reload, self.restart):
             for rival in RIVALS:
                 for defined in ([A], []):
@@ -100,7 +109,10 @@ class SidecarPortTests(SynchronousTestCase):
                     self.assertPorts(a=2)
 
     def test_namedByRequest(self) -> None:
-        """A request moves no other service's sidecar. The next start does."""
+        """
+        A registration through the API that names another sidecar's automatic port moves that sidecar only at the next
+        start.
+        """
         self.reload(A)
         self.register(service("b", port=1))
         self.assertPorts(a=1, b=1)
@@ -108,14 +120,17 @@ class SidecarPortTests(SynchronousTestCase):
         self.assertPorts(a=2, b=1)
 
     def test_ownDefinition(self) -> None:
-        """A port in the sidecar's own definition has priority."""
+        """A port that is added to a sidecar's definition replaces its automatic port, and the change is logged."""
         self.reload(A)
         self.restart(service("a", port=7))
         self.assertPorts(a=7)
         self.assertIn("from=1 to=7", self.log)
 
     def test_range(self) -> None:
-        """Only automatic ports follow the range. If it is full, the agent starts all the same."""
+        """
+        After a restart with another port range, sidecars with automatic ports move into it and an explicit port stays.
+        If the range is full, a sidecar keeps its old port and the log says so.
+        """
         self.reload(A)
         self.register(B)
         self.register(service("c", port=3))
@@ -138,7 +153,10 @@ class SidecarPortTests(SynchronousTestCase):
         self.assertEqual((registrations.services(), registrations.checks()), before)
 
     def test_refusedReloadWithChecks(self) -> None:
-        """A refused reload removes the checks that it has added, and gives the node its check back."""
+        """
+        A reload that fails for lack of sidecar ports leaves the checks as they were, although it would have added one
+        and moved another from the node to a service.
+        """
         loader, checks = self.agent.registrations.loader, [{"id": id, "name": id, "ttl": "1h"} for id in ("old", "new")]
         loader.reload([{"name": "kept"}], checks[:1])
         before = self.agent.registrations.checks()

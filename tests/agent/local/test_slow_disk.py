@@ -64,7 +64,10 @@ class SlowDiskTests(SynchronousTestCase):
         self.assertEqual({id: service.port for id, service in self.restarted().services().items()}, {"db": 2})
 
     def test_ttlUpdate(self) -> None:
-        """The update of a TTL check waits only briefly, and is stored later."""
+        """
+        On a hanging disk, the update of a TTL check is answered after C{STATE_SECONDS}. The last update is stored when
+        the disk works again.
+        """
         self.register("web", "beat")
         self.disk.release()
         for output in ("first", "last"):
@@ -76,7 +79,10 @@ class SlowDiskTests(SynchronousTestCase):
         self.assertEqual(self.restarted().checks()["beat"].output, "last")
 
     def test_tooMany(self) -> None:
-        """The registrations that wait are limited, also if their clients are gone."""
+        """
+        While C{UNSTORED_MAX} registrations wait for the disk, a further one raises L{Unavailable}, even if their
+        callers have cancelled. Registration works again once the disk has caught up.
+        """
         self.patch(stored_changes, "UNSTORED_MAX", 2)
         for name in ("a", "b"):
             result = self.register(name)
@@ -88,7 +94,10 @@ class SlowDiskTests(SynchronousTestCase):
         self.assertEqual({*self.own.services()}, {"a", "b", "c"})
 
     def test_tooManyFailed(self) -> None:
-        """The failed changes that are kept are limited. Maintenance mode is never refused."""
+        """
+        Once C{FAILED_MAX} changes have failed to be stored, a registration raises L{Unavailable}, but maintenance mode
+        still succeeds.
+        """
         self.patch(stored_changes, "FAILED_MAX", 1)
         Path(self.directory).touch()
         for _ in range(2):

@@ -28,25 +28,36 @@ class StoredTokenTests(SynchronousTestCase):
         return next(repairs(local, NODE, AgentTokens({"default": present})))[0]
 
     def test_order(self):
-        """The present token comes first unless it is empty, and no token is tried twice."""
+        """
+        A sync tries the present default token before the one stored with the registration, and each token only once. An
+        empty default token is tried last.
+        """
         for present, expected in (("new", ["new", "old"]), ("old", ["old"]), ("", ["old", ""])):
             repair = self.repair(present)
             self.assertEqual([repair.token, *repair.other_tokens], expected)
 
     def test_checks(self):
-        """A request that may use the stored token has the service's checks, except those with their own token."""
+        """
+        A service's sync request includes its check that was registered without a token, but not the check with a token
+        of its own.
+        """
         for present in ("new", ""):
             self.assertEqual([check.check_id for check in self.repair(present).request.checks], ["later"])
 
     def test_onlyAfterDenial(self):
-        """Only a denial leads to a request with the next token."""
+        """
+        L{try_tokens} repeats a request with the next token after a denial, but not after a success or any other error.
+        """
         for first, calls in ((True, 1), (NoLeader(), 1), (InvalidRequest(), 1), (PermissionDenied(), 2)):
             send = Mock(side_effect=[first, True])
             try_tokens(send, ["new", "old"]).addErrback(lambda reason: None)
             self.assertEqual(send.call_count, calls)
 
     def test_error(self):
-        """The first denial is reported, unless the next request has failed for another reason."""
+        """
+        If both tokens are denied, L{try_tokens} fails with the first denial. If the second request fails for another
+        reason, it fails with that error.
+        """
         denial, outage = PermissionDenied("first"), NoLeader()
         for second, expected in ((PermissionDenied("second"), denial), (outage, outage)):
             response = try_tokens(Mock(side_effect=[denial, second]), ["new", "old"])
@@ -64,14 +75,20 @@ class FileTests(SynchronousTestCase):
         self.registrations.register_service(ServiceDefinition(name="web", check=CheckType(ttl=10**12)), token, False)
 
     def test_field(self):
-        """The default token of the last registration is in a field of its own, unless the request had a token."""
+        """
+        The files of a service and its check store the default token of the latest registration in C{DefaultToken},
+        unless the request had its own token or there is no default token.
+        """
         for default, token, stored in (("old", "", "old"), ("new", "", "new"), ("new", "own", None), ("", "", None)):
             self.register(default, token)
             files = [json.loads(path.read_bytes()) for path in Path(self.directory).glob("*/*") if path.is_file()]
             self.assertEqual([(one["Token"], one.get("DefaultToken")) for one in files], [(token, stored)] * 2)
 
     def test_restart(self):
-        """Restarts with another default token keep the stored one."""
+        """
+        A service and its check keep the default token that was stored with them across restarts with another default
+        token.
+        """
         self.register("old", "")
         for _ in range(2):
             agent = LocalAgent(self.directory)

@@ -65,7 +65,9 @@ class TagOverrideTests(SynchronousTestCase):
             self.assertEqual([services[id].tags or () for id in IDS], [tags, tags])
 
     def test_edited(self) -> None:
-        """A reload applies edited tags."""
+        """
+        Tags that were edited in the file replace the overridden ones after a reload, at the agent and in the catalog.
+        """
         self.reload_and_compare(definition("second"))
         self.assertTags("second")
 
@@ -81,7 +83,10 @@ class TagOverrideTests(SynchronousTestCase):
         self.assertTags("second")
 
     def test_unchanged(self) -> None:
-        """Overridden tags stay at every moment of a reload."""
+        """
+        Right after a reload with unchanged tags in the file, the service still has the tags that were set in the
+        catalog.
+        """
         self.reload(definition("first"))
         self.assertTags("theirs")
 
@@ -92,7 +97,9 @@ class TagOverrideTests(SynchronousTestCase):
         self.assertTags("theirs")
 
     def test_editedWhileStopped(self) -> None:
-        """A start applies edited tags."""
+        """
+        Tags that were edited in the file while the agent was stopped replace the overridden ones at the next start.
+        """
         self.restart(definition("second"))
         self.assertTags("second")
 
@@ -112,19 +119,27 @@ class TagOverrideTests(SynchronousTestCase):
         self.assertTags("theirs")
 
     def test_firstStartAfterUpgrade(self) -> None:
-        """If the earlier tags of the file are unknown, the catalog's stay."""
+        """
+        An agent whose data directory has no record of the file's earlier tags keeps the tags that were set in the
+        catalog.
+        """
         self.directory = self.mktemp()
         self.restart(definition("first"))
         self.assertTags("theirs")
 
     def test_notStoredAsRegistration(self) -> None:
-        """A service with edited tags leaves nothing when it is removed from its file."""
+        """
+        After a service with edited tags is removed from the configuration, a restart leaves no file in the data
+        directory.
+        """
         self.reload_and_compare(definition("second"))
         self.restart()
         self.assertEqual([path for path in Path(self.directory).rglob("*") if path.is_file()], [])
 
     def test_otherDefaultToken(self) -> None:
-        """A sidecar from the HTTP API keeps overridden tags when it is merged with its config entries again."""
+        """
+        A service from the HTTP API and its sidecar keep their overridden tags when the agent's default token changes.
+        """
         self.restart()
         connect = ServiceConnect(sidecar_service=ServiceDefinition(enable_tag_override=True))
         service = ServiceDefinition(name="db", port=80, tags=("first",), enable_tag_override=True, connect=connect)

@@ -43,13 +43,15 @@ class DisabledScriptTests(SynchronousTestCase):
         self.own.register_service(from_configuration(ServiceDefinition, {"name": name, "check": check}), "", False)
 
     def test_critical(self) -> None:
-        """The check is critical, and its output has the cause."""
+        """
+        A stored script check is critical while scripts are disabled, and its output names C{enable_script_checks}.
+        """
         self.agent.clock.pump([1] * 15)
         check = self.own.checks()["c"]
         self.assertEqual((check.status, "enable_script_checks" in check.output), (CRITICAL, True))
 
     def test_logged(self) -> None:
-        """The log names the check and the cause."""
+        """At the start, one log line names the disabled script check and C{enable_script_checks}."""
         [line] = [line for line in map(formatEvent, self.events) if "check=c:" in line]
         self.assertIn("enable_script_checks", line)
 
@@ -73,13 +75,13 @@ class DisabledScriptTests(SynchronousTestCase):
         self.assertEqual(self.own.checks()["c"].status, PASSING)
 
     def test_replaced(self) -> None:
-        """A new check with its ID takes its place."""
+        """A disabled script check can be replaced by a TTL check with the same ID, which can then pass."""
         self.register("web", {"id": "c", "ttl": "10s"})
         self.own.update_check("c", PASSING, "")
         self.assertEqual(self.own.checks()["c"].status, PASSING)
 
     def test_deregistered(self) -> None:
-        """A deregistration lasts."""
+        """A disabled script check that is deregistered does not return after a restart."""
         self.own.deregister_check("c")
         self.own.stopService()
         self.start(scripts=False)

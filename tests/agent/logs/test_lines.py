@@ -13,18 +13,22 @@ from txconsul.serf.outputs import EventKind, MemberEvent
 
 class ErrorTextTests(LoggingTestCase):
     def test_otherValues(self):
-        """Empty strings, and errors that have a text, stay as they are."""
+        """L{text_message} leaves an empty string empty, and formats an attribute of an error as usual."""
         event = {"log_format": "name={name} errno={error.errno}", "name": "", "error": OSError(5, "failed")}
         self.assertIn("name= errno=5", text_message(event))
 
     def test_empty(self):
+        """L{text_message} shows the class name of an error that has no text."""
         self.assertIn("error=TimeoutError", text_message({"log_format": "error={error}", "error": TimeoutError()}))
 
 
 class MemberTests(LoggingTestCase):
     @slow
     def test_changes(self):
-        """Each other member of a pool logs a change once. No line has Python's notation."""
+        """
+        Each other member of a gossip pool logs once that a node has joined, left or failed, and a node that left is not
+        logged as failed. No line contains Python notation such as C{b'...'}.
+        """
         cluster = self.start(1, 2, ("dc1", "dc2"))
         ask(cluster["client1"], "PUT", "agent/leave")
         cluster.advance(10)
@@ -41,7 +45,10 @@ class MemberTests(LoggingTestCase):
         self.assertNotRegex("\n".join(map(text_message, self.events)), r"\bb'|payload=| at 0x|gossip: gossip")
 
     def test_massFailure(self):
-        """Many failures are counted. A server among them, and a later failure, have their own lines."""
+        """
+        Failures of client agents beyond C{LINES_MAX} are summarized in one line with their number. A server among them,
+        and a failure after the interval, get lines of their own.
+        """
         pool = self.start()["server1"].agent.pools.lan
         log = MemberLog(pool, "LAN")
 
@@ -60,7 +67,7 @@ class MemberTests(LoggingTestCase):
         self.assertIn("node=later", later)
 
     def test_twisted(self):
-        """Twisted's lines have its name, and not that of its internals."""
+        """Log events from Twisted's own namespaces are prefixed with just C{twisted:}."""
         for name in "log_legacy", "twisted.application.runner._runner.Runner":
             self.assertEqual(text_message({"log_namespace": name, "log_format": "a"}), "twisted: a")
 
@@ -82,17 +89,24 @@ class CheckTests(LoggingTestCase):
         self.assertRegex(line, 'critical: check=service:web reason=Get "http://127.0.0.1:9/up": .*refused$')
 
     def test_body(self):
-        """The body of a response is not logged."""
+        """
+        The log line for a failing HTTP check ends with the response's status, and has neither the body nor the URL's
+        query.
+        """
         self.start()
         (line,) = self.register({"HTTP": "http://127.0.0.1:8500/v1/nothing?key=secret", "Interval": "1s"})
         self.assertRegex(line, "/v1/nothing: 404 Not Found$")
 
     def test_discardedOutput(self):
+        """With C{discard_check_output}, the log line for a critical check has no reason."""
         self.start(discard_check_output=True)
         self.assertEqual(self.register({"TTL": "1s"}), ["Check is now critical: check=service:web"])
 
     def test_noResultYet(self):
-        """A check that has not run is no failure, and neither is its alias. An alias of no service is one."""
+        """
+        No failure is logged for a check that has no result yet, or for an alias of its service. An alias of an unknown
+        service is logged as failing.
+        """
         self.start()
         self.register({"TTL": "1h"}, Connect={"SidecarService": {"Check": {"AliasService": "web"}}})
         self.assertEqual(self.register({"AliasService": "web"}, Name="proxy"), [])

@@ -42,7 +42,9 @@ class LogStreamTests(SynchronousTestCase):
         self.assertRegex(lines, rb"^\S+Z \[WARN\]  agent.dns: high enough\n$")
 
     def test_asJSON(self) -> None:
-        """The lines can be JSON objects."""
+        """
+        A log stream in JSON mode returns each event as one line with a JSON object, whose C{@message} is the text.
+        """
         stream = self.streams.follow("trace", True)
         self.log.debug("a")
         self.log.debug("b")
@@ -71,7 +73,7 @@ class LogStreamTests(SynchronousTestCase):
         self.assertEqual(counts, [3])
 
     def test_leaving(self) -> None:
-        """A client that has disconnected uses no more resources."""
+        """Cancelling a client's wait for the next line ends its stream and removes the log observer."""
         stream = self.streams.follow("info", False)
         waiting = next(stream)
         assert isinstance(waiting, Deferred)
@@ -93,7 +95,7 @@ class LogStreamTests(SynchronousTestCase):
             self.assertRaises(StopIteration, next, stream)
 
     def test_endWhileWaiting(self) -> None:
-        """A waiting client is woken by the end."""
+        """When the streams are ended, a client that waits for a line gets an empty piece, and then its stream stops."""
         stream = self.streams.follow("info", False)
         found = self.take(stream)
         self.streams.end()

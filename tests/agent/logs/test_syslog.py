@@ -41,7 +41,11 @@ class SyslogTests(SynchronousTestCase):
         return Logger("txconsul.http.server", observer=filter_by_level(syslog, "info"))
 
     def test_lines(self) -> None:
-        """Priority, time, program and message. Lower log levels are left out."""
+        """
+        A syslog line has the priority for its facility and level, the time, the program and the message, as text or
+        JSON. Newlines are escaped, long lines are cut to C{LINE_BYTES_MAX}, and events below the log level are left
+        out.
+        """
         listening = self.listen()
         log = self.logger()
         log.debug("hidden")
@@ -58,7 +62,10 @@ class SyslogTests(SynchronousTestCase):
         self.assertIn(b'"@message":"said"', line)
 
     def test_restarted(self) -> None:
-        """Lines are lost while syslog does not run, and arrive when it runs again."""
+        """
+        Lines are lost while syslog does not run. After C{RETRY_SECONDS}, syslog gets the number of lost lines and the
+        next line. A syslog that restarts between two lines misses none.
+        """
         log = self.logger()
         log.info("one")
         listening = self.listen()
@@ -82,7 +89,10 @@ class SyslogTests(SynchronousTestCase):
         self.assertEqual([int(listening.recv(9999).split()[-1]) for _ in range(5000)], [*range(5000)])
 
     def test_bounded(self) -> None:
-        """Lines that exceed the backlog are dropped, and counted."""
+        """
+        Lines beyond C{BACKLOG_BYTES_MAX} are dropped while syslog does not read. Once it reads again, it is told that a
+        log line was lost.
+        """
         self.patch(unix_sender, "BACKLOG_BYTES_MAX", 10_000)
         listening = self.listen()
         syslog = Syslog("LOCAL0", sockets=(self.path,))
@@ -110,7 +120,10 @@ class SyslogTests(SynchronousTestCase):
                     self.assertRegex(lines.readline(), rb"^<133>[^<]*: x{3000} %d\n$" % number)
 
     def test_stalled(self) -> None:
-        """A syslog that does not read is stalled from the first line that waits, not from the last one that it took."""
+        """
+        C{stalled_seconds} counts from the moment when a line first had to wait for syslog, and not the idle time before
+        that.
+        """
         self.listen()
         syslog = Syslog("LOCAL0", sockets=(self.path,), seconds=lambda: self.now)
         self.addCleanup(syslog.close)
@@ -121,7 +134,7 @@ class SyslogTests(SynchronousTestCase):
         self.assertEqual(syslog.stalled_seconds, 20)
 
     def test_tryAgain(self) -> None:
-        """The error of a missing syslog ends when it runs, also if nothing is logged."""
+        """C{try_again} clears the error "syslog does not run" once syslog has started, although no line was logged."""
         syslog = Syslog("LOCAL0", sockets=(self.path,), seconds=lambda: self.now)
         self.addCleanup(syslog.close)
         before = syslog.error

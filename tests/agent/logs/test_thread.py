@@ -38,7 +38,10 @@ class LogThreadTests(SynchronousTestCase):
     """L{LogThread}."""
 
     def test_hangingDisk(self) -> None:
-        """The caller goes on. The first lines are kept in order, and the log says how many were lost."""
+        """
+        Writing to the log does not block while the disk hangs. Afterwards the queued lines are written in order,
+        followed by the number of lines that were dropped or failed.
+        """
         self.patch(log_thread, "QUEUED_MAX", 6)
         self.patch(log_thread, "CLOSE_SECONDS", DEADLINE_SECONDS)
         disk = Disk()
@@ -54,7 +57,10 @@ class LogThreadTests(SynchronousTestCase):
         self.assertEqual(disk.lines, ["first", "a", "b", "lost 3"])
 
     def test_stalled(self) -> None:
-        """Only the time in a write counts as stalled, not an idle time."""
+        """
+        C{stalled_seconds} is the time spent in a hanging write, without the idle time before it, and is 0 once the
+        write ends.
+        """
         self.patch(log_thread, "CLOSE_SECONDS", DEADLINE_SECONDS)
         disk, clock = Disk(), Clock()
         log = LogThread(disk, str, clock.seconds)
@@ -68,7 +74,10 @@ class LogThreadTests(SynchronousTestCase):
         self.assertEqual((stalled, log.stalled_seconds), (20, 0))
 
     def test_fileReturns(self) -> None:
-        """A file that cannot be opened is an error. The next attempt opens it, and says how many lines were lost."""
+        """
+        A log file whose folder is missing sets C{error}. Once the folder exists, C{try_again} clears the error and
+        writes the number of lost lines.
+        """
         self.patch(log_thread, "FLUSH_SECONDS", DEADLINE_SECONDS)
         path = Path(self.mktemp()) / "log"
         file = LogFile(str(path))

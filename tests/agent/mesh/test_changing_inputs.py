@@ -149,7 +149,11 @@ class AtClientTests(MeshTestCase):
         yield "server.dc2.peering", MESH
 
     def test_everyInput(self) -> None:
-        """Each change reaches the Envoys that it concerns, and each read that the proxies make has such a change."""
+        """
+        Each change to the catalog, config entries, CA or peerings appears in the configuration of the running Envoys
+        that it concerns. Every kind of query that the proxies make is covered by a change, except those in
+        C{OF_FEDERATION}.
+        """
         results = self.record_results()
         self.start(("dc1", "dc2"))
         sidecar = {"Proxy": {"Mode": "transparent"}}
@@ -171,7 +175,10 @@ class AtClientTests(MeshTestCase):
         self.assertEqual((missed, {read for read in unchanged if read[0] not in OF_FEDERATION}), ([], set()))
 
     def test_preparedQuery(self) -> None:
-        """Each new result of a prepared query arrives."""
+        """
+        A running Envoy gets each new instance of an upstream that is a prepared query, within about one polling
+        interval.
+        """
         self.start()
         self.ask("POST", "query", {"Name": "near", "Service": {"Service": "db"}})
         upstream = {"DestinationName": "near", "DestinationType": "prepared_query", "LocalBindPort": 9000}
@@ -184,7 +191,7 @@ class AtClientTests(MeshTestCase):
             self.assertIn(address, repr(envoy.has))
 
     def test_federation(self) -> None:
-        """Each new mesh gateway of another datacenter arrives."""
+        """A mesh gateway's running Envoy gets the address of each new mesh gateway of another datacenter."""
         self.start(("dc1", "dc2"), ports={"grpc": 8502}, primary_datacenter="dc1")
         self.gateway(MESH)
         envoy = self.connect(MESH)[0]

@@ -46,7 +46,10 @@ class GatewayNameTests(MeshTestCase):
         self.assert_host_left_out("ingress-gateway")
 
     def test_longSource(self) -> None:
-        """An intention whose source is too long for a regular expression closes only its destination."""
+        """
+        An intention whose source name is too long for a regular expression removes only its own destination from a
+        terminating gateway's listeners. The gateway's other service stays.
+        """
         kind = "terminating-gateway"
         self.write(kind, kind, Services=[{"Name": "odd"}, {"Name": "shop"}])
         self.deny("%" * 200_001, "odd")
@@ -92,11 +95,17 @@ class AddedHostTests(MeshTestCase):
         self.assertEqual([*map(self.hosts_of, envoys)], [{"shop.example", "blog.example"}] * 2)
 
     def test_ingress(self) -> None:
-        """An ingress gateway keeps its certificate."""
+        """
+        When an ingress gateway gets a new host while the CA cannot sign, running and new Envoys keep the former
+        certificate. Both get one with both hosts when signing works again.
+        """
         self.assert_former_host_stays("ingress-gateway")
 
     def test_api(self) -> None:
-        """An API gateway keeps its certificate."""
+        """
+        When an API gateway gets a new host while the CA cannot sign, running and new Envoys keep the former
+        certificate. Both get one with both hosts when signing works again.
+        """
         self.assert_former_host_stays("api-gateway")
 
 
@@ -104,7 +113,10 @@ class ReservedHostTests(SynchronousTestCase):
     """The hosts for a gateway's certificate."""
 
     def test_otherHostsStay(self):
-        """Only a server's name is left out."""
+        """
+        L{without_reserved_hosts} removes a server's name from a gateway's hosts and records it as reserved. The other
+        host stays.
+        """
         queries = Mock(datacenter="dc1", sources=Mock(domain="consul"))
         proxy, hosts = without_reserved_hosts(queries, known().proxy, HOSTS)
         self.assertEqual((proxy.reserved_hosts, hosts), ({"server.dc2.consul"}, ("shop.example",)))

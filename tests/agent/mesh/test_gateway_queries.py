@@ -79,7 +79,7 @@ class SourceTests(GatewaysTestCase):
     """Without ACLs."""
 
     def test_removal(self) -> None:
-        """The removal of the newest gateway arrives without the primary."""
+        """An Envoy in dc2 loses a gateway that is deregistered in dc3, even while the primary datacenter is down."""
         self.add(OLD)
         self.add(NEW)
         envoy = self.connect()
@@ -97,14 +97,19 @@ class SourceTests(GatewaysTestCase):
             self.assertEqual(envoy.instances, remaining)
 
     def test_firstGateway(self) -> None:
-        """A datacenter's first gateway arrives without the primary."""
+        """
+        An Envoy in dc2 gets the first gateway that is registered in dc3, even while the primary datacenter is down.
+        """
         envoy = self.connect()
         self.primary.kill()
         self.add(NEW)
         self.assertEqual(envoy.instances, {NEW})
 
     def test_newerState(self) -> None:
-        """A newer gateway in the federation state is used before the read of the catalog has failed."""
+        """
+        While dc2 is cut off from dc3, an Envoy in dc2 gets a new gateway of dc3 within seconds, from the federation
+        state.
+        """
         self.add(OLD)
         envoy = self.connect()
         self.cut_secondaries()
@@ -112,7 +117,10 @@ class SourceTests(GatewaysTestCase):
         self.assertEqual(envoy.instances, {OLD, NEW})
 
     def test_failedRead(self) -> None:
-        """While the catalog cannot be read, a removal arrives by the federation state."""
+        """
+        While dc2 is cut off from dc3, an Envoy in dc2 still loses a gateway that is deregistered in dc3, through the
+        federation state.
+        """
         self.add(OLD)
         self.add(NEW)
         envoy = self.connect()
@@ -131,7 +139,10 @@ class SourceTests(GatewaysTestCase):
         return envoy
 
     def test_failedReadWithoutPrimary(self) -> None:
-        """A failed read does not bring back a replaced gateway."""
+        """
+        If dc3 fails after its gateway was replaced while the primary was down, Envoy keeps the new gateway and does not
+        return to the one in the outdated federation state.
+        """
         envoy = self.replace_without_primary()
         self.far.kill()
         self.cluster.advance(30)
@@ -143,7 +154,7 @@ class SourceTests(GatewaysTestCase):
         self.assertEqual(self.restart_without_servers().instances, {NEW})
 
     def test_silentDatacenter(self) -> None:
-        """The first configuration does not wait for a silent datacenter."""
+        """While dc3 does not respond, a new Envoy gets dc3's gateway without waiting for C{PENDING_SECONDS}."""
         self.add(OLD)
         self.cut_secondaries()
         self.assertEqual(self.connect(seconds=PENDING_SECONDS / 2).instances, {OLD})
@@ -183,12 +194,15 @@ class BusyCatalogTests(GatewaysTestCase):
         return envoy
 
     def test_fewReads(self) -> None:
-        """An old server does not read its catalog for each change."""
+        """
+        If each catalog change wakes the query for gateways, as at a server of release 0.7.0, 20 changes in two seconds
+        cause at most three scans of the catalog.
+        """
         self.change_often(is_old=True)
         self.assertIn(len(self.scans), (1, 2, 3))
 
     def test_replacedAtOldServer(self) -> None:
-        """A replaced gateway still becomes known within 20 seconds."""
+        """Even with a busy catalog at a server of release 0.7.0, Envoy gets a replaced gateway within 20 seconds."""
         envoy = self.change_often(is_old=True)
         self.add(NEW)
         self.remove(OLD)
@@ -196,7 +210,10 @@ class BusyCatalogTests(GatewaysTestCase):
         self.assertEqual(envoy.instances, {NEW})
 
     def test_noDelay(self) -> None:
-        """With a present server, neither these changes nor one of the gateways delays the next."""
+        """
+        With a current server, Envoy gets a replaced gateway within seconds, although another service has just changed
+        20 times.
+        """
         envoy = self.change_often(is_old=False)
         self.add(NEW)
         self.remove(OLD)
@@ -223,7 +240,7 @@ class TokenTests(GatewaysTestCase):
         return self.put(self.near, "acl/token", body).json()["SecretID"]
 
     def test_localToken(self) -> None:
-        """A local token sees an empty catalog in dc3, and gets the gateways of the federation state."""
+        """An Envoy whose token is valid only in dc2 still gets dc3's current gateways, from the federation state."""
         self.add(OLD)
         self.add(NEW)
         envoy = self.connect(self.token(is_local=True))
@@ -231,7 +248,10 @@ class TokenTests(GatewaysTestCase):
         self.assertEqual(envoy.instances, {OLD})
 
     def test_lastGateway(self) -> None:
-        """With a global token, the removal of the last gateway arrives without the primary."""
+        """
+        An Envoy with a global token loses dc3's last gateway when it is deregistered, even while the primary datacenter
+        is down.
+        """
         self.add(OLD)
         envoy = self.connect(self.token(is_local=False))
         self.assertEqual(envoy.instances, {OLD})
@@ -240,7 +260,10 @@ class TokenTests(GatewaysTestCase):
         self.assertEqual(envoy.instances, set())
 
     def test_unreplicatedToken(self) -> None:
-        """The stored responses of a token stay although dc3 does not know it."""
+        """
+        After a restart without servers, Envoy gets dc3's gateway from stored data, although its token was never
+        replicated to dc3.
+        """
         self.add(OLD)
         self.cluster.wire.cuts = {(self.primary.name, self.far.name), (self.far.name, self.primary.name)}
         token = self.token(is_local=False)

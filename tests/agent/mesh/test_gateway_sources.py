@@ -26,13 +26,19 @@ class SourceTests(QueriesTestCase):
         self.respond(federation.mesh_gateways, "dc1", gateways)
 
     def test_ownDatacenter(self):
-        """The own catalog counts even if it is empty and the federation state is newer."""
+        """
+        The mesh gateways of the own datacenter come from its catalog, even if that is empty and the federation state is
+        newer.
+        """
         self.catalog((), 1, "dc1")
         self.states(dc1=IN_STATE)
         self.assertEqual(mesh_gateways(self.queries, "dc1"), ())
 
     def test_laterState(self):
-        """A state that arrives later, but is not newer, counts only after the read of the catalog has failed."""
+        """
+        Another datacenter's gateways come from its catalog if the federation state is not newer, and from the
+        federation state once the read of the catalog has failed.
+        """
         self.catalog(LISTED)
         self.states(dc2=IN_STATE)
         self.assertEqual(mesh_gateways(self.queries, "dc2"), LISTED)
@@ -40,12 +46,18 @@ class SourceTests(QueriesTestCase):
         self.assertEqual(mesh_gateways(self.queries, "dc2"), IN_STATE)
 
     def test_emptyAtFirst(self):
-        """ACLs may hide the gateways of another datacenter, so its empty catalog alone says nothing."""
+        """
+        Another datacenter's gateways are unknown (C{None}) if the only response is an empty catalog, because ACLs may
+        hide them.
+        """
         self.catalog(())
         self.assertIsNone(mesh_gateways(self.queries, "dc2"))
 
     def test_emptyLater(self):
-        """A catalog that becomes empty counts only with a new index and without hidden rows."""
+        """
+        When another datacenter's catalog stops listing gateways, the result is empty only if the index has grown and
+        ACLs hide no rows. Otherwise the federation state is used.
+        """
         self.states(dc2=IN_STATE)
         for index, hidden, expected in ((5, False, IN_STATE), (6, True, IN_STATE), (6, False, ())):
             self.catalog(LISTED, 5)
@@ -61,7 +73,10 @@ class SourceTests(QueriesTestCase):
         self.assertEqual(remote_mesh_gateways(self.queries), {"dc2": LISTED, "dc3": ()})
 
     def test_lacking(self):
-        """A datacenter lacks gateways only if neither source has one."""
+        """
+        L{lacks_mesh_gateways} is true only if neither the catalog nor the federation state has a gateway of the
+        datacenter.
+        """
         for listed, in_state, lacks in ((LISTED, (), False), ((), IN_STATE, False), ((), (), True)):
             self.catalog(listed, datacenter="dc1")
             self.states(dc1=in_state)

@@ -24,13 +24,16 @@ class HostCertificateTests(SynchronousTestCase):
         return host_certificate(queries, "gateway", hosts, "secret", "mesh")
 
     def test_noHosts(self):
-        """Without hosts there is none."""
+        """L{host_certificate} returns C{None} for a gateway without hosts."""
         self.assertIsNone(self.chosen((), "without hosts"))
 
     def test_signed(self):
-        """The certificate for the present hosts counts as soon as it is signed."""
+        """L{host_certificate} returns the certificate for the gateway's current hosts once that is signed."""
         self.assertEqual(self.chosen(PRESENT, "present"), "present")
 
     def test_unsigned(self):
-        """Until then the former one stays, also for an Envoy that has reconnected."""
+        """
+        L{host_certificate} returns the certificate for the former hosts while none is signed for the current ones, also
+        for an Envoy that has reconnected.
+        """
         self.assertEqual([self.chosen(PRESENT, issued) for issued in (None, KEPT_BY_ENVOY)], ["former"] * 2)

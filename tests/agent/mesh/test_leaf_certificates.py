@@ -122,7 +122,10 @@ class LeavesTests(SynchronousTestCase):
         self.assertEqual(self.authority.signed, ["", "", "t"])
 
     def test_lastNames(self) -> None:
-        """The last DNS names are those of a signed certificate of the same service and token."""
+        """
+        C{last_dns_names} returns the DNS names of the last signed certificate that had any, for that service and token.
+        Other services, other tokens and unsigned requests are ignored.
+        """
         for name, token, hosts in (("web", "a", ("own",)), ("web", "a", ()), ("web", "b", ("b",)), ("db", "a", ("c",))):
             self.leaves.of_service(name, token, 0, 0.0, hosts)
             self.clock.advance(0)
@@ -225,7 +228,10 @@ class LeavesTests(SynchronousTestCase):
         self.assertEqual(self.authority.signed, ["job"])
 
     def test_refusedNoGauges(self) -> None:
-        """A certificate whose renewal was refused does not set the gauges of a running service with the same name."""
+        """
+        A certificate whose renewal was refused is left out of the gauges once another token has a certificate for the
+        same service.
+        """
         self.refuse_renewal()
         self.get()
         self.assertEqual([gauge.value for gauge in self.leaves._gauges()][1:], [0, 0])
@@ -238,7 +244,10 @@ class LeavesTests(SynchronousTestCase):
         self.assertIs(self.get(token="job").value, first.value)
 
     def test_refusedReadAgain(self) -> None:
-        """A blocking query starts its renewal again."""
+        """
+        A blocking query for a certificate whose renewal was refused starts the renewal again, and gets the new
+        certificate.
+        """
         index = self.refuse_renewal().index
         self.assertGreater(self.get(min_index=index, token="job").index, index)
 
@@ -257,7 +266,10 @@ class LeavesTests(SynchronousTestCase):
         self.assertGreater(self.successResultOf(waiting).index, index)
 
     def test_refusalEnded(self) -> None:
-        """Once a renewal has succeeded again, the next one needs no reader."""
+        """
+        Once a refused renewal has succeeded, the certificate is renewed again before its expiry although nobody reads
+        it.
+        """
         self.leaves.of_service("web", "job", self.get(token="job").index, 600.0)
         self.refuse_renewal()
         self.clock.pump([60, 0])
@@ -270,7 +282,10 @@ class LeavesTests(SynchronousTestCase):
         self.authority.set_by = self.set_by
 
     def test_clockSet(self) -> None:
-        """After a change of the wall clock, no expired certificate is returned."""
+        """
+        After the wall clock jumps past a certificate's expiry, a query gets a new certificate, or an error if the
+        servers are unreachable.
+        """
         first = self.get()
         self.set_clocks(4)
         self.assertGreater(self.get().index, first.index)
@@ -311,7 +326,10 @@ class LeavesTests(SynchronousTestCase):
         self.successResultOf(waiting)
 
     def test_many(self) -> None:
-        """The number of certificates is limited; those that were never issued are dropped, too."""
+        """
+        The cache holds at most C{CACHED_MAX} certificates, including failed requests, and does not evict the agent's
+        own certificate.
+        """
         with patch("txconsul.agent.mesh.leaf_certificates.CACHED_MAX", 3):
             self.leaves.adopt(Subject(node="n1"), self.get("a").value, lambda issued, roots: None)
             for name in "abcda":
@@ -326,7 +344,10 @@ class LeavesTests(SynchronousTestCase):
         self.assertLessEqual(len(self.leaves._cached), 3)
 
     def test_notGiven(self) -> None:
-        """If no certificate can be issued, the error has the reason; a valid old one is still returned."""
+        """
+        If signing fails, a query gets the cached certificate while that is valid, and the error if there is none or it
+        has expired.
+        """
         self.authority.refused = NoKnownServers()
         asked = self.leaves.of_service("web", "", 0, 0.0)
         assert isinstance(asked, Deferred)
@@ -364,12 +385,18 @@ class LeavesTests(SynchronousTestCase):
         return asked
 
     def test_silentAfterNewRoot(self) -> None:
-        """If no new certificate comes in two seconds, a query gets that of the old root."""
+        """
+        After the root changes while the servers are silent, a query waits two seconds and then gets the certificate
+        from the old root, which is still trusted.
+        """
         old = self.get().value
         self.assertIs(self.successResultOf(self.ask_silent_servers(keeps_old=True)).value, old)
 
     def test_silentAfterDroppedRoot(self) -> None:
-        """If the old root is not trusted any more, the query goes on waiting."""
+        """
+        After the root changes while the servers are silent, a query still waits after two seconds if the old root is no
+        longer trusted.
+        """
         self.get()
         self.assertNoResult(self.ask_silent_servers(keeps_old=False))
 
@@ -383,7 +410,10 @@ class LeavesTests(SynchronousTestCase):
         self.authority.refused = None
 
     def test_renewalPaused(self) -> None:
-        """A renewal waits for the whole pause, even if a first certificate is issued meanwhile."""
+        """
+        After a signing request has failed, a renewal waits for the whole pause of 199 seconds, even if another service
+        gets its first certificate meanwhile.
+        """
         old = self.get().value
         self.authority.change(2, keeps_old=True)
         self.fail_in_large_cluster(NoKnownServers())
@@ -394,7 +424,10 @@ class LeavesTests(SynchronousTestCase):
         self.assertIsNot(self.get().value, old)
 
     def test_expiredDuringPause(self) -> None:
-        """An expired certificate waits only as long as a first one."""
+        """
+        An expired certificate is replaced after 50 seconds, although renewals are paused for 199 seconds after a failed
+        request.
+        """
         old = self.get().value
         self.fail_in_large_cluster(NoKnownServers())
         self.set_clocks(4)
@@ -407,7 +440,10 @@ class LeavesTests(SynchronousTestCase):
         self.assertTrue(self.get().value.cert_pem)
 
     def test_spread(self) -> None:
-        """With 5,000 agents, users that ask every five seconds get a first certificate at any time within a minute."""
+        """
+        With 5,000 agents, a client that retries every five seconds after a failed request gets its first certificate
+        within a minute. The delays of eight services differ by more than 25 seconds.
+        """
         self.leaves._signing_context = self.leaves._signing_context._replace(agents=lambda: 5000)
         delays = []
         for name in "abcdefgh":
@@ -421,7 +457,10 @@ class LeavesTests(SynchronousTestCase):
         self.assertGreater(max(delays) - min(delays), 25)
 
     def test_lowerIndex(self) -> None:
-        """After a restore, queries with the index of the old certificate get the new one."""
+        """
+        If the servers' index falls, as after a restore, queries with the old certificate's higher index still get the
+        new certificate.
+        """
         index = self.get().index
         waiting = self.leaves.of_service("web", "", index, 300.0)
         self.authority.change(2)
@@ -446,7 +485,10 @@ class LeavesTests(SynchronousTestCase):
         self.assertTrue(self.successResultOf(asked).value.cert_pem)
 
     def test_kept(self) -> None:
-        """The agent's own certificate is always renewed, and each change is reported."""
+        """
+        The agent's own certificate is renewed with its DNS names although nobody reads it, and the callback gets each
+        renewal and a new root.
+        """
         own = Subject(node="n1", names=("localhost",))
         issued_leaves: list[tuple[IssuedCert, IndexedCARoots]] = []
         self.leaves.adopt(own, self.get().value, lambda issued, roots: issued_leaves.append((issued, roots)))

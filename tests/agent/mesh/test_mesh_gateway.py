@@ -28,7 +28,7 @@ class SidecarNameTests(MeshTestCase):
         return {name.partition(".")[0] for name in (envoy or self.connect("mesh-gateway")[0]).has[ENDPOINT]}
 
     def test_noQuery(self):
-        """The name of a sidecar is never read."""
+        """A mesh gateway queries the service C{web}, but not the name of its sidecar."""
         self.add_sidecar(LIKE_SIDECAR, "web")
         names, send = set(), SharedWatches.send
 
@@ -41,7 +41,10 @@ class SidecarNameTests(MeshTestCase):
         self.assertEqual(names & {"web", LIKE_SIDECAR}, {"web"})
 
     def test_otherSidecars(self):
-        """A service with such a name has a route if the sidecars have another."""
+        """
+        A native service that is named C{web-sidecar-proxy} gets a route at the mesh gateway if no sidecar has that
+        name.
+        """
         self.add_sidecar("proxy", "web")
         self.add(LIKE_SIDECAR, Connect={"Native": True})
         self.assertEqual(self.routes(), {"web", LIKE_SIDECAR})
@@ -61,7 +64,10 @@ class SidecarNameTests(MeshTestCase):
         self.assertEqual(self.routes(), {"web", LIKE_SIDECAR})
 
     def test_sidecarRemoved(self):
-        """Without a resolver, it gets its route when the last such sidecar has gone."""
+        """
+        A native service that shares its name with a sidecar has a route at the mesh gateway once that sidecar is
+        deregistered.
+        """
         self.add_sidecar(LIKE_SIDECAR, "web")
         self.add(LIKE_SIDECAR, node="n2", Connect={"Native": True})
         envoy, _ = self.connect("mesh-gateway")

@@ -52,42 +52,56 @@ class CalledClusterTests(MeshTestCase):
         self.write("service-defaults", "web", **extension("ext-authz", Config={"GrpcService": {"Target": target}}))
 
     def test_upstreams(self) -> None:
-        """An upstream that no filter calls is removed at once."""
+        """Envoy loses the cluster of a removed upstream within seconds if no filter calls that cluster."""
         self.assertEqual(self.kept(), set())
 
     def test_localAuthorizer(self) -> None:
-        """The cluster of an authorizer on the proxy's machine is kept."""
+        """
+        Envoy keeps the cluster of a local C{ext-authz} server after the extension is removed, for connections that are
+        still open.
+        """
         self.authorize_by(URI="127.0.0.1:9191")
         self.assertEqual(self.kept(), {"local_ext_authz"})
 
     def test_authorizerWithFailover(self) -> None:
-        """An upstream that is an authorizer is kept with its failover targets."""
+        """
+        Envoy keeps the cluster of an upstream that C{ext-authz} called, and its failover targets, after the extension
+        and the upstream are removed.
+        """
         self.write("service-resolver", "auth", Failover={"*": {"Service": "standby"}})
         self.authorize_by(Service={"Name": "auth"})
         self.assertEqual(self.kept(), {"auth", "failover-target~0~auth", "failover-target~1~auth"})
 
     def test_keyServer(self) -> None:
-        """The cluster of a JWT provider's keys is kept."""
+        """Envoy keeps the cluster that fetches a JWT provider's keys after the intentions stop naming that provider."""
         self.write("jwt-provider", "login", JSONWebKeySet={"Remote": {"URI": "http://127.0.0.1:9191/keys"}})
         sources = [{"Name": "shop", "Action": "allow"}]
         self.write("service-intentions", "web", Sources=sources, JWT={"Providers": [{"Name": "login"}]})
         self.assertEqual(self.kept(), {"jwks_cluster_login"})
 
     def test_tracer(self) -> None:
-        """An upstream that collects traces is kept."""
+        """
+        Envoy keeps the cluster of an upstream that collected its traces after the tracing setting and the upstream are
+        removed.
+        """
         zipkin = {"@type": URLS["Zipkin"], "collector_cluster": self.auth}
         tracing = {"@type": URLS["Tracing"], "provider": {"name": "zipkin", "typed_config": zipkin}}
         self.sidecar("auth", "db", envoy_listener_tracing_json=json.dumps(tracing))
         self.assertEqual(self.kept(), {"auth"})
 
     def test_script(self) -> None:
-        """An upstream that a script calls is kept."""
+        """
+        Envoy keeps the cluster of an upstream that a Lua script called after the script and the upstream are removed.
+        """
         script = f"function envoy_on_request(handle) handle:httpCall('{self.auth}', {{}}, '', 1000) end"
         self.write("service-defaults", "web", **extension("lua", Listener="inbound", Script=script))
         self.assertEqual(self.kept(), {"auth"})
 
     def test_end(self) -> None:
-        """A kept cluster is removed after Envoy's drain time, without another change."""
+        """
+        A cluster that is kept for open connections is still there after 600 seconds, Envoy's drain time, and is removed
+        after C{KEEP_SECONDS} without any other change.
+        """
         self.authorize_by(URI="127.0.0.1:9191")
         self.kept()
         self.cluster.advance(600)
@@ -96,7 +110,10 @@ class CalledClusterTests(MeshTestCase):
         self.assertEqual((before, names_in(self.envoy)), ({"local_app", "local_ext_authz"}, {"local_app"}))
 
     def test_lateSubscription(self) -> None:
-        """An old chain gets its rules also if Envoy names it after the first configuration of its stream."""
+        """
+        Envoy gets the intentions filter of an old filter chain even if it subscribes to it after the stream's first
+        configuration.
+        """
         self.envoy.say(FILTER, resource_names_subscribe=["intentions~~~old~"])
         self.cluster.advance(1)
         self.assertIn("intentions~~~old~", self.envoy.has[FILTER])
@@ -164,7 +181,10 @@ class ReplacedListenerTests(MeshTestCase):
             self.cluster.advance(0.1)
 
     def test_ready(self) -> None:
-        """One response replaces the listener, as soon as the new cluster is ready."""
+        """
+        When a listener changes to a new service, Envoy keeps the old listener until it has accepted the new cluster.
+        Then one response replaces the listener.
+        """
         self.listen("green")
         before = self.listeners()
         self.accept_clusters()
@@ -177,13 +197,19 @@ class ReplacedListenerTests(MeshTestCase):
         self.assertEqual(self.listeners(), (["green"], 1))
 
     def test_furtherChanges(self) -> None:
-        """Further changes do not prolong the wait."""
+        """
+        Changing a listener's service every second does not keep postponing its replacement, although Envoy accepts no
+        new cluster.
+        """
         for name in ("green", "red", "pink"):
             self.listen(name)
         self.assertIn(self.listeners()[0], (["red"], ["pink"]))
 
     def test_laterChange(self) -> None:
-        """A change after an overdue one waits for its cluster again."""
+        """
+        After one replacement of a listener has been sent without its cluster being accepted, the next replacement waits
+        for its cluster again.
+        """
         self.listen("green")
         self.cluster.advance(REPLACEMENT_SECONDS)
         self.listen("red")
@@ -211,7 +237,9 @@ class KeptClusterTests(SynchronousTestCase):
         self.assertEqual([*called.apply({CLUSTER: {}, ENDPOINT: {}}, [], 0)[CLUSTER]], ["auth"])
 
     def test_stillCalled(self) -> None:
-        """Clusters that are still called do not count towards the limit."""
+        """
+        Clusters that a filter still calls do not count toward C{KEPT_MAX}, so they do not push out a kept cluster.
+        """
         called = CalledClusters(["local_ext_authz"])
         clusters = {name: encode_resource(CLUSTER, {"name": name}) for name in map(str, range(KEPT_MAX))}
         for _ in range(2):
@@ -219,7 +247,7 @@ class KeptClusterTests(SynchronousTestCase):
         self.assertIn("local_ext_authz", kept)
 
     def test_bound(self) -> None:
-        """Beyond the limit, the oldest are removed."""
+        """If more than C{KEPT_MAX} clusters are kept for open connections, the oldest is removed."""
         called = CalledClusters([])
         for name in map(str, range(KEPT_MAX + 2)):
             resources = {CLUSTER: {name: encode_resource(CLUSTER, {"name": name})}, ENDPOINT: {}}
@@ -269,14 +297,20 @@ class RenewalTests(MeshTestCase):
         return found(self.envoy.has[CLUSTER], "max_connection_duration")
 
     def test_healthy(self) -> None:
-        """Connections stay while all instances are healthy, also if one is added or has a warning."""
+        """
+        Envoy's clusters do not change and have no maximum connection duration while all remote gRPC instances are
+        healthy, also if one is added or gets a warning.
+        """
         self.prepare()
         self.set_instance("10.7.0.3", "passing")
         self.set_instance("10.7.0.1", "warning")
         self.assertEqual((self.replacements(35), self.durations()), ([], []))
 
     def test_critical(self) -> None:
-        """A sidecar's connections are replaced twice after an instance has become critical and stays so."""
+        """
+        After a remote gRPC instance turns critical, Envoy's clusters are changed twice, after 3 and 31 seconds, to
+        replace its connections.
+        """
         self.prepare()
         self.set_instance("10.7.0.1", "critical")
         self.assertEqual(self.replacements(70), [3, 31])
@@ -289,7 +323,7 @@ class RenewalTests(MeshTestCase):
         self.assertEqual(self.replacements(5), [3])
 
     def test_flapping(self) -> None:
-        """An instance that fails again and again causes one replacement in each interval."""
+        """A remote instance that fails ten times in a minute changes Envoy's clusters only three times."""
         self.prepare()
         count = 0
         for status in ("critical", "passing") * 10:
@@ -298,7 +332,10 @@ class RenewalTests(MeshTestCase):
         self.assertEqual(count, 3)
 
     def test_newStream(self) -> None:
-        """A new stream replaces them, since an instance that joined the old one may have gone meanwhile."""
+        """
+        A reconnected Envoy gets changed clusters, which replaces its connections, if an instance came during the old
+        stream and went in between.
+        """
         self.prepare()
         self.set_instance("10.7.0.3", "passing")
         self.disconnect()
@@ -306,19 +343,28 @@ class RenewalTests(MeshTestCase):
         self.assertNotEqual(self.connect()[0].has[CLUSTER], self.envoy.has[CLUSTER])
 
     def test_remoteGateway(self) -> None:
-        """Behind a local gateway, they are also replaced after a gateway of the other datacenter has failed."""
+        """
+        A sidecar that uses the local mesh gateway gets its clusters changed once, to replace its connections, after the
+        remote gateway turns critical.
+        """
         self.prepare(mode="local")
         self.register("10.7.0.9", Check={"Name": "up", "Status": "critical"})
         self.assertEqual(len(self.replacements(25)), 1)
 
     def test_http1(self) -> None:
-        """HTTP/1.1 keeps the regular replacement, and a failure changes no cluster."""
+        """
+        For an HTTP/1.1 upstream, connections have a maximum duration of 30 seconds, and a failing instance changes no
+        cluster.
+        """
         self.prepare("http")
         self.set_instance("10.7.0.1", "critical")
         self.assertEqual((self.replacements(5), self.durations()), ([], ["30s"]))
 
     def test_healthByPermissions(self) -> None:
-        """A token that sees all instances keeps its connection. One that sees some, or none, replaces it regularly."""
+        """
+        Connections have no maximum duration if the proxy's token may see all remote instances. If some or all are
+        hidden from it, the maximum is 30 seconds.
+        """
         own = 'service "web" { policy = "write" }'
         own += ' service_prefix "" { policy = "read" } node_prefix "" { policy = "read" }'
         for denied, expected in (("node other", []), ("node 10.7.0.1", ["30s"]), ("service api", ["30s"])):

@@ -43,7 +43,7 @@ class TrustedPeerTests(SynchronousTestCase):
         self.assertEqual(self.count("far", "A", "A"), 2)
 
     def test_commonRoots(self) -> None:
-        """A root counts only if all peerings with the trust domain have it, as during its rotation."""
+        """If two peerings have the same trust domain, each is trusted only with the root that both have."""
         peers = [PeerTrust(name=roots, trust_domain="far", root_pems=tuple(roots)) for roots in ("AB", "A")]
         self.assertEqual([peer.root_pems for peer in trusted_peers("own", peers)], [("A",), ("A",)])
 
@@ -52,5 +52,5 @@ class TrustedPeerTests(SynchronousTestCase):
         self.assertEqual(self.count("far", "A", "A", "B"), 0)
 
     def test_ownDomain(self) -> None:
-        """A peer cannot claim the IDs of this cluster, or a part of them."""
+        """A peer is not trusted if its trust domain is this cluster's own, or a path below it."""
         self.assertEqual([self.count(domain, "A") for domain in ("own", "own/ns")], [0, 0])

@@ -31,7 +31,7 @@ class ResultTests(QueriesTestCase):
         self.changed.assert_called_once()
 
     def test_endOfError(self):
-        """A response ends an error only if the cache has not kept it from before the outage."""
+        """A query's error is cleared by a fresh response, but not by a cached one that is 30 seconds old."""
         watch, error = update(self.queries, "dc1"), NoLeader()
         for result in ("value", error):
             self.respond(services, "dc1", result)
@@ -40,7 +40,9 @@ class ResultTests(QueriesTestCase):
             self.assertIs(watch.error, expected)
 
     def test_pending(self):
-        """An update waits for the first result of an awaited query."""
+        """
+        C{was_pending} is true after an update that used a query without a result, but only if that query is awaited.
+        """
         for is_awaited in (False, True):
             update(self.queries, "dc1", is_awaited)
             self.assertEqual(self.queries.was_pending(), is_awaited)
@@ -48,7 +50,10 @@ class ResultTests(QueriesTestCase):
 
 class ReleaseTests(QueriesTestCase):
     def test_unanswered(self):
-        """Unused data stays while an awaited query has neither a result nor a denial."""
+        """
+        The stored data of a query that the proxy no longer uses is released only when each awaited query has had a
+        result or a denial.
+        """
         for results, is_awaited, is_released in (
             ([], True, False),
             ([], False, True),
@@ -97,19 +102,25 @@ class ManyPendingTests(QueriesTestCase):
         self.assertEqual(self.updates_for_three_results(), 3)
 
     def test_many(self):
-        """With many pending queries, results share an update."""
+        """With C{MANY_PENDING} queries pending, three first results wake the proxy only once."""
         self.start(MANY_PENDING)
         self.assertEqual(self.updates_for_three_results(), 1)
 
     def test_overdue(self):
-        """Queries for which no update waits any more delay no change."""
+        """
+        After C{stop_waiting}, each first result wakes the proxy again, although C{MANY_PENDING} queries are still
+        unanswered.
+        """
         self.start(MANY_PENDING)
         self.queries.stop_waiting()
         self.start(MANY_PENDING)
         self.assertEqual(self.updates_for_three_results(), 3)
 
     def test_resultDuringUpdate(self):
-        """An update that has missed a first result is incomplete, however long it has taken."""
+        """
+        After a first result that the last update has missed, C{last_progress} lies in the future, so the update counts
+        as incomplete.
+        """
         self.start(1)
         self.respond(services, "dc0", {})
         self.assertGreater(self.queries.last_progress(), self.clock.seconds())

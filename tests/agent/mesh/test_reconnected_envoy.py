@@ -71,14 +71,19 @@ class LoadingTests(MeshTestCase):
         self.sidecar(*(f"s{number}" for number in range(count)))
 
     def test_resultsKeepArriving(self) -> None:
-        """The first update has all upstreams."""
+        """
+        While the upstreams' data keeps arriving, a reconnected Envoy waits, and then gets one update with all three
+        upstreams.
+        """
         self.slow_upstreams(3)
         envoy = self.reconnect()
         self.cluster.advance(7)
         self.assertEqual((envoy.received.count(CLUSTER), len(envoy.has[LISTENER])), (1, 4))
 
     def test_resultsStop(self) -> None:
-        """A query without a response delays the first update only briefly."""
+        """
+        A reconnected Envoy gets its first update within five seconds if an upstream's query does not respond at all.
+        """
         self.slow_upstreams(1, 1000)
         envoy = self.reconnect()
         self.cluster.advance(0.5)
@@ -92,12 +97,18 @@ class LoadingTests(MeshTestCase):
         self.assertIn(LISTENER, envoy.received)
 
     def test_limit(self) -> None:
-        """The wait ends although results still arrive."""
+        """
+        A reconnected Envoy gets its first update after about C{LOADING_SECONDS}, although results for its 20 upstreams
+        are still arriving.
+        """
         self.slow_upstreams(20)
         self.assert_waits_until_limit(self.reconnect())
 
     def test_limitForList(self) -> None:
-        """The wait ends although the list of services is missing."""
+        """
+        A reconnected mesh gateway gets its first update after about C{LOADING_SECONDS}, although its list of services
+        has not arrived.
+        """
         self.gateway("mesh-gateway")
         self.first_results = {"Catalog.ListServices": 1000}
         self.assert_waits_until_limit(self.reconnect("mesh-gateway"))
@@ -111,7 +122,10 @@ class LoadingTests(MeshTestCase):
         self.write("service-intentions", "web", Sources=sources, JWT={"Providers": [{"Name": "login"}]})
 
     def test_unknownProvider(self) -> None:
-        """Envoy keeps its listener until a JWT provider is known, or a caller's own header with claims would pass."""
+        """
+        A reconnected Envoy gets no update, even after C{LOADING_SECONDS}, until the JWT provider that an intention
+        names is loaded. Its listener then has the JWT filter.
+        """
         self.sidecar()
         self.require_late_provider()
         envoy = self.reconnect()
@@ -132,7 +146,10 @@ class LoadingTests(MeshTestCase):
         self.assertEqual(["jwt_authn" in str(envoy.has[LISTENER]) for envoy in envoys], [True, True])
 
     def test_providerAfterLateIntentions(self) -> None:
-        """An update without the intentions does not count as one that has known all providers."""
+        """
+        A new Envoy does not serve its HTTP service while a JWT provider is loading, even if the intentions that name
+        the provider arrive late.
+        """
         self.sidecar()
         self.require_late_provider()
         self.first_results["Intention.Match"] = 2
@@ -141,7 +158,10 @@ class LoadingTests(MeshTestCase):
         self.assertNotIn("http.rbac", str(envoy.has[LISTENER]))
 
     def test_addedProvider(self) -> None:
-        """A provider that is added later interrupts no service, and delays no intention."""
+        """
+        A running Envoy gets a new intention promptly, although the JWT provider that the intention names is still
+        loading.
+        """
         self.sidecar()
         envoy = self.connect()[0]
         self.require_late_provider()
@@ -149,7 +169,10 @@ class LoadingTests(MeshTestCase):
         self.assertIn("/svc/db", str(envoy.has[FILTER]))
 
     def test_afterLongOutage(self) -> None:
-        """The time without the required data does not count for the limit."""
+        """
+        The wait for the CA's roots does not count toward C{LOADING_SECONDS}: a reconnected Envoy still gets all three
+        slow upstreams in its first update.
+        """
         self.slow_upstreams(3)
         self.first_results["ConnectCA.Roots"] = LOADING_SECONDS
         envoy = self.reconnect()
@@ -162,7 +185,10 @@ class LoadingTests(MeshTestCase):
         self.assertIn(LISTENER, self.connect()[0].received)
 
     def test_laterUpdate(self) -> None:
-        """Only the first update waits for all results."""
+        """
+        After its first update, a reconnected Envoy gets a new upstream's listener without waiting for the data of all
+        other new upstreams.
+        """
         self.sidecar()
         envoy = self.reconnect()
         self.slow_upstreams(8, 1)
@@ -170,7 +196,10 @@ class LoadingTests(MeshTestCase):
         self.assertIn("s0:127.0.0.1:9000", envoy.has[LISTENER])
 
     def test_ownCertificate(self) -> None:
-        """A certificate that Envoy has does not extend the wait."""
+        """
+        A reconnected Envoy that already has a certificate gets its first update although the agent's request for a new
+        one hangs.
+        """
         self.patch(LeafCertificates, "of_service", lambda *_: Deferred())
         self.slow_upstreams(1, 3)
         envoy, _ = self.connect(listeners={PUBLIC: "old"}, secrets=["leaf", "roots"])
@@ -178,7 +207,10 @@ class LoadingTests(MeshTestCase):
 
     @slow
     def test_slowLists(self) -> None:
-        """Each kind of proxy waits for each list of its services."""
+        """
+        For each query in C{LISTS}, a reconnected Envoy of that kind gets no update until the query's late result has
+        arrived.
+        """
         sidecar = {"SidecarService": {"Proxy": {"Mode": "transparent"}}}
         self.ask("PUT", "agent/service/register", {"Name": "web", "Port": 80, "Connect": sidecar})
         listener = {"Port": 81, "Protocol": "http", "Services": [{"Name": "*"}]}
