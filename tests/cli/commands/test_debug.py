@@ -53,7 +53,10 @@ class MonitorTests(SynchronousTestCase):
         self.assertEqual((outcome.status, outcome.out, outcome.err), (1, b"one\ntwo\nthree" + b"\n" + ENDED, ""))
 
     def test_breaks(self) -> None:
-        """A broken connection ends the command in the same way."""
+        """
+        If the connection breaks, C{monitor} prints the lines so far and the message that the remote side has ended, and
+        fails.
+        """
         outcome = self.monitor(b"one\n", TransportFailed("unexpected EOF"))
         self.assertEqual((outcome.status, outcome.out), (1, b"one\n" + ENDED))
 
@@ -63,7 +66,7 @@ class MonitorTests(SynchronousTestCase):
         self.assertEqual((outcome.status, outcome.out, outcome.err), (0, b"one\n", ""))
 
     def test_flags(self) -> None:
-        """Level and format are parameters of the request."""
+        """C{monitor} sends C{-log-level} and C{-log-json} as parameters of its request."""
         agent = FakeAgent({"GET /v1/agent/monitor?logjson=true&loglevel=debug": answer("{}\n")})
         outcome = invoke("monitor", "-log-level=debug", "-log-json", agent=agent)
         self.assertTrue(outcome.out.startswith(b"{}\n"))
@@ -113,13 +116,14 @@ class DebugTests(SynchronousTestCase):
         return Path(self.output, name).read_text()
 
     def test_outputWithSlash(self) -> None:
-        """The archive is not written into the folder, which is removed."""
+        """With a trailing slash in C{-output}, the archive is written beside the folder, not into it."""
         self.debug(f"-output={self.output}/", "-capture=host")
         self.assertTrue(os.path.isfile(f"{self.output}.tar.gz"))
 
     def test_everything(self) -> None:
         """
-        Everything is recorded, and left in a folder if it is not to be packed; no profiles where the agent has none.
+        With C{-archive=false}, C{debug} leaves a folder with the host, logs, metrics, Raft peers and an index. Profiles
+        are skipped with a warning if the agent has debugging disabled.
         """
         outcome = self.debug("-archive=false", "-duration=12s", "-interval=5s")
         self.assertEqual(outcome.status, 0)
@@ -169,7 +173,9 @@ class DebugTests(SynchronousTestCase):
         )
 
     def test_packed(self) -> None:
-        """The archive has the folder, which is removed. No other files are left."""
+        """
+        C{debug} packs the captured files into a C{.tar.gz} archive, and leaves neither the folder nor other files.
+        """
         outcome = self.debug("-capture=host", "-capture=cluster")
         self.assertEqual((outcome.status, outcome.err, self.waits), (0, "", []))
         with tarfile.open(f"{self.output}.tar.gz") as archive:
@@ -193,7 +199,7 @@ class DebugTests(SynchronousTestCase):
         self.assertTrue(os.path.exists(f"{self.output}.tar.gz"))
 
     def test_missing(self) -> None:
-        """A request that fails is reported and left out."""
+        """A capture whose request fails is reported and has no file, while C{debug} still succeeds."""
         for target in ("host", "monitor?loglevel=TRACE"):
             self.agent.answers[f"GET /v1/agent/{target}"] = answer("no", 403)
         self.agent.answers["GET /v1/operator/raft/configuration"] = answer("no", 501)

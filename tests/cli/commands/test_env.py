@@ -16,7 +16,10 @@ class EnvTests(EnvTestCase):
         return outcome.err
 
     def test_defaultDirectories(self):
-        """The directory of twist comes before the system's. Paths are absolute, and there is no token."""
+        """
+        C{env} uses C{txconsul-data}, the directory of C{twist}, rather than the system's if both exist. The paths that
+        it prints are absolute, and there is no token.
+        """
         for name in ("system", "txconsul-data"):
             directory = self.write(name)
             expected = {"CONSUL_HTTP_ADDR": "http://127.0.0.1:8500", "CONSUL_GRPC_ADDR": "http://127.0.0.1:8502"}
@@ -27,7 +30,10 @@ class EnvTests(EnvTestCase):
         self.assert_quoted()
 
     def test_onlyTLS(self):
-        """Without plain ports, the addresses are those with TLS. An own certificate has another authority."""
+        """
+        Without plain ports, C{env} prints the HTTPS addresses. If HTTPS has its own certificate, the cluster's CA is
+        given only for gRPC.
+        """
         directory = self.write(http=[], grpc=[], grpc_tls=["[::1]:8503"], own_https_certificate=True)
         expected = {"CONSUL_HTTP_ADDR": "https://10.0.0.1:8501", "CONSUL_GRPC_ADDR": "https://[::1]:8503"}
         self.assertEqual(self.variables(), {**expected, "CONSUL_GRPC_CACERT": f"{directory}/secure/ca.pem"})
@@ -56,7 +62,9 @@ class EnvTests(EnvTestCase):
         self.assertIn("has not finished its start", self.refusal())
 
     def test_noPermission(self):
-        """A token that the user may not read is an error here, not in each later command."""
+        """
+        C{env -management} fails if the user may not read the token's file, and says to run it as the agent's user.
+        """
 
         def open_public(path, mode):
             if path.endswith(".token"):

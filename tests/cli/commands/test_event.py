@@ -32,12 +32,12 @@ class EventTests(SynchronousTestCase):
         self.assertEqual(agent.bodies[-1], b"two words")
 
     def test_filters(self) -> None:
-        """Patterns are parameters."""
+        """C{event} sends the patterns of C{-node}, C{-service} and C{-tag} as query parameters."""
         found, _ = self.fire("-name=deploy", "-node=^n", "-service=web", "-tag=v1")
         self.assertEqual(found.out, b"Event ID: x-2\n")
 
     def test_datacenter(self) -> None:
-        """The event can be for another datacenter."""
+        """C{event -datacenter} fires the event in the named datacenter."""
         fired = answer('{"ID": "x-3"}')
         agent = FakeAgent({"GET /v1/agent/self?dc=dc2": answer("{}"), "PUT /v1/event/fire/deploy?dc=dc2": fired})
         self.assertEqual(invoke("event", "-name=deploy", "-datacenter=dc2", agent=agent).out, b"Event ID: x-3\n")
@@ -111,7 +111,10 @@ class KeyringTests(SynchronousTestCase):
         self.assertEqual(found.status, 0)
 
     def test_changes(self) -> None:
-        """The key is in the request's body. An error of the agent is shown."""
+        """
+        C{keyring -install} sends the key in the request's body, C{-use} reports its success, and a failed C{-remove}
+        shows the agent's error.
+        """
         found, agent = self.ask("-install=k", "-relay-factor=5")
         self.assertEqual((found.status, found.out), (0, b"==> Installing new gossip encryption key...\n"))
         self.assertEqual(json.loads(agent.bodies[0]), {"Key": "k"})

@@ -27,7 +27,10 @@ class ExecTests(SynchronousTestCase):
         self.clock = use_clock(self)
 
     def test_heldRequest(self) -> None:
-        """The time for which an election holds a request is no silence, before and after the acknowledgement."""
+        """
+        A request that takes 25 seconds, as in an election, does not make C{exec} give up on an agent, before or after
+        the agent's acknowledgement.
+        """
         ack, end = {"n1/ack": b""}, {"n1/exit": b"0"}
         for steps in ((25, 2, ack, end), (ack, 25, 2, 2, end)):
             found = run(ExecAgent(*steps), "-wait=2s", "job")
@@ -58,19 +61,25 @@ class ExecTests(SynchronousTestCase):
         self.assertEqual(found.err, "Error: n1 has stopped reporting. The command may still run there.\n")
 
     def test_prefixWithSlash(self) -> None:
-        """The keys have no empty segment, since agents remove it."""
+        """A C{-prefix} with a trailing slash gives keys without an empty segment."""
         agent = ExecAgent({"n1/ack": b"", "n1/exit": b"0"})
         run(agent, "-prefix=_rexec/", "job")
         self.assertIn("/kv/_rexec/s-1/job", agent.bodies)
         self.assertEqual(agent.asked[-1], ("DELETE", "/kv/_rexec/s-1"))
 
     def test_exitAfterOutput(self) -> None:
-        """The exit code follows the output, also if one response lists both, where its key is the first."""
+        """
+        C{exec} prints a node's output before its exit code, even if one response has both and lists the exit code
+        first.
+        """
         found = run(ExecAgent({"job": b"{}", "n1/ack": b"", "n1/exit": b"0", "n1/out/00000": b"a"}), "echo", "a")
         self.assertEqual(found.out.decode().splitlines()[:2], ["    n1: a", "==> n1: finished with exit code 0"])
 
     def test_shown(self) -> None:
-        """Each line has the node's name before it. The output has each exit status, and their number."""
+        """
+        C{exec} prints each line of output with its node's name, each exit code, and the number of finished nodes, and
+        exits with 2 if a node failed. The session and the keys are deleted at the end.
+        """
         agent = ExecAgent(
             {"job": b"{}", "n1/ack": b""},
             {"n1/out/00000": b"a\nb\n", "n2/ack": b""},
@@ -91,7 +100,10 @@ class ExecTests(SynchronousTestCase):
         self.assertEqual(agent.asked[-2:], [("PUT", "/session/destroy/s-1"), ("DELETE", "/kv/_rexec/s-1")])
 
     def test_verbose(self) -> None:
-        """-verbose shows more. A command that does not end on an agent is a failure."""
+        """
+        C{exec -verbose} prints each step, acknowledgement and heartbeat. The exit status is 2 if the command does not
+        finish on an agent.
+        """
         found = run(ExecAgent({"n1/ack": b"", "n1/out/00000": b""}), "-verbose", "-node=n", "sleep 9")
         self.assertEqual(found.status, 2)
         self.assertEqual(
@@ -146,7 +158,10 @@ class ExecTests(SynchronousTestCase):
         self.assertEqual(found.err, "Failed to create session: Failed to find Consul server in remote datacenter\n")
 
     def test_refused(self) -> None:
-        """Errors are shown, and no session and keys are left."""
+        """
+        Invalid arguments make C{exec} fail before any request. If the job's key cannot be acquired, the session is
+        destroyed.
+        """
         for words, said in (
             ((), "Must specify a command to execute\n\nUsage: txconsul exec"),
             (("-",), "Must specify a command to execute\n\nUsage: txconsul exec"),

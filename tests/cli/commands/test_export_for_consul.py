@@ -52,7 +52,10 @@ class ExportTests(SynchronousTestCase):
             self.assertEqual(validated.status, 0, validated.err)
 
     def test_errors(self):
-        """Each one names its cause, and nothing is written."""
+        """
+        An export fails with its cause, and writes nothing, if the target is not empty or the agent's credentials are
+        missing, expired, incomplete or damaged.
+        """
         target = self.root / "new"
         self.assertIn("is not empty", self.export("server1", self.root).err)
         self.assertIn("no data of a secured agent", self.export("other", target).err)

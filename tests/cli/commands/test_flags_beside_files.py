@@ -11,7 +11,7 @@ class FlagsBesideFilesTests(SynchronousTestCase):
     """The commands that take their input from flags or from a file."""
 
     def test_refused(self) -> None:
-        """The error names the flag."""
+        """A command that reads its input from a file refuses a flag that would have no effect, and names that flag."""
         for line, text in (
             ("services register -meta=a=b web.hcl", "arguments or -meta, not both"),
             ("services register -id=a web.hcl", "arguments or -id, not both"),

@@ -17,7 +17,10 @@ class IntentionTests(SynchronousTestCase):
     """The commands."""
 
     def test_create(self) -> None:
-        """The arguments become a request, with C{*} and namespaces."""
+        """
+        C{intention create} sends the source's namespace and name, and the metadata. C{-allow} with C{-deny}, or only
+        one service, makes it fail.
+        """
         agent = FakeAgent({f"POST {PATH}": lambda request: answer('{"ID": "i"}')})
         outcome = invoke("intention", "create", "-deny", "-meta=a=b", "team/web", "*", agent=agent)
         self.assertEqual((outcome.status, outcome.out), (0, b"Created: team/web => * (deny)\n"))
@@ -38,7 +41,7 @@ class IntentionTests(SynchronousTestCase):
         self.assertEqual((outcome.status, outcome.out, len(agent.requests)), (0, b"", 2))
 
     def test_check(self) -> None:
-        """The exit status shows whether the connection is allowed."""
+        """C{intention check} exits with 0 for an allowed connection, 1 for a denied one, and 2 after an error."""
         target = f"GET {PATH}/check?destination=db&source=web&source-type=consul"
         for body, said, status in (('{"Allowed": true}', b"Allowed\n", 0), ('{"Allowed": false}', b"Denied\n", 1)):
             outcome = invoke("intention", "check", "web", "db", agent=FakeAgent({target: answer(body)}))
@@ -47,7 +50,10 @@ class IntentionTests(SynchronousTestCase):
         self.assertEqual(invoke("intention", "check", "web", agent=FakeAgent()).status, 2)
 
     def test_get(self) -> None:
-        """The output has all fields. An intention without an ID has no creation time."""
+        """
+        C{intention get} prints source, destination, metadata and permissions, and the zero time if there is no creation
+        time. A missing intention is an error.
+        """
         target = f"GET {PATH}/exact?destination=db&source=web"
         permissions = [{"Action": "allow", "HTTP": {"PathExact": "/"}}]
         found = WEB | {"Meta": {"team": "shop"}, "Permissions": permissions}
@@ -62,18 +68,18 @@ class IntentionTests(SynchronousTestCase):
         self.assertEqual(invoke("intention", "get", agent=FakeAgent()).status, 1)
 
     def test_list(self) -> None:
-        """Intentions are listed in a table. None is an exit status of its own."""
+        """C{intention list} prints a table, and exits with 2 if there are no intentions."""
         outcome = invoke("intention", "list", agent=FakeAgent({f"GET {PATH}": answer(json.dumps([WEB]))}))
         self.assertEqual(outcome.out.decode().splitlines()[1].split(), ["web", "allow", "db", "9"])
         self.assertEqual(invoke("intention", "list", agent=FakeAgent({f"GET {PATH}": answer("[]")})).status, 2)
 
     def test_match(self) -> None:
-        """The matching intentions are listed by precedence."""
+        """C{intention match -source} prints a matching intention with its source, destination and action."""
         agent = FakeAgent({f"GET {PATH}/match?by=source&name=web": answer(json.dumps({"web": [WEB]}))})
         self.assertEqual(invoke("intention", "match", "-source", "web", agent=agent).out, b"web => db (allow)\n")
 
     def test_delete(self) -> None:
-        """Intentions are named by their services or by their ID."""
+        """C{intention delete} takes either source and destination, or an ID. A failed request gives exit status 1."""
         agent = FakeAgent(
             {
                 f"DELETE {PATH}/exact?destination=db&source=web": answer("true"),

@@ -21,7 +21,10 @@ def create(*flags, **fields):
 
 class InviteTests(SynchronousTestCase):
     def test_oneLine(self):
-        """Standard output has only the invitation. The hint has no secret."""
+        """
+        C{invite create} prints only the invitation on standard output. The hint on standard error describes it without
+        containing it.
+        """
         outcome, bodies = create()
         self.assertEqual((outcome.status, outcome.out), (0, b"the-line\n"))
         self.assertEqual(bodies, [{"Role": "client", "Uses": 1, "TTL": "1h0m0s"}])
@@ -29,7 +32,10 @@ class InviteTests(SynchronousTestCase):
         self.assertNotIn("the-line", outcome.err)
 
     def test_output(self):
-        """Only the owner can read the file, whatever was there before. Nothing is printed."""
+        """
+        C{invite create -output} writes the invitation to a file that only its owner can read, even if a readable file
+        was there before, and prints nothing on standard output.
+        """
         path = Path(self.mktemp())
         for earlier in (path, path.with_suffix(".tmp")):
             earlier.touch(0o644)
@@ -52,13 +58,18 @@ class InviteTests(SynchronousTestCase):
             self.assertIn(name, outcome.err)
 
     def test_refusedOutput(self):
-        """A refusal leaves the earlier file, and no other."""
+        """
+        If the agent refuses the invitation, the output file keeps its earlier content, and no temporary file is left.
+        """
         (path := Path(self.mktemp())).write_text("earlier")
         invoke("invite", "create", f"-output={path}", agent=FakeAgent({"PUT /v1/invitation": answer("denied", 403)}))
         self.assertEqual([one.read_text() for one in path.parent.iterdir()], ["earlier"])
 
     def test_roles(self):
-        """The hint has the flags for the role."""
+        """
+        C{-server} and C{-new-datacenter} select the invitation's role, and the hint shows the matching flags for the
+        new agent.
+        """
         for flags, role, expected in [
             ([], "client", ""),
             (["-server"], "server", " --server"),
@@ -70,7 +81,10 @@ class InviteTests(SynchronousTestCase):
             self.assertIn(f"twist txconsul{expected} --invitation-file", outcome.err)
 
     def test_emptyValues(self):
-        """Zero and an empty name are refused, so that they do not become the defaults."""
+        """
+        C{invite create} refuses a count or duration that is too small, an empty datacenter and a lone C{-replace}
+        before any request, and names the flag.
+        """
         for flag in (
             "-uses=0",
             "-uses=-1",
@@ -85,7 +99,10 @@ class InviteTests(SynchronousTestCase):
             self.assertIn(flag.partition("=")[0], outcome.err)
 
     def test_takeover(self):
-        """The time is sent and shown. An invitation that an older agent has made without it is deleted."""
+        """
+        C{-take-over-after} is sent and shown in the hint. If an older agent ignores it, the command deletes the
+        invitation and fails.
+        """
         outcome, [body] = create("-take-over-after=10m", TakeOverAfter="10m0s")
         self.assertEqual((outcome.status, body["TakeOverAfter"]), (0, "10m0s"))
         self.assertIn("is silent for 10m0s", outcome.err)
@@ -96,7 +113,7 @@ class InviteTests(SynchronousTestCase):
         self.assertIn("needs txconsul 0.6.0", outcome.err)
 
     def test_list(self):
-        """A description stays in its row."""
+        """C{invite list} quotes a description with control characters, so that it stays in its row."""
         agent = FakeAgent({"GET /v1/invitations": answer(json.dumps([{**STORED, "Description": "a\n\x1b[2J"}]))})
         _, row = invoke("invite", "list", agent=agent).out.decode().splitlines()
         self.assertEqual(

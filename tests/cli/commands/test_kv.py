@@ -222,7 +222,10 @@ class PutTests(SynchronousTestCase):
         self.assertEqual(self.put(raw, raw, target="/v1/kv/%FF%FE")[2], b"\xff\xfe")
 
     def test_sources(self) -> None:
-        """- is standard input, @ a file."""
+        """
+        C{kv put} reads the value from standard input for C{-}, and from a file for C{@name}. A missing file or a
+        directory is an error.
+        """
         self.assertEqual(self.put("a", "-", stdin=b"two\nlines")[2], b"two\nlines")
         name = self.mktemp()
         with open(name, "wb") as file:
@@ -249,7 +252,7 @@ class PutTests(SynchronousTestCase):
         self.assertEqual(self.put(f"-flags={big}", "a", "1", target=f"/v1/kv/a?flags={big}")[0], 0)
 
     def test_ttl(self) -> None:
-        """With -ttl, the key expires; other parameters are sent as well."""
+        """C{kv put -ttl} sends the TTL to the route for expiring keys, also with C{-cas}. A negative TTL is refused."""
         self.assertEqual(self.put("-ttl=90s", "a//b", "1", target="/v1/txconsul/kv/a%2F%2Fb?ttl=1m30s")[0], 0)
         self.assertEqual(
             self.put("-ttl=30s", "-cas", "a", "1", target="/v1/txconsul/kv/a?cas=0&ttl=30s", body="false")[0], 1
@@ -301,7 +304,10 @@ class DeleteTests(SynchronousTestCase):
     """txconsul kv delete."""
 
     def test_deletes(self) -> None:
-        """Deletes a key, a prefix, or a key with an unchanged index."""
+        """
+        C{kv delete} deletes a key, a prefix with C{-recurse}, or with C{-cas} a key whose index matches. Another index
+        is an error.
+        """
         agent = FakeAgent(
             {
                 "DELETE /v1/kv/a": answer("true"),

@@ -79,7 +79,7 @@ class ReloadTests(SynchronousTestCase):
     """txconsul reload."""
 
     def test_asked(self) -> None:
-        """The command makes a request, and shows the agent's error."""
+        """C{reload} reports that the reload was triggered, or shows the agent's error and fails."""
         outcome = invoke("reload", agent=FakeAgent({"PUT /v1/agent/reload": answer("")}))
         self.assertEqual((outcome.status, outcome.out), (0, b"Configuration reload triggered\n"))
         outcome = invoke("reload", agent=FakeAgent({"PUT /v1/agent/reload": answer("no such file", 500)}))

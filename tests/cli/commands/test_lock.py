@@ -93,7 +93,10 @@ class LockTests(SynchronousTestCase):
             self.assertEqual(sent(agent)[-1], DESTROY)
 
     def test_sessions(self):
-        """The session of a semaphore does not end with its node, unlike that of a lock."""
+        """
+        A lock's session has a lock delay of 15 seconds and releases its key. A semaphore's session has no delay and no
+        node checks, and deletes its key.
+        """
         for limit, fields in (
             (1, {"LockDelay": "15000ms", "Behavior": "release"}),
             (2, {"LockDelay": "0ms", "Behavior": "delete", "NodeChecks": []}),
@@ -108,7 +111,10 @@ class LockTests(SynchronousTestCase):
         self.assertEqual((outcome.status, outcome.err), (1, "Shutdown triggered or timeout during lock acquisition\n"))
 
     def test_lost(self):
-        """The lock is lost with its key, after a refusal, or after too many failures in a row. The session stays."""
+        """
+        A lock is reported as lost when its key loses the session or is deleted, when a read is refused, or when more
+        reads fail in a row than the retries allow. C{is_held} stays true.
+        """
         mine = [entry(MUTEX, "s")]
         for retries, reads in (
             (3, [mine, [entry(MUTEX)]]),
@@ -122,14 +128,17 @@ class LockTests(SynchronousTestCase):
             self.assertEqual((sent(agent).count(READ), lock.is_held), (1 + len(reads), True))
 
     def test_failedRelease(self):
-        """The error is reported, and the session is destroyed all the same."""
+        """If releasing the lock fails, the error is returned, and the session is still destroyed."""
         agent = agent_with({RELEASE: [REFUSED]})
         error = self.acquired(agent).release()
         self.assertEqual(str(error), "failed to release lock: Unexpected response code: 403 (no)")
         self.assertIn(DESTROY, sent(agent))
 
     def test_cleanUp(self):
-        """The key is deleted, unless it has a holder or has changed."""
+        """
+        C{clean_up} deletes the key of a lock or semaphore without holders. The result is false if there is a holder, or
+        if the key has changed meanwhile.
+        """
         holders = entry(SEMAPHORE, value=b'{"Limit": 2, "Holders": {"b": true}}')
         for limit, found, deleted, is_unused in (
             (1, ABSENT, None, True),
@@ -161,7 +170,10 @@ class CommandTests(SynchronousTestCase):
             self.assertEqual((outcome.status, outcome.out, outcome.err), (1, b"", text + "\n"))
 
     def test_noAgent(self) -> None:
-        """An error of the agent is shown."""
+        """
+        C{lock} fails with the cause if the agent refuses its first request or the session, or if a semaphore's prefix
+        is empty.
+        """
         agent = FakeAgent({"GET /v1/agent/self": answer("no", 403)})
         outcome = invoke("lock", "p", "x", agent=agent)
         expected = "Error querying Consul agent: Unexpected response code: 403 (no)\n"
@@ -174,7 +186,7 @@ class CommandTests(SynchronousTestCase):
         self.assertEqual((outcome.status, outcome.err), (1, "Lock setup failed: missing prefix\n"))
 
     def test_verbose(self) -> None:
-        """C{-verbose} shows the keys."""
+        """C{lock -verbose} prints the path of the lock or semaphore, and that it tries to acquire it."""
         for words, expected in (
             (["p"], "Setting up lock at path: p/.lock"),
             (["-n=2", "p"], "Setting up semaphore (limit 2) at prefix: p"),

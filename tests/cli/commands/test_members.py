@@ -61,7 +61,7 @@ class MembersTests(SynchronousTestCase):
         self.assertIn("needs the permission node:read", outcome.err)
 
     def test_asked(self) -> None:
-        """Flags become parameters."""
+        """C{members} sends C{-wan}, C{-segment} and C{-filter} as query parameters."""
         query = "filter=Name+%3D%3D+a&segment=alpha&wan=1"
         outcome = self.members("-wan", "-segment=alpha", "-filter=Name == a", found=[member("a")], query=query)
         self.assertEqual(outcome.status, 0, outcome.err)
@@ -76,6 +76,6 @@ class MembersTests(SynchronousTestCase):
         self.assertEqual((outcome.status, outcome.err), (1, expected))
 
     def test_strange(self) -> None:
-        """A member without fields is shown too."""
+        """A member with an unknown status and without address or tags is still listed."""
         outcome = self.members(found=[{"Name": "x", "Status": 99, "Tags": None}])
         self.assertEqual(outcome.out.decode().splitlines()[1].split(), ["x", ":0", "none", "unknown"])

@@ -88,7 +88,10 @@ class CopyTests(SynchronousTestCase):
         self.assertNotIn("set-agent-token", outcome.out.decode())
 
     def test_group(self):
-        """The copy records whether the last group of the server a had another server."""
+        """
+        The copy gets a C{protection} file only if the latest Raft configuration, in the log or a snapshot, shows that
+        the server was in a group with other servers.
+        """
         (self.old / "node-id").write_text("a")
         cases = (
             (False, {"wal/1.wal": entry(1, "a"), "wal/2.wal": b""}),
@@ -113,7 +116,10 @@ class CopyTests(SynchronousTestCase):
                 (self.old / "raft" / name).unlink()
 
     def test_back(self):
-        """A client agent's directory is refused while it is open. Then it is copied, also to a new file system."""
+        """
+        A txconsul client agent's directory is refused while it is open. Once closed, it is copied even into a directory
+        with C{lost+found}, and the output says how to start Consul.
+        """
         directory = DataDirectory(self.old.with_name("client"))
         directory.open()
         self.addCleanup(directory.close)
@@ -128,7 +134,10 @@ class CopyTests(SynchronousTestCase):
         self.assertNotIn("list-peers", output)
 
     def test_runningConsul(self):
-        """A server locks its Raft data. A client agent only keeps the file of its members open."""
+        """
+        The copy is refused while Consul runs: when its Raft data is locked or, on Linux, when a process has
+        C{serf/local.snapshot} open.
+        """
         for name in ("raft/raft.db", "raft/wal/wal-meta.db"):
             with (self.old / name).open() as file:
                 fcntl.flock(file, fcntl.LOCK_EX)
@@ -139,7 +148,10 @@ class CopyTests(SynchronousTestCase):
         self.assertFalse(self.new.exists())
 
     def test_wrongDirectories(self):
-        """Each refusal names its cause."""
+        """
+        The copy is refused with the cause if the source is missing or no data directory, or if the target is missing
+        from the arguments, is the source or inside it, is a file, or is not empty.
+        """
         self.refused("Must specify", self.old)
         self.refused("no such file or directory", self.new, self.old.with_name("other"))
         self.refused("is not a data directory", self.old.parent, self.new)
@@ -150,7 +162,7 @@ class CopyTests(SynchronousTestCase):
         self.refused("is not empty")
 
     def test_secured(self):
-        """A copy of these files alone would start an agent without protection."""
+        """A secured agent's directory is refused, and the error points to C{export-for-consul}."""
         (self.old / "secure").mkdir()
         for name in ("agent.json", "env.json"):
             (self.old / "secure" / name).touch()
@@ -158,7 +170,10 @@ class CopyTests(SynchronousTestCase):
             (self.old / "secure" / name).unlink()
 
     def test_links(self):
-        """Root does not give the agent's user the content of a file to which that user has made a link."""
+        """
+        The copy is refused if a file or folder in the source is a symbolic link, which could make root copy another
+        user's file.
+        """
         for name in ("services/0a", "serf"):
             path, moved = self.old / name, self.old.with_name("moved")
             path.rename(moved)

@@ -50,12 +50,12 @@ class RaftTests(SynchronousTestCase):
         self.assertEqual(ask(target, {"Servers": None}, "raft", "list-peers", "-stale")[0].status, 0)
 
     def test_removePeer(self) -> None:
-        """A server is removed by its ID or address."""
+        """C{raft remove-peer -id} requests the removal of that server, and reports it."""
         found, _ = ask("DELETE /v1/operator/raft/peer?id=x", "", "raft", "remove-peer", "-id=x")
         self.assertEqual((found.status, found.out), (0, b'Removed peer with id "x"\n'))
 
     def test_transferLeader(self) -> None:
-        """Success and failure are shown."""
+        """C{raft transfer-leader} prints "Success", or an error with exit status 1 if the transfer has failed."""
         target = "POST /v1/operator/raft/transfer-leader"
         self.assertEqual(ask(target, {"Success": True}, "raft", "transfer-leader")[0].out, b"Success\n")
         found, _ = ask(target, {"Success": False}, "raft", "transfer-leader")
@@ -104,7 +104,7 @@ class UsageTests(SynchronousTestCase):
     """C{operator usage instances}."""
 
     def test_everywhere(self) -> None:
-        """The tables have a row for each datacenter, and sums."""
+        """C{usage instances -all-datacenters} prints the billable instances of each datacenter, and the totals."""
         counts = {"Services": 2, "BillableServiceInstances": 3, "Nodes": 4, "ConnectServiceInstances": {"x": 1}}
         body = {"Usage": {"dc2": counts, "dc1": counts}}
         found, _ = ask("GET /v1/operator/usage?global=", body, "usage", "instances", "-all-datacenters")

@@ -77,7 +77,10 @@ class OtherOwnerTests(SynchronousTestCase):
         self.assertEqual((outcome.err, file.stat().st_uid), ("", 0))
 
     def test_link(self):
-        """A link does not let the owner change a file of root or of root's group."""
+        """
+        Root's C{raft recover} fails, and leaves the file unchanged, if the directory's C{lock} is a symbolic link to a
+        file of root.
+        """
         target = self.data / "of root"
         target.write_text("unchanged")
         target.chmod(0o660)
@@ -86,7 +89,10 @@ class OtherOwnerTests(SynchronousTestCase):
         self.assertEqual((self.recover(self.data).status, target.read_text()), (1, "unchanged"))
 
     def test_filesOfRoot(self):
-        """A start names the file, its owner and the user. It neither discards the file nor advises that."""
+        """
+        If any file in the data directory belongs to root, a start as the directory's owner fails with an error that
+        names the file, its owner and the user.
+        """
         self.patch(stores, "DiskThread", lambda *arguments: Inline())
         backend = find_backend(BUILT_IN, {})
         for file in [path for path in self.data.rglob("*") if path.is_file()]:

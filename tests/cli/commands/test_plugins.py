@@ -50,7 +50,10 @@ class PluginsTests(SynchronousTestCase):
         self.assertRegex(outcome.out.decode(), r"\naddress provider +aws ")
 
     def test_problems(self) -> None:
-        """Broken plugins and modules, and names that are taken, are marked."""
+        """
+        C{plugins} marks a broken plugin, a module that cannot be imported, and a plugin whose name is taken, and exits
+        with 2.
+        """
         self.install()
         outcome = invoke("plugins", "-format=json")
         rows = [row for row in json.loads(outcome.out) if row["Module"].endswith(("listed_transports", "unimportable"))]
@@ -88,7 +91,10 @@ class PluginsTests(SynchronousTestCase):
         self.assertFalse((directory / "dropin.cache").exists())
 
     def test_validateNamesUnimportableModule(self) -> None:
-        """The unknown transport may be in it."""
+        """
+        The error of C{validate} about an unknown transport names a plugin module that cannot be imported, since the
+        transport may be in it.
+        """
         file = self.install() / "agent.hcl"
         file.write_text('data_dir = "data"\nbind_addr = "127.0.0.1"\ntransports { lan = "mine" }')
         outcome = invoke("validate", str(file))

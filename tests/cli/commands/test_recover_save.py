@@ -85,20 +85,25 @@ class SaveTests(SynchronousTestCase):
         self.assertEqual((outcome.status, list(self.file.parent.iterdir())), (1, [self.directory.path]))
 
     def test_wholeLog(self):
+        """C{-save} writes a snapshot with the state after all entries of the log."""
         self.assert_saves("abc")
 
     def test_onlyOwnerReads(self):
+        """The saved snapshot can be read and written only by its owner."""
         self.save()
         self.assertEqual(self.file.stat().st_mode & 0o777, 0o600)
 
     def test_before(self):
-        """Each index works, on both sides of a snapshot and of the log's end."""
+        """C{-before=N} saves the state just before entry N, on both sides of a snapshot and up to the log's end."""
         self.snapshot(2, state_of("ab"))
         for before in range(2, 6):
             self.assert_saves("abc"[: before - 1], f"-before={before}")
 
     def test_compactedLog(self):
-        """The error for a state that is gone names the indexes that work."""
+        """
+        If the log no longer has the requested state, the error names the nearest values of C{-before} that work, and
+        those do work.
+        """
         self.snapshot(1, state_of("a"))
         self.snapshot(3, state_of("abc"))
         self.log.reset(3)
@@ -122,7 +127,10 @@ class SaveTests(SynchronousTestCase):
         self.assert_saves("abc")
 
     def test_noRepairs(self):
-        """Nothing that a start would rename, delete or create is touched."""
+        """
+        The state is saved despite a damaged snapshot, a leftover temporary folder and missing files, and none of these
+        is repaired.
+        """
         (self.snapshot(2, state_of("ab")) / "state.bin").write_bytes(b"damaged")
         (self.directory.snapshots / "1-3-1.tmp").mkdir()
         for name in ("lock", "raft/newest"):
@@ -141,34 +149,46 @@ class SaveTests(SynchronousTestCase):
         self.assert_saves("abc d")
 
     def test_failingEntry(self):
+        """If an entry cannot be applied, the error names it and suggests a C{-before} that saves the state up to it."""
         self.append(4, put("d")[:9])
         self.append(5, put("e"))
         self.assert_refuses(r"entry 4 \(KVS\) failed .* -before=4$")
         self.assert_saves("abc", "-before=4")
 
     def test_failureAfterEntry(self):
+        """
+        An error just after an entry was applied is reported as that entry's failure, with a suggestion for C{-before}.
+        """
         self.patch(StateMachine, "applied", Mock(side_effect=[None, KeyError()]))
         self.assert_refuses(r"entry 2 \(KVS\) failed .* -before=2$")
 
     def test_localError(self):
-        """An error of this machine is no reason to leave out entries."""
+        """An error of the operating system is reported as it is, without a suggestion to leave out entries."""
         self.patch(StateMachine, "apply", Mock(side_effect=OSError("too many open files")))
         self.assert_refuses("^too many open files$")
 
     def test_unknownCommand(self):
+        """An entry with an unknown command is refused with the message that it needs a newer release."""
         self.append(4, b"\x7f")
         self.assert_refuses("entry 4 needs a newer release")
 
     def test_unloadableSnapshot(self):
+        """
+        If the snapshot cannot be loaded, the error suggests a C{-before} that saves an earlier state from the log.
+        """
         self.snapshot(3, b"nonsense")
         self.assert_refuses("Cannot load the snapshot .* -before=3$")
         self.assert_saves("ab", "-before=3")
 
     def test_unsavableState(self):
+        """
+        If the state cannot be serialized, the error names the index and the exception's type, but not its message.
+        """
         self.patch(StateMachine, "freeze", Mock(side_effect=OverflowError("secret")))
         self.assert_refuses("Cannot save the state at index 3: OverflowError. Use")
 
     def test_trialRestore(self):
+        """No file is written if the saved state cannot be restored again."""
         self.patch(StateMachine, "freeze", lambda machine: [b"nonsense"])
         self.assert_refuses("Cannot restore the state at index 3")
 
@@ -179,15 +199,21 @@ class SaveTests(SynchronousTestCase):
         self.assertTrue(self.file.exists())
 
     def test_runningAgent(self):
+        """C{-save} is refused while an agent uses the data directory."""
         self.directory.open()
         self.addCleanup(self.directory.close)
         self.assert_refuses("another txconsul uses it")
 
     def test_newerFormat(self):
+        """C{-save} is refused for a data directory that a newer release has written."""
         (self.directory.path / "format").write_text("99\n")
         self.assert_refuses("written by a newer txconsul")
 
     def test_wrongFlags(self):
+        """
+        C{-save} is refused with C{-alone}, with a C{-before} below 2, and with a target that is empty, inside the data
+        directory, a directory, or in a missing directory.
+        """
         for flag, pattern in (
             ("-alone", "cannot be combined"),
             ("-before=0", "above 1"),
@@ -200,5 +226,6 @@ class SaveTests(SynchronousTestCase):
             self.assert_refuses(pattern, flag)
 
     def test_beforeNeedsSave(self):
+        """C{-before} is refused without C{-save}."""
         outcome = invoke("operator", "raft", "recover", f"-data-dir={self.directory.path}", "-alone", "-before=2")
         self.assertIn("-before needs -save", outcome.err)

@@ -71,7 +71,10 @@ class RuleTests(SynchronousTestCase):
         )
 
     def test_dns(self) -> None:
-        """An address gets all queries; a port only those for the address."""
+        """
+        With only C{-consul-dns-ip}, all DNS queries are redirected to that address. With C{-consul-dns-port}, only
+        queries for that address (by default 127.0.0.1) are redirected, to that port.
+        """
         for words, expected in (
             ("-consul-dns-ip 10.0.0.53", "-p udp -m udp --dport 53 -j DNAT --to-destination 10.0.0.53"),
             (
@@ -90,7 +93,10 @@ class RuleTests(SynchronousTestCase):
         return [word for rule in rules if "--uid-owner" not in rule for word in rule.split() if word.isdigit()]
 
     def test_from_agent(self) -> None:
-        """The registration has the ports, also those for metrics, exposed paths and the service's exposed checks."""
+        """
+        With C{-proxy-id}, the rules get their ports from the agent's registration, and exclude those for metrics,
+        exposed paths and the service's exposed checks.
+        """
         agent = FakeAgent(
             {"GET /v1/agent/service/p": answer(json.dumps(SIDECAR)), "GET /v1/agent/checks": answer(json.dumps(CHECKS))}
         )
@@ -98,7 +104,10 @@ class RuleTests(SynchronousTestCase):
         self.assertEqual(self.ports(rules), ["9102", "9103", "9104", "21500", "21001", "15002"])
 
     def test_from_catalog(self) -> None:
-        """With C{-node-name}, it comes from the catalog, with the central configuration."""
+        """
+        With C{-node-name}, the rules get their ports from the registration in the catalog. A proxy that is not on that
+        node is an error.
+        """
         target = "GET /v1/catalog/node-services/n1?filter=ID+%3D%3D+%22p%22&merge-central-config="
         agent = FakeAgent({target: answer(json.dumps({"Services": [SIDECAR]}))})
         rules = self.rules("-proxy-id", "p", "-node-name", "n1", agent=agent)
@@ -116,7 +125,10 @@ class ErrorTests(SynchronousTestCase):
         self.assertIn(text, outcome.err)
 
     def test_flags(self) -> None:
-        """Missing, conflicting and invalid flags. No text gets into the rules."""
+        """
+        Missing, conflicting and invalid flags, and a missing firewall program, make the command fail with the cause and
+        without output.
+        """
         self.assert_fails(invoke("connect", "redirect-traffic", *PORT), "-proxy-uid is required")
         for words, text in (
             ((), "either -proxy-id or -proxy-inbound-port are required"),

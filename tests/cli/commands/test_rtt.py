@@ -63,7 +63,10 @@ class RttTests(SynchronousTestCase):
             self.assertTrue(found.err.startswith("One or two node names must be specified\n\nUsage: "), found.err)
 
     def test_wan(self) -> None:
-        """Servers are compared within an area, by name and datacenter."""
+        """
+        C{rtt -wan} estimates the time between servers that are named as C{node.datacenter}. An unknown server, one in
+        another network area, or a name without a datacenter is an error.
+        """
         self.datacenters = [
             {"Datacenter": "dc1", "AreaID": "wan", "Coordinates": [entry("n1", 0.0)]},
             {"Datacenter": "dc2", "AreaID": "wan", "Coordinates": [entry("n1", 0.01)]},

@@ -121,7 +121,7 @@ class DeregisterTests(SynchronousTestCase):
     """txconsul services deregister."""
 
     def test_id(self) -> None:
-        """One service by its ID."""
+        """C{services deregister -id} deregisters that service, and reports it."""
         agent = FakeAgent({"PUT /v1/agent/service/deregister/web-2": answer()})
         outcome = invoke("services", "deregister", "-id=web-2", agent=agent)
         self.assertEqual((outcome.status, outcome.out), (0, b"Deregistered service: web-2\n"))
@@ -146,7 +146,7 @@ class ExportTests(SynchronousTestCase):
     GET = "GET /v1/config/exported-services/default"
 
     def test_new(self) -> None:
-        """If there is no entry, a new one is written."""
+        """C{services export} creates the C{exported-services} entry if there is none."""
         agent = FakeAgent({self.GET: answer('Config entry not found for "exported-services"', 404)})
         agent.answers["PUT /v1/config?cas=0"] = answer("true")
         outcome = invoke("services", "export", "-name=web", "-consumer-peers=a,b", agent=agent)
@@ -156,7 +156,10 @@ class ExportTests(SynchronousTestCase):
         self.assertEqual(json.loads(agent.bodies[1]), expected)
 
     def test_more(self) -> None:
-        """New consumers are added, if the entry has not changed since it was read."""
+        """
+        C{services export} adds new peers to an existing entry without repeating the present ones. If the entry has
+        changed since it was read, it reports that.
+        """
         entry = {"Kind": "exported-services", "Name": "default", "ModifyIndex": 7}
         entry["Services"] = [{"Name": "web", "Consumers": [{"Peer": "a"}]}, {"Name": "db"}]
         agent = FakeAgent({self.GET: answer(json.dumps(entry)), "PUT /v1/config?cas=7": answer("false")})
@@ -184,7 +187,9 @@ class AddressTests(SynchronousTestCase):
     """Addresses of services."""
 
     def test_split(self) -> None:
-        """An address has host and port. Errors have Go's texts."""
+        """
+        C{split_host_port} splits an address into host and port, and refuses malformed ones with Go's error messages.
+        """
         self.assertEqual(split_host_port("h:1"), ("h", "1"))
         self.assertEqual(split_host_port("[::1]:"), ("::1", ""))
         for bad, why in (
@@ -202,7 +207,7 @@ class AddressTests(SynchronousTestCase):
         self.assertEqual(str(error), 'strconv.Atoi: parsing "x": invalid syntax')
 
     def test_taken(self) -> None:
-        """Names and IP addresses are accepted."""
+        """C{check_address} accepts host names, IP addresses and the empty string, and a port if that is allowed."""
         for good in ("", "a.example", "1.2.3.4", "::1", "fe80::1", "1.2.3"):
             check_address(good)
         check_address("1.2.3.4:80", port_allowed=True)
