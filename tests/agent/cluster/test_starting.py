@@ -81,7 +81,10 @@ class LoadingTests(SynchronousTestCase):
         self.assertEqual(stats, RaftStats(last_contact="never", last_index=0, last_term=0, is_starting=True))
 
     def test_everyMethod(self) -> None:
-        """Every method has a result or one of our errors, also for a stale read."""
+        """
+        While a server reads its snapshot, each RPC method except C{Agent.Leave} returns a result or raises
+        L{TxconsulError}, also for stale reads. No error is logged.
+        """
         for name, method in METHODS.items():
             if name == "Agent.Leave":
                 continue
@@ -94,7 +97,7 @@ class LoadingTests(SynchronousTestCase):
         self.assertEqual((self.flushLoggedErrors(), self.server.is_up), ([], True))
 
     def test_everyRoute(self) -> None:
-        """No route logs a traceback."""
+        """While a server reads its snapshot, no request to an HTTP route logs a traceback or stops the server."""
         for route in ROUTES:
             for verb in route.methods:
                 if route.path != b"/v1/agent/leave":

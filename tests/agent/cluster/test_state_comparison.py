@@ -70,14 +70,19 @@ class StateComparisonTests(LoggingTestCase):
         self.assertIn(f"Not compared: - {self.follower.name}", self.verify()[1])
 
     def test_nothingCompared(self):
-        """The command fails if no other server could be compared with the leader."""
+        """
+        The command succeeds while one follower can be compared with the leader, and exits with status 1 when none can.
+        """
         followers = [server for server in self.cluster.servers if server is not self.leader]
         for server, status in zip(followers, (0, 1), strict=True):
             server.agent.server.consensus._applier.pause()
             self.assertEqual(self.verify()[0], status)
 
     def test_replay(self):
-        """A state that was frozen during a replay is dropped when nobody asks for its digests."""
+        """
+        A restarted follower that replays an earlier comparison drops its copy of the state after C{DIGEST_SECONDS}, and
+        takes part in the next comparison.
+        """
         index = self.cluster.result(self.request()).json()["Index"]
         self.follower.kill()
         self.follower.start()

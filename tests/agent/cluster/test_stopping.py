@@ -174,15 +174,24 @@ class StoppingTests(GRPCTestCase):
         self.send(agent, ("PUT", "/v1/agent/leave", b"")).addErrback(lambda _: None)
 
     def test_leader(self) -> None:
-        """Writes wait for the disks."""
+        """
+        A leader that stops while requests of every kind wait for slow disks logs no failure, and no client gets an
+        internal error.
+        """
         self.check("leader", self.slow_disks, 0.1)
 
     def test_follower(self) -> None:
-        """Requests wait for a leader."""
+        """
+        A follower that stops while requests of every kind wait for a leader logs no failure, and no client gets an
+        internal error.
+        """
         self.check("follower", self.no_leader, 0.1)
 
     def test_client(self) -> None:
-        """Requests wait for silent servers."""
+        """
+        A client agent that stops while requests of every kind wait for silent servers logs no failure, and no client
+        gets an internal error.
+        """
         self.check("client", self.silent_servers, 0.1)
 
     def test_cancelledWithin(self) -> None:
@@ -207,7 +216,10 @@ class StoppingTests(GRPCTestCase):
 
     @long_search
     def test_otherMoments(self) -> None:
-        """Other agents, faults and moments."""
+        """
+        In eight random combinations of agent, fault and timing, an agent that stops under load logs no failure, and no
+        client gets an internal error.
+        """
         rng = Random(SEED_BASE + 1)
         faults = (self.slow_disks, self.silent_servers, self.no_leader, self.leaving)
         cases = [(role, fault) for fault in faults for role in ("leader", "follower", "client")]

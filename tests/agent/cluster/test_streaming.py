@@ -28,7 +28,10 @@ class StreamingTests(SynchronousTestCase):
     """C{rpc.enable_streaming}."""
 
     def test_disabled(self) -> None:
-        """The method is there by default, and refuses a request without a topic."""
+        """
+        By default, the streaming method exists and refuses an empty request as invalid. With C{rpc.enable_streaming =
+        false}, it is unimplemented.
+        """
         for rpc, status in (({}, StatusCode.INVALID_ARGUMENT), ({"enable_streaming": False}, StatusCode.UNIMPLEMENTED)):
             cluster = MemoryCluster(1, configuration={"rpc": rpc}).start()
             self.addCleanup(cluster.stop)

@@ -322,7 +322,10 @@ class TokenTests(GRPCTestCase):
                 self.assertEqual(self.successes(action, secret), [*range(len(OF_TOKENS[action]))])
 
     def test_registeredGateways(self) -> None:
-        """The usual name needs no C{mesh:write}, and neither does a gateway that is registered already."""
+        """
+        A token without C{mesh:write} can register a mesh gateway that is named C{mesh-gateway}, or update one that is
+        registered already.
+        """
         usual = self.token_for("mesh-gateway")["SecretID"]
         self.assertTrue(at_agent("web", Kind="mesh-gateway")(self, ROOT))
         for name, secret in (("mesh-gateway", usual), ("web", self.secrets["service"])):
@@ -332,7 +335,10 @@ class TokenTests(GRPCTestCase):
 
     @slow
     def test_gatewayInFile(self) -> None:
-        """Anti-entropy does not register a mesh gateway from a file whose token lacks C{mesh:write}."""
+        """
+        Of two mesh gateways in a configuration file whose tokens lack C{mesh:write}, only the one named C{mesh-gateway}
+        reaches the catalog.
+        """
         self.cluster.result(self.agent.stop())
         self.agent.configuration["services"] = [
             {"kind": "mesh-gateway", "name": name, "port": 9, "token": self.token_for(name)["SecretID"]}
@@ -384,12 +390,17 @@ class PeerTests(GRPCTestCase):
     @tries("See the instances of services that are exported to it", can=True)
     @tries("See other services, or those that are exported to another peer", can=False)
     def test_reads(self) -> None:
+        """
+        A cluster peer sees the service that is exported to it, but neither an unexported one nor one exported to
+        another peer.
+        """
         found = [name for name in ("web", "db", "api") if self.at_peer("GET", f"health/service/{name}?peer=one")]
         self.assertEqual(found, ["web"])
 
     @tries("Add any service to its own catalog here, which `?peer=` shows", can=True)
     @tries("Add or replace a local node, service or mesh gateway", can=False)
     def test_writes(self) -> None:
+        """Services that a peer exports appear under C{?peer=}, and change no local nodes, services or mesh gateways."""
         paths = ("catalog/nodes", "health/service/db", "health/connect/db", "internal/federation-states/mesh-gateways")
         before = [self.at_peer("GET", path, agent="client1") for path in paths]
         for service in (
@@ -407,6 +418,7 @@ class PeerTests(GRPCTestCase):
 
     @tries("Use its secret as a token, or for another peering", can=False)
     def test_secrets(self) -> None:
+        """The secrets of a peering work neither for another peering nor as ACL tokens."""
         own, other = (
             json.loads(b64decode(self.http("POST", "peering/token", {"PeerName": name})["PeeringToken"]))
             for name in ("three", "four")
@@ -423,6 +435,7 @@ class PeerTests(GRPCTestCase):
 
 class TableTests(SynchronousTestCase):
     def test_everyRowIsTried(self) -> None:
+        """The rows of the documentation's tables match the actions that this module tests."""
         rows = documented()
         self.assertEqual({action: cells["peer"] for action, cells in rows.items() if "peer" in cells}, OF_PEERS)
         self.assertEqual([action for action, cells in rows.items() if "peer" not in cells], [*OF_TOKENS])

@@ -26,7 +26,10 @@ def use_of(agent, token, secret=ROOT):
 
 class TokenUseTests(LoggingTestCase):
     def test_cachedAtClient(self):
-        """A use that no server sees is reported. A failed agent makes used tokens uncertain, but not new ones."""
+        """
+        The use of a token that a client agent serves from its cache updates C{LastUsed}. After that agent fails, the
+        token is no longer reported as unused, while a token that was never used still is.
+        """
         cluster = self.start(1, 1, acl=acl(token_ttl="1h"), **SHORT)
         server, client, used, new = cluster["server1"], cluster["client1"], self.token(""), self.token("")
         ask(client, "GET", "agent/members", secret=used["SecretID"])
@@ -64,7 +67,10 @@ class TokenUseTests(LoggingTestCase):
         self.assertEqual(unused, ["unused"])
 
     def test_lostServer(self):
-        """Nothing is certain while a server is silent, or about the time before its restart."""
+        """
+        While a server is silent, a token's use is reported as inexact, with that server as a gap. After the server's
+        restart, the result is still inexact and has no C{UnusedSince}.
+        """
         cluster = self.start(3, acl=acl(), **SHORT)
         token, follower = self.token(""), next(server for server in cluster.servers if not server.leads)
         ask(follower, "GET", "kv/a?stale", secret=token["SecretID"])
@@ -78,11 +84,16 @@ class TokenUseTests(LoggingTestCase):
         self.assertEqual((use["Exact"], use["Gaps"], "UnusedSince" in use), (False, [], False))
 
     def test_olderClient(self):
+        """The report of a token's use names client agents of Consul or an older release as a gap."""
         self.patch(tags, "CLIENT_FEATURES", ())
         use = use_of(self.start(1, 1, acl=acl())["server1"], self.token(""))
         self.assertEqual(use["Gaps"], ["client agents of dc1 run Consul or an older release"])
 
     def test_boundedMemory(self):
+        """
+        L{TokenUses} forgets the oldest uses when it has too many, and C{since} gives the time of the last forgotten
+        one.
+        """
         self.patch(token_uses, "GENERATION_MAX", 10)
         uses = token_uses.TokenUses(0)
         for number in range(1, 36):

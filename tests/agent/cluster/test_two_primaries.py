@@ -46,7 +46,10 @@ class PrimaryTests(LoggingTestCase):
         self.cluster.advance(30)
 
     def test_twoPrimaries(self):
-        """The servers of both log it once. The doctor names it until the advice is followed."""
+        """
+        If two joined datacenters with ACLs are both primary, each server logs that once and the doctor reports it as
+        critical. Once dc2 names dc1, the finding ends and both share a CA root.
+        """
         self.federate({"dc1": "dc1", "dc2": "dc2"}, acl=acl())
         self.cluster.advance(70)
         for agent in self.cluster.agents:
@@ -62,7 +65,10 @@ class PrimaryTests(LoggingTestCase):
 
     @slow
     def test_lostPrimary(self):
-        """A lost primary is no second one, even before gossip marks it as failed. It is one again if it returns."""
+        """
+        The doctor does not report two primaries while one of them is silent, even before gossip marks it as failed. The
+        finding returns with that server.
+        """
         self.federate({"dc1": "dc1", "dc2": "dc2"}, acl=acl())
         self.cluster["server1"].kill(silent=True)
         self.cluster.advance(15)
@@ -86,7 +92,10 @@ class PrimaryTests(LoggingTestCase):
 
     @slow
     def test_disagreement(self):
-        """A secondary follows another secondary. Servers are named where a datacenter disagrees in itself."""
+        """
+        The doctor reports C{different-primaries} if one secondary names another as its primary. If a datacenter's
+        servers disagree, the finding names the wrong server.
+        """
         self.federate({"dc1": "dc1", "dc2": "dc1", "dc3": "dc2"}, servers=2)
         finding = self.finding("server1")
         self.assertEqual(finding["Problem"], "different-primaries")

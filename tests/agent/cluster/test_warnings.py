@@ -30,7 +30,7 @@ class ACLsOffTests(ProblemsTestCase):
         self.assertFinds("acls-off", "ACLs are off at server3", self.client)
 
     def test_none(self):
-        """The warning ends when the last server has switched its ACLs off too."""
+        """A client agent's warning that its ACLs are off ends when the only server switches its ACLs off too."""
         self.make(acl=ACL)
         self.client.configuration["acl"] = {**ACL, "enabled": False}
         self.start()

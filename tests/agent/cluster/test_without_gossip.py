@@ -57,12 +57,18 @@ class LeaderTests(GossipTestCase):
         self.assertEqual((self.voters(), self.checks(others)), before)
 
     def test_closedPort(self):
-        """A leader with a closed port hands over, before it fails any of the client agents that it probes first."""
+        """
+        A leader whose gossip port is blocked hands over the leadership, and neither the voters nor the other agents'
+        health checks change.
+        """
         self.start(clients=5)
         self.assertReplacedWithoutHarm(lambda: self.block(self.first))
 
     def test_wrongKey(self):
-        """A leader with a wrong key hands over to a voter that its gossip has never seen."""
+        """
+        A leader with a wrong gossip key hands over the leadership, and neither the voters nor the other agents' health
+        checks change.
+        """
 
         def lead_with_wrong_key():
             self.first.kill()
@@ -87,7 +93,7 @@ class LeaderTests(GossipTestCase):
         self.assertEqual(self.term(), term)
 
     def test_followerFails(self):
-        """The leader stays if it has lost only a minority."""
+        """The Raft term stays the same if only one follower's gossip port is blocked."""
         self.start()
         term = self.term()
         self.block(self.follower)
@@ -107,7 +113,7 @@ class TwoSitesTests(GossipTestCase):
             self.cluster.wire.block(far, near, kind, 8301)
 
     def test_largerSite(self):
-        """A leader with three of five members stays, and fails no server."""
+        """If the leader's site has three of five gossip members, neither the term nor any health check changes."""
         self.start(clients=2)
         before = self.term(), self.checks(self.cluster.agents.values())
         self.cut(2)
@@ -118,7 +124,7 @@ class TwoSitesTests(GossipTestCase):
         return [check["Node"] for check in self.get("health/state/critical")]
 
     def test_crashedClient(self):
-        """A leader that stays fails a client agent that crashes."""
+        """A leader that keeps the larger site still marks a crashed client agent as critical."""
         self.start(clients=3)
         self.cut(3)
         self.cluster.advance(20)
@@ -127,7 +133,10 @@ class TwoSitesTests(GossipTestCase):
         self.assertEqual(self.failed(), ["client1"])
 
     def test_clientBeyondCut(self):
-        """A leader that stays also fails a healthy client agent of the other site, until gossip returns."""
+        """
+        A leader that keeps the larger site marks a running client agent of the other site as critical, until gossip is
+        repaired.
+        """
         self.start(clients=4)
         self.cut(3)
         self.cluster.advance(60)
@@ -136,7 +145,7 @@ class TwoSitesTests(GossipTestCase):
         self.cluster.until(lambda: not self.failed(), 240)
 
     def test_smallerSite(self):
-        """A leader with two of five members hands over."""
+        """If the leader's site has only two of five gossip members, another server becomes the leader."""
         self.start(clients=2)
         self.cut(1)
         self.cluster.until(lambda: self.cluster.leader() not in (None, self.first), 30)
@@ -153,7 +162,7 @@ class EverywhereTests(GossipTestCase):
         self.cluster.advance(45)
 
     def test_leaderStays(self):
-        """Leadership does not go round."""
+        """While no server has gossip, the Raft term stays the same."""
         term = self.term()
         self.cluster.advance(60)
         self.assertEqual(self.term(), term)
@@ -180,7 +189,7 @@ class EverywhereTests(GossipTestCase):
         self.cluster.until(lambda: self.cluster.leader() not in (None, leader), 240)
 
     def test_realFailure(self):
-        """An agent that has died during the outage is failed afterwards."""
+        """A client agent that died during the gossip outage is marked as critical after the repair."""
         self.cluster.clients[0].kill()
         self.cluster.mend()
         self.cluster.advance(60)
@@ -214,25 +223,25 @@ class VoterTests(GossipTestCase):
         self.assertRemoved()
 
     def test_forceLeave(self):
-        """C{force-leave} removes it."""
+        """C{force-leave} removes a voter that has lost gossip but still responds in Raft."""
         self.lose()
         self.first.ask("PUT", f"/v1/agent/force-leave/{self.follower.name}")
         self.assertRemoved()
 
     def test_prune(self):
-        """C{force-leave -prune} removes it."""
+        """C{force-leave -prune} removes a voter that has lost gossip but still responds in Raft."""
         self.lose()
         self.first.ask("PUT", f"/v1/agent/force-leave/{self.follower.name}?prune")
         self.assertRemoved()
 
     def test_removePeer(self):
-        """C{remove-peer} removes it."""
+        """C{remove-peer} removes a voter that has lost gossip but still responds in Raft."""
         self.lose()
         self.first.ask("DELETE", f"/v1/operator/raft/peer?id={self.follower.node_id}")
         self.assertRemoved()
 
     def test_doctor(self):
-        """The doctor names gossip as its problem."""
+        """For a voter that has lost only gossip, the doctor's one finding says that it has failed in gossip."""
         self.lose()
         titles = [finding["Title"] for finding in self.get("txconsul/diagnosis")["Findings"]]
         self.assertEqual(titles, [f"Server {self.follower.name} has failed in gossip"])

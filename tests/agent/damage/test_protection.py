@@ -47,7 +47,10 @@ class ByHandTests(DeploymentTestCase):
         self.assertEqual(server.warnings, ())
 
     def test_confirmation(self):
-        """A warning lasts until the operator deletes the file. What is still on is recorded again."""
+        """
+        The warning about removed ACL settings survives restarts and reloads until the operator deletes the file
+        C{protection}. Removing TLS afterwards gives a new warning.
+        """
         server = self.server
         (server.inputs / "config/acl.hcl").write_text("")
         for _ in range(2):
@@ -63,7 +66,10 @@ class ByHandTests(DeploymentTestCase):
         self.assertEqual(server.warnings, ("weaker-tls",))
 
     def test_reload(self):
-        """A reload changes TLS at once, and so warns. It does not change ACLs."""
+        """
+        After a reload that weakens TLS and ACLs, the server warns of weaker TLS, which applies at once, and of
+        unapplied settings.
+        """
         self.restart(self.server)
         self.edit(self.server, "tls", "verify_incoming = true", "")
         self.edit(self.server, "acl", '"deny"', '"allow"')
@@ -71,7 +77,10 @@ class ByHandTests(DeploymentTestCase):
         self.assertEqual(self.server.warnings, ("weaker-tls", "unapplied-settings"))
 
     def test_keyringFiles(self):
-        """Gossip stays encrypted by its keyring files. Each pool that loses its file too is named."""
+        """
+        Removing the gossip key from the configuration gives no warning while the keyring files exist. If the WAN
+        keyring file is lost too, the log names WAN gossip.
+        """
         (self.server.inputs / "config/gossip.hcl").unlink()
         self.restart(self.server)
         self.assertEqual(self.server.warnings, ())
@@ -111,7 +120,7 @@ class ByHandTests(DeploymentTestCase):
         self.assertEqual(self.server.warnings, ())
 
     def test_lostRaftDataOfEarlierRelease(self):
-        """Without a record, other files show that the server has had data."""
+        """A server that has lost its Raft data warns of that even without the file C{protection}."""
         shutil.rmtree(self.server.data / "raft")
         (self.server.data / "protection").unlink()
         self.restart(self.server)
@@ -162,7 +171,10 @@ class GroupTests(DeploymentTestCase):
         self.assertEqual(len(self.client.do("GET", "status/peers")), 3)
 
     def test_othersGoneForGood(self):
-        """A server with C{bootstrap} that has lost its data founds a cluster after the step that its warning names."""
+        """
+        A server with C{bootstrap} that has lost its Raft data becomes the leader of a new cluster once its file
+        C{protection} is deleted.
+        """
         self.edit(self.server, "agent", "bootstrap_expect = 3", "bootstrap = true")
         shutil.rmtree(self.server.data / "raft")
         (self.server.data / "protection").unlink()
@@ -181,7 +193,10 @@ class GroupTests(DeploymentTestCase):
 
     @slow
     def test_restored(self):
-        """A restore ends that warning at each server. A snapshot of the new, empty cluster does not."""
+        """
+        After all servers have lost their Raft data, restoring an earlier backup ends their warnings. Restoring a
+        snapshot of the new cluster does not.
+        """
         self.deployment.start()
         self.client.do("PUT", "kv/a", token=self.root)
         backup = self.server.call("GET", "snapshot", token=self.root).body
@@ -198,7 +213,10 @@ class SecuredTests(DeploymentTestCase):
 
     @slow
     def test_eachSign(self):
-        """Any one other file shows that a directory was secured, also without the record, which 0.3.0 lacks."""
+        """
+        An agent without C{secure/agent.json} refuses to start if any one other file of a secured agent remains, and
+        names that file.
+        """
         first = self.cluster["server1"]
         (first.inputs / "config/secure.hcl").unlink()
         (first.data / "secure/agent.json").unlink()
@@ -211,7 +229,10 @@ class SecuredTests(DeploymentTestCase):
             self.assertRefuses(first, f"(see {name}), but secure/agent.json is missing")
 
     def test_onlyRaftData(self):
-        """A server's own record in its log or snapshots is a sign too. A restore into a new directory works."""
+        """
+        A server refuses to start without C{secure} if its Raft data shows that it was secured. Its snapshot can still
+        be restored into a new data directory.
+        """
         self.deployment.start()
         self.server.do("GET", "kv/late", token=self.root)
         snapshot = self.server.call("GET", "snapshot", token=self.root).body
@@ -228,7 +249,9 @@ class SecuredTests(DeploymentTestCase):
         self.server.do("GET", "kv/late")
 
     def test_ownFilesWithSuchNames(self):
-        """An operator who has set up ACLs by hand may keep a token in C{management.token}."""
+        """
+        An agent with manually configured ACLs starts although its data directory has a file named C{management.token}.
+        """
         shutil.rmtree(self.client.data)
         self.client.data.mkdir()
         (self.client.data / "management.token").write_text(self.root)
@@ -237,7 +260,10 @@ class SecuredTests(DeploymentTestCase):
         self.assertIsNone(self.client.failure)
 
     def test_fileWithAnotherKey(self):
-        """The file of an agent with the same name and ID is refused, if it has another key."""
+        """
+        An agent refuses to start with another agent's C{secure/agent.json}, even if the name and ID in it were changed
+        to its own.
+        """
         path, other = self.client.data / "secure/agent.json", self.cluster["dc2-client2"]
         own_id, other_id = ((agent.data / "node-id").read_text() for agent in (self.client, other))
         text = (other.data / "secure/agent.json").read_text()
@@ -245,7 +271,7 @@ class SecuredTests(DeploymentTestCase):
         self.assertRefuses(self.client, "are from different agents")
 
     def test_lostRaftDataOfEarlierRelease(self):
-        """Without a record, the agent's file shows that the server has had data."""
+        """A secured server that has lost its Raft data warns of that even without the file C{protection}."""
         shutil.rmtree(self.server.data / "raft")
         (self.server.data / "protection").unlink()
         self.restart(self.server)
@@ -265,7 +291,10 @@ class SecuredTests(DeploymentTestCase):
         self.assertLogged("The invitation is not used, since this agent is admitted already")
 
     def test_foreignInvitations(self):
-        """An invitation with an unknown root is named, for a new datacenter too."""
+        """
+        An admitted server or client warns with C{foreign-invitation} if its invitation has the fingerprint of an
+        unknown root.
+        """
         for agent in (self.server, self.client):
             path = agent.inputs / "invitation"
             path.write_text(replace(parse_invitation(path.read_text()), fingerprint="0" * 64).line())

@@ -61,7 +61,10 @@ class ProtectionTests(ConfigurationTestCase):
             self.assertEqual(self.warnings_at_start(hcl), codes)
 
     def test_lostRaftData(self):
-        """Only a server that was in a group, and has neither a log nor a snapshot, must not bootstrap."""
+        """
+        Raft data counts as lost if a server had some and now has neither a log nor a snapshot. Such a server may
+        bootstrap only if it was alone before.
+        """
         server = self.load("-server", "-bootstrap")
         for configuration, raft, last, snapshots, is_lost, bootstraps in (
             (server, IN_GROUP, 0, [], True, False),
@@ -86,7 +89,10 @@ class ProtectionTests(ConfigurationTestCase):
         self.assertFalse(EarlierStarts(server, self.stores, None).restrict(server).bootstrap)
 
     def test_earlierRelease(self):
-        """Without a record, other files show that a server has run here."""
+        """
+        Without a protection record, Raft data counts as lost if there is C{server_metadata.json}, or a secured server's
+        stored copy while it is not founding a cluster.
+        """
         server = replace(self.load("-server"), data_dir=self.directory())
         for copy, founding, is_lost in ((1, None, True), (1, 1, False), (None, None, False)):
             secured = SimpleNamespace(server_copy=copy, founding=founding)
@@ -123,7 +129,7 @@ class ProtectionTests(ConfigurationTestCase):
             self.assertEqual(set(implied), {denies})
 
     def test_lostKey(self):
-        """A pool that had a key must keep it."""
+        """An agent that had a key for LAN gossip and starts without one warns with C{WEAKER_GOSSIP}."""
         self.files[PROTECTION_FILE] = encode(ProtectionRecord(settings=("a key for LAN gossip (encrypt)",)))
         self.assertEqual(self.warnings_at_start(""), (WEAKER_GOSSIP,))
 
@@ -133,7 +139,10 @@ class ProtectionTests(ConfigurationTestCase):
         self.assertIs(EarlierStarts(server, self.stores, None).restrict(server), server)
 
     def test_securedRaftData(self):
-        """Only an open server without a record is refused, if its own Raft data says that it was secured."""
+        """
+        A server without C{secure} and without a protection record is refused if its Raft log has its own record as a
+        secured server. If any of these conditions is missing, it is accepted.
+        """
         directory = Path(self.directory()).absolute()
         server = replace(self.load("-server"), data_dir=str(directory), node_id="own")
         (log := directory / "raft" / "folder" / "log").parent.mkdir(parents=True)
@@ -152,7 +161,10 @@ class ProtectionTests(ConfigurationTestCase):
         refuse_secured_raft_data(server)
 
     def test_lostAgentFile(self):
-        """Another file of a secured agent without its own stops the start. So does an empty invitation of a new one."""
+        """
+        The configuration is refused if a secured agent's listeners file exists without its agent file, or if a new
+        agent has an empty C{invitation_file}.
+        """
         for files, hcl, cause in (
             ({LISTENERS_FILE}, "", "is missing"),
             (set(), 'invitation_file = ""', "is empty"),
@@ -172,6 +184,6 @@ class ProtectionTests(ConfigurationTestCase):
         self.load("-server", "-secure", hcl='addresses { http = "ssl:8501" }')
 
     def test_systemAuthorities(self):
-        """A section without CAs of its own has replaced none."""
+        """A TLS section that has no CAs of its own gives no warning about a new authority."""
         self.patch(comparison, "trusted_authorities", lambda configuration: {"tls.https": ()})
         self.assertEqual(self.warnings_at_start(""), ())

@@ -139,7 +139,10 @@ class ReactorThreadTests(SynchronousTestCase):
         self.assertEqual(found - self.written - OF_THE_START, set())
 
     def test_snapshots(self):
-        """Snapshots are taken, scheduled, saved, restored through a client agent, and received by the followers."""
+        """
+        Taking, saving and restoring snapshots changes no file in the reactor's thread. With slow file threads, the
+        queued data stays below twice C{QUEUED_BYTES_MAX}.
+        """
         own = self.deploy(Kind(INVITATION, THREE))
         for number in range(8):
             own.client.do("PUT", f"kv/large/{number}", Random(number).randbytes(400_000), own.root)
@@ -165,7 +168,10 @@ class ReactorThreadTests(SynchronousTestCase):
         self.assertOnlyThreadsWrote()
 
     def test_localFiles(self):
-        """Checks, maintenance mode, gossip keys, certificates and the audit log."""
+        """
+        Changes of services, checks, maintenance mode and gossip keys, and the audit log, write no file in the reactor's
+        thread.
+        """
         own = self.deploy(Kind(AUTO_ENCRYPT, ALONE))
         for agent in (own.server, own.client):
             self.configure(agent, "audit", _AUDIT)
@@ -185,7 +191,7 @@ class ReactorThreadTests(SynchronousTestCase):
         self.assertOnlyThreadsWrote()
 
     def test_script(self):
-        """The script of C{exec} is written and deleted."""
+        """The script file of a remote C{exec} is written and deleted outside the reactor's thread."""
         scripts = []
 
         def start(words, output):

@@ -315,7 +315,10 @@ class AdviceTests(CommonAdvice, FaultTestCase):
             self.cluster.advance(30)
 
     def test_membersOfWAN(self):
-        """C{members -wan} blames the token only if that may be the cause."""
+        """
+        When C{members -wan} finds no members, it blames a client agent or the disabled WAN port if it can, and mentions
+        the token only for a request without one.
+        """
         self.start(1)
         for agent, token, text in (
             (self.client, ROOT, "This is a client agent"),
@@ -343,7 +346,10 @@ class SecuredAdviceTests(CommonAdvice, SecuredFaultTestCase):
         self.assertEqual([one.name for one in known if self.cluster.leader(one.name) is None], [])
 
     def test_stoppedWithoutLeader(self):
-        """A member without a record is not missed, also if it has failed while there was no leader."""
+        """
+        The finding about a failed member that was never admitted again ends once the leader's duty for unadmitted
+        members starts again.
+        """
         unadmitted_member(self)
         duties = self.leader.agent.server.duties
         [duty] = [duty for duty in duties if isinstance(duty, UnadmittedMembers)]
@@ -367,7 +373,10 @@ class SecuredAdviceTests(CommonAdvice, SecuredFaultTestCase):
         self.invite_again()
 
     def test_wrongClock(self):
-        """A refused certificate is not repaired with files, which a secured agent refuses."""
+        """
+        For a secured agent whose clock is 40 days ahead, the advice for C{tls-refused} points to its clock. The finding
+        ends when the clock is corrected.
+        """
         self.start(1)
         self.client.kill()
         self.client.wall_offset = 40 * 86400
@@ -377,7 +386,10 @@ class SecuredAdviceTests(CommonAdvice, SecuredFaultTestCase):
         self.until_found(self.leader, None)
 
     def test_deletedOwnToken(self):
-        """Only the token of its invitation renews an agent's certificate."""
+        """
+        If a secured agent's own token is deleted, the doctor advises C{remove-agent}. After that and a new invitation,
+        the agent stays healthy through a rotation of the authority.
+        """
         self.start(1)
         own = self.do(self.leader, "GET", "acl/token/self", token=self.client.agent.secured.credentials.agent_token)
         self.do(self.leader, "DELETE", f"acl/token/{own['AccessorID']}")

@@ -50,7 +50,10 @@ class CauseTests(FaultTestCase):
         self.until_found(self.client, None)
 
     def test_blockedAtOneMachine(self):
-        """Several links of one agent are one finding. It ends without the next probe of gossip."""
+        """
+        Blocked UDP from one server to two clients is one finding that names the server. The finding ends right after
+        the repair, without another gossip probe.
+        """
         self.start(1, 2)
         for client in self.cluster.clients:
             self.cluster.wire.block("server1", client.name, "UDP", 8301)
@@ -62,6 +65,7 @@ class CauseTests(FaultTestCase):
         self.assertEqual(self.findings(self.leader), [])
 
     def test_disks(self):
+        """A follower's hanging or slow disk is one finding that names the follower, and ends when the disk recovers."""
         self.start()
         disk = self.followers[0].disk
         usual = disk.sync_seconds
@@ -73,7 +77,9 @@ class CauseTests(FaultTestCase):
             self.until_found(self.client, None)
 
     def test_verySlowDisks(self):
-        """The disks are also named when one sync has just ended, and the next one has begun."""
+        """
+        While each disk sync takes twelve seconds, every diagnosis reports C{hanging-disk}, also between two syncs.
+        """
         self.start()
         for server in self.cluster.servers:
             server.disk.sync_seconds = lambda: 12
@@ -83,6 +89,10 @@ class CauseTests(FaultTestCase):
             self.cluster.advance(2.3)
 
     def test_blockedAmongServers(self):
+        """
+        If the RPC port is blocked among all servers, the one finding is C{lost-quorum}, and its cause names the blocked
+        port.
+        """
         self.start()
         leader, followers = self.leader, self.followers
         for one, other in permutations(self.cluster.servers, 2):
@@ -95,7 +105,10 @@ class CauseTests(FaultTestCase):
         self.assertRegex(finding["Cause"], f"the RPC port is blocked: .*{followers[0].address}:8300")
 
     def test_newAddress(self):
-        """Gossip accepts it only when the old one has been dead for a while. Until then, the agent is not healthy."""
+        """
+        A client that restarts at a new address is reported as a failed node, by itself and by the leader, until gossip
+        accepts the address.
+        """
         self.start(1)
         self.client.kill()
         self.client.start("10.0.1.77")
@@ -105,6 +118,10 @@ class CauseTests(FaultTestCase):
         self.assertEqual(self.findings(self.client), [])
 
     def test_serverCertificate(self):
+        """
+        A follower with an expired certificate is one finding that names the expiry, not a firewall. A valid certificate
+        ends it.
+        """
         self.start()
         faulty = self.followers[0]
         self.restart_with(faulty, expired())
@@ -116,7 +133,10 @@ class CauseTests(FaultTestCase):
         self.until_found(self.client, None)
 
     def test_clientCertificate(self):
-        """The servers refuse it after the client's side of the handshake has succeeded."""
+        """
+        A client whose certificate is from another CA or has expired reports that as its one finding, without blaming a
+        firewall.
+        """
         self.start(1, acl={})
         for pair, problem in ((STRANGER, "tls-refused"), (expired(), "expiring-certificate")):
             self.restart_with(self.client, pair)
@@ -133,21 +153,29 @@ class GroupingTests(SynchronousTestCase):
         return [(one.problem, *[other.problem for other in one.consequences]) for one in group_by_cause(findings)]
 
     def test_chain(self):
-        """Consequences of consequences are listed last. What nothing explains stays, after those with a place."""
+        """
+        A cause lists its direct consequence, and then that finding's consequence. A finding without a cause stays
+        separate, after the one that names a node.
+        """
         found = finding("last", needs="b"), finding("alone", needs="z"), finding("middle", "b", "a")
         self.assertEqual(
             self.groups(*found, finding("cause", "a", nodes=("s1",))), [("cause", "middle", "last"), ("alone",)]
         )
 
     def test_cycle(self):
+        """Findings that are each other's causes are grouped under the first of those causes, and none is lost."""
         found = finding("last", needs="a"), finding("one", "a", "a"), finding("other", "a", "a")
         self.assertEqual(self.groups(*found), [("one", "last", "other")])
 
     def test_twoCauses(self):
+        """A finding with two causes is listed only under the first."""
         found = finding("one", "a"), finding("other", "b"), finding("both", needs="ab")
         self.assertEqual(self.groups(*found), [("one", "both"), ("other",)])
 
     def test_inherited(self):
+        """
+        A cause takes the higher severity and the start time of its consequence, and the consequence loses its advice.
+        """
         consequence = finding("b", needs="a", severity=CRITICAL, since=pack_time(5), action="Wait.")
         (cause,) = group_by_cause([finding("a", "a"), consequence])
         self.assertEqual((cause.severity, cause.since, cause.consequences[0].action), (CRITICAL, pack_time(5), ""))
@@ -155,7 +183,10 @@ class GroupingTests(SynchronousTestCase):
 
 class StartTimeTests(SynchronousTestCase):
     def test_firstSeen(self):
-        """The time stays while the finding does, and starts anew after its end, or after a long gap."""
+        """
+        A finding keeps the time at which it was first seen, even if it is absent for one second. After a longer
+        absence, or a long time without a diagnosis, it gets a new time.
+        """
         times, later = StartTimes(), 40 + UNSEEN_SECONDS
         for now, first in ((0, 0), (10, 0), (11, None), (12, 0), (20, None), (30, 30), (later, later)):
             diagnosis = Diagnosis(time=pack_time(int(now) * SECOND), findings=() if first is None else (finding("a"),))
@@ -191,6 +222,10 @@ class StartTimeTests(SynchronousTestCase):
 
 class ScreenTests(SynchronousTestCase):
     def test_manyFindings(self):
+        """
+        With 200 findings, the doctor prints at most 40 lines and says how many findings and consequences it has left
+        out. C{-detailed} prints all.
+        """
         consequences = [{"Title": f"Effect {number}", "Cause": f"Long effect {number}."} for number in range(50)]
         findings = [
             {"Title": f"Title {number}", "Cause": "cause " * 30, "Action": "act " * 30, "Consequences": consequences}

@@ -39,7 +39,10 @@ class AuthorityTests(SynchronousTestCase):
     old, new = certificate("old", "old", 2010), certificate("new", "new", 2040)
 
     def test_issuers(self) -> None:
-        """The issuers of the agent's certificate count, whichever others are trusted."""
+        """
+        C{authorities_in_use} returns the issuers in the chain of the agent's certificate, and no other trusted
+        authority.
+        """
         middle = certificate("middle", "old", 2020)
         chain = [certificate("agent", "middle", 2030), middle]
         self.assertEqual(authorities_in_use(chain, [self.new, self.old]), [middle, self.old])
@@ -59,17 +62,17 @@ class AuthorityTests(SynchronousTestCase):
             self.assertEqual(found, [self.new])
 
     def test_unreadableIssuer(self) -> None:
-        """The end of an issuer with such a name is still watched."""
+        """An issuer whose name only OpenSSL can read is still returned as an authority in use."""
         own = self.trusted_with(b"\x14\x03\xf6ld")[1:]
         self.assertTrue(authorities_in_use(own, own) == own)
 
     def test_renewed(self) -> None:
-        """Of two with the same name, the one that ends later counts."""
+        """Of two trusted authorities with the same name, only the one that expires later is in use."""
         renewed = certificate("old", "old", 2030)
         self.assertEqual(authorities_in_use([certificate("agent", "old", 2030)], [renewed, self.old]), [renewed])
 
     def test_noCertificate(self) -> None:
-        """An agent without a certificate depends at least on the authority that ends last."""
+        """For an agent without a certificate, the authority in use is the trusted one that expires last."""
         self.assertEqual(authorities_in_use([], [self.new, self.old]), [self.new])
         self.assertEqual(authorities_in_use([], []), [])
 
@@ -87,7 +90,10 @@ class AuthorityTests(SynchronousTestCase):
             self.assertEqual(found, [lifetime("HTTPS certificate", chain[0]), *expected])
 
     def test_mesh(self) -> None:
-        """An intermediate certificate of the mesh counts only if it signs."""
+        """
+        The doctor watches the active root of the service mesh, and an intermediate certificate only if that is the
+        signing one.
+        """
         middle = authority("middle", CA, ca=True)[0]
         root = root_record(certificate_pem(CA[0]).decode(), "consul", "cluster")
         root = replace(root, active=True, intermediate_certs=(certificate_pem(middle).decode(),))

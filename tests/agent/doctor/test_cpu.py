@@ -31,7 +31,10 @@ class ShortageTests(SynchronousTestCase):
         return [finding["Problem"] for finding in self.findings]
 
     def test_named(self):
-        """The first diagnosis names the CPU and the limits. The finding ends with its cause."""
+        """
+        If a server's timers run late, the first diagnosis reports C{lack-of-cpu} with its CPU and memory limits. The
+        finding ends when the timers are on time again.
+        """
         throttling = self.throttle()
         self.assertEqual(self.problems(), ["lack-of-cpu"])
         self.assertRegex(self.findings[0]["Cause"], "^server1 .* limit of 0.1 CPUs. Its memory limit is")
@@ -39,7 +42,10 @@ class ShortageTests(SynchronousTestCase):
         self.assertEqual(self.problems(), [])
 
     def test_disk(self):
-        """A disk is slow only if the waits for the CPU do not explain its times."""
+        """
+        At a server that lacks CPU time, disk syncs of 0.15 seconds are not reported as a slow disk, but syncs of 0.9
+        seconds are.
+        """
         self.throttle()
         for seconds, expected in ((0.15, ["lack-of-cpu"]), (0.9, ["lack-of-cpu", "slow-disk"])):
             self.server.disk.sync_seconds = lambda seconds=seconds: seconds

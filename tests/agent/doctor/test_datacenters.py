@@ -30,7 +30,10 @@ class LinkTests(FaultTestCase):
 
     @slow
     def test_links(self):
-        """A secondary replicates, loses its token, and fails. A client agent is asked."""
+        """
+        C{txconsul/datacenters} shows a secondary's replication as working, as failing once its token is invalid, and as
+        unknown once it is unreachable. The route needs a token, and the doctor reports the failure.
+        """
         self.start(1, 1, ("dc1", "dc2"))
         secondary = self.cluster["dc2-server1"]
         self.assertEqual(self.states("?dc=dc2"), [("dc2", "ok", "ok"), ("dc1", "ok", "none")])
@@ -56,7 +59,10 @@ class LinkTests(FaultTestCase):
 
 class StateTests(SynchronousTestCase):
     def test_jobs(self):
-        """The errors of config entries may have names, and stay in their datacenter."""
+        """
+        The state of replication follows the state of its job, without quoting the job's error, which may have names. A
+        failing replication source is described as paused.
+        """
         for state, expected in ((OK, "ok"), (RETRYING, "unknown"), (FAILING, "failing")):
             job = JobStatus(name="replication", subject="config entries", state=state, last_error="hush")
             result = replication_of_jobs([job], "dc1")
@@ -65,6 +71,10 @@ class StateTests(SynchronousTestCase):
         self.assertIn("paused", replication_of_jobs([paused], "dc1").error)
 
     def test_acls(self):
+        """
+        ACL replication is C{ok} if its last success is newer than its last error, C{failing} if it is older, and
+        C{unknown} without either.
+        """
         early, late = pack_time(10**9), pack_time(2 * 10**9)
         for status, expected in (
             (ACLReplicationStatus(), "unknown"),
@@ -85,13 +95,18 @@ class SharedNameTests(SynchronousTestCase):
         return [cluster.servers for cluster in self.successResultOf(datacenters.same_named())]
 
     def test_twoGroups(self):
-        """Each group is a cluster. Servers without a group's ID or with invalid tags belong to none."""
+        """
+        Servers of one datacenter name with different Raft group IDs are reported as separate clusters. Servers without
+        an ID or with invalid tags are left out.
+        """
         groups = {"a": "1", "b": "1", "c": "2", "d": ""}
         invalid = server_member("e", "dc2", port="invalid", build=f"1.21.4:{GROUP_MARK}3")
         self.assertEqual(self.find(groups, groups, invalid), [("a", "b"), ("c",)])
 
     def test_olderServer(self):
-        """A server that announces no ID is no reason to call any server."""
+        """
+        One announced group ID beside a server without an ID is not reported as two clusters, and no server is called.
+        """
         self.assertEqual(self.find({"a": "1", "b": ""}, {}), [])
 
     def test_rebuilt(self):

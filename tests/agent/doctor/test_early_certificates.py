@@ -45,7 +45,10 @@ class FileTests(FaultTestCase):
 
     @slow
     def test_all_clocks(self):
-        """The servers report their own certificates, and those of client agents."""
+        """
+        If all clocks are two days behind, the leader reports C{early-certificate} for the server and for the client
+        agent.
+        """
         self.start(1, acl={})
         for agent in self.cluster.agents.values():
             agent.wall_offset -= 2 * DAY

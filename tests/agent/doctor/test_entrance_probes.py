@@ -28,7 +28,10 @@ def context_with(authorizer):
 
 class TokenTests(SynchronousTestCase):
     def test_dnsToken(self):
-        """Only a DNS token of its own fails for its rules, if these are known and allow neither nodes nor queries."""
+        """
+        The DNS probe fails only for a separate DNS token whose rules are known and allow reading neither nodes nor
+        prepared queries.
+        """
         for dns_token, authorizer, count in (
             ("dns", reader("service"), 1),
             ("default", reader("service"), 0),

@@ -55,6 +55,10 @@ class EntranceTests(MeshTestCase):
         return self.ask("PUT", "acl/token", {"Policies": [{"Name": "operator"}]}).json()["SecretID"]
 
     def test_mistakesOfCallers(self):
+        """
+        Requests that keep failing through the caller's own mistakes, such as unknown tokens, paths or datacenters,
+        cause no finding.
+        """
         self.start(acl=ACL, **DNS_PORT)
 
         def make_mistakes(second):
@@ -69,7 +73,10 @@ class EntranceTests(MeshTestCase):
         self.assertEqual(self.findings(self.client), [])
 
     def test_unknownCause(self):
-        """The error has no secret, and only a token that reads the catalog gets it. The finding ends with the fault."""
+        """
+        Requests that keep failing for an unknown reason are a finding until they succeed again. The finding quotes the
+        error without secrets, and hides it from a token with only C{operator:read}.
+        """
         self.start(acl=ACL)
 
         def fail(*arguments):
@@ -89,7 +96,10 @@ class EntranceTests(MeshTestCase):
         self.assertFound(self.client, "^RPC calls fail at server1")
 
     def test_ownTokens(self):
-        """A probe finds them at the agent itself. The servers know of them when requests fail."""
+        """
+        An agent's invalid DNS or default token is reported at that agent at once, and at the server after requests have
+        failed. A DNS token that may read no node is reported too.
+        """
         self.start(acl=ACL, **DNS_PORT)
         for kind, what, send in (
             ("dns", "DNS lookups", lambda _: look_up(self.client, "consul.service.consul")),
@@ -110,7 +120,10 @@ class EntranceTests(MeshTestCase):
         self.assertFound(self.client, "it may read no node")
 
     def test_hiddenInstances(self):
-        """DNS says that a name does not exist, since the token may not read it. An unknown name is no finding."""
+        """
+        DNS lookups for an existing service that the DNS token may not read are a finding. Lookups for a service that
+        does not exist are not.
+        """
         self.start(acl=ACL, **DNS_PORT)
         self.ask("PUT", "acl/policy", {"Name": "nodes", "Rules": 'node_prefix "" { policy = "read" }'})
         limited = self.ask("PUT", "acl/token", {"Policies": [{"Name": "nodes"}]}).json()["SecretID"]
@@ -139,7 +152,10 @@ class EntranceTests(MeshTestCase):
         self.assertFound(self.client, '^RPC calls fail at server1.* the token of a prepared query for "web" does not')
 
     def test_settings(self):
-        """A blocked endpoint, a size above the default limit and a name of another domain are the caller's mistake."""
+        """
+        Requests that keep failing because of C{allow_write_http_from}, a changed DNS domain or a lowered size limit are
+        findings. A blocked endpoint, a size above the default limit and a foreign domain are not.
+        """
         http = {"block_endpoints": ["/v1/catalog"], "allow_write_http_from": ["192.0.2.0/24"]}
         self.start(domain="consol", http_config=http, limits={"kv_max_value_size": 1000}, **DNS_PORT)
         for send, problem, pattern in (
@@ -158,6 +174,7 @@ class EntranceTests(MeshTestCase):
             self.cluster.advance(14)
 
     def test_noPortForSidecar(self):
+        """Registrations that keep failing because the range of sidecar ports is used up are a finding."""
         self.start(ports={"sidecar_min_port": 21000, "sidecar_max_port": 21000})
         service = {"Port": 80, "Connect": {"SidecarService": {}}}
         self.ask("PUT", "agent/service/register", service | {"Name": "web"})
@@ -165,6 +182,11 @@ class EntranceTests(MeshTestCase):
         self.assertFound(self.client, "^HTTP requests fail at client1.* none left in the configured range")
 
     def test_checkWithoutProgram(self):
+        """
+        A script check whose program cannot start is a finding until the check is deregistered. The agent's own
+        diagnosis has the error.
+        """
+
         def refuse(arguments, output):
             raise CannotStartProgram("fork/exec /bin/probe: permission denied")
 
@@ -179,6 +201,10 @@ class EntranceTests(MeshTestCase):
         self.assertEqual(self.findings(self.server), [])
 
     def test_shortTimes(self):
+        """
+        Sessions with a TTL of 15 seconds that a raised C{session_ttl_min} refuses are a finding, and those with 5
+        seconds are not. Blocking queries that a short C{write_timeout} ends are a finding too.
+        """
         self.start(session_ttl_min="1m", http_config={"write_timeout": "1s"})
         self.repeat(lambda _: self.ask("PUT", "session/create", {"TTL": "5s"}, status=500))
         self.assertEqual(self.findings(self.server), [])
@@ -205,7 +231,10 @@ class EntranceTests(MeshTestCase):
         self.assertFound(self.server, "^DNS queries to the recursors fail at client1")
 
     def test_noisyClient(self):
-        """A config entry that slows it is no finding. One that refuses most of a few requests is."""
+        """
+        A C{rate-limit} entry that slows a flood of writes is no finding. An entry that refuses most of two writes a
+        second is a finding.
+        """
         self.start()
 
         def write(count):
@@ -220,6 +249,7 @@ class EntranceTests(MeshTestCase):
         self.assertFound(self.server, "^The config entry rate-limit/global has refused", RATE_LIMITED)
 
     def test_connections(self):
+        """Connections that keep being refused by C{http_max_conns_per_client} are a finding."""
         self.start(limits={"http_max_conns_per_client": 2})
         for _ in range(2):
             self.cluster.client.connect(f"tcp:{self.client.address}:8500", Factory.forProtocol(Protocol))
@@ -249,6 +279,10 @@ class EntranceTests(MeshTestCase):
         self.assertFound(self.server, "lacks acl:read", token=self.operator_token())
 
     def test_upstreamWithoutGateway(self):
+        """
+        An upstream that needs a mesh gateway in a datacenter without one is a finding, until a gateway is registered
+        there.
+        """
         self.start(("dc1", "dc2"), primary_datacenter="dc1", ports={"grpc": 8502})
         upstream = {"DestinationName": "db", "Datacenter": "dc2", "LocalBindPort": 1, "MeshGateway": {"Mode": "remote"}}
         sidecar = {"Proxy": {"Upstreams": [upstream]}}
@@ -263,7 +297,10 @@ class EntranceTests(MeshTestCase):
         self.assertEqual(self.findings(self.server), [])
 
     def test_registeredWithoutGateway(self):
-        """A sidecar counts before its Envoy starts, until it needs no gateway or is deregistered."""
+        """
+        A sidecar's missing mesh gateway is reported even before its Envoy starts, until the sidecar needs no gateway or
+        is deregistered.
+        """
         self.start(("dc1", "dc2"), primary_datacenter="dc1", ports={"grpc": 8502})
         sidecar = {"Proxy": {"Upstreams": [{"DestinationName": "db", "Datacenter": "dc2", "LocalBindPort": 1}]}}
         self.ask("PUT", "agent/service/register", {"Name": "web", "Port": 80, "Connect": {"SidecarService": sidecar}})
@@ -297,7 +334,10 @@ class EntranceTests(MeshTestCase):
         self.assertEqual(self.findings(self.client), [])
 
     def test_upstreamOutsideOfMesh(self):
-        """A service that does not run is no finding, nor is one empty subset beside another."""
+        """
+        An upstream is a finding if its service has no sidecar, its subset is empty, or its datacenter is unknown. A
+        service that does not run, or an empty subset with a working failover, is not.
+        """
         self.start(ports={"grpc": 8502})
         sidecar = {"Proxy": {"Upstreams": [{"DestinationName": "db", "LocalBindPort": 1}]}}
         self.ask("PUT", "agent/service/register", {"Name": "web", "Port": 80, "Connect": {"SidecarService": sidecar}})
@@ -323,6 +363,10 @@ class EntranceTests(MeshTestCase):
                 self.assertEqual(self.findings(self.client), [])
 
     def test_closedListener(self):
+        """
+        A proxy's listener that stays closed because of an invalid C{bind_port} is a finding while its Envoy is
+        connected.
+        """
         self.start()
         self.sidecar(bind_port="none")
         self.connect()
@@ -390,7 +434,9 @@ class EntranceTests(MeshTestCase):
         self.assertFound(self.client, "web-sidecar-proxy: the jwt-provider login cannot be used")
 
     def test_signing(self):
-        """Requests of users fail, although the probe gets its certificate."""
+        """
+        Certificate requests that keep failing are a finding with their error, even though the signing probe succeeds.
+        """
         self.start()
 
         async def fail(*arguments):
@@ -401,7 +447,7 @@ class EntranceTests(MeshTestCase):
         self.assertFound(self.server, "^Requests for certificates fail at server1.* the role forbids this name")
 
     def test_queryWithItsOwnToken(self):
-        """A DNS query by gRPC may have a token. A wrong one is the caller's mistake."""
+        """DNS queries that fail because they bring their own invalid token cause no finding."""
         self.start(acl=ACL, **DNS_PORT)
         dns = self.server.agent.listeners.dns.with_token(UNKNOWN)
         self.repeat(

@@ -39,7 +39,10 @@ class JobTests(SynchronousTestCase):
     """The problems that follow from an agent's failing jobs."""
 
     def test_codes(self):
-        """Only a job that writes to the disk shows a full or hanging one. A refused coordinate is no own problem."""
+        """
+        A failing job is reported as a full or hanging disk only if it writes to the disk. A coordinate update that ACLs
+        refuse gives no problem, and other failures give C{FAILING_JOB}.
+        """
         disk = SimpleNamespace(latest=None, seconds_waiting=float)
         for name, fields, codes in (
             ("stored_data", {"overdue": True}, [HANGING_DISK]),
@@ -64,7 +67,10 @@ class NameTests(SynchronousTestCase):
     """Names of nodes and services need a permission. Those of servers do not."""
 
     def test_groups(self):
-        """A service is named only with its node, and both only up to a limit."""
+        """
+        A group of problems names only servers and readable nodes, and only readable services on those nodes, at most
+        C{GROUP_NAMES_MAX} of each. All five nodes are counted.
+        """
         self.patch(problem_groups, "GROUP_NAMES_MAX", 3)
         groups = ProblemGroups(permitted("node_prefix:read:n service_prefix:read:s"))
         for node, services in (
@@ -132,7 +138,7 @@ class ReportTests(SynchronousTestCase):
         self.assertEqual(([one.node for one in report.failed_clients], report.failed_client_count), (["b"], 2))
 
     def test_jobs(self):
-        """The subject and the error of a job need the permission for its area."""
+        """A job's error is shown only to a token with all permissions that the job's area needs."""
         for job, needed in (
             (JobStatus(area=PEERS, subject="peer"), "peering:read"),
             (JobStatus(area=PEERS), ""),
@@ -196,7 +202,10 @@ class TokenTests(EndpointTestCase):
         self.assertEqual(self.outcome(examiner.diagnose("", "boss")), limited)
 
     def test_unknownToken(self):
-        """A token that no server has checked counts only if C{down_policy} lets it read as an operator."""
+        """
+        A token that no server has checked is used only if it allows everything by default, as with C{down_policy =
+        "allow"}. A checked token is always used.
+        """
         for accessor, default, counts in (
             (UNKNOWN_ACCESSOR, False, False),
             (UNKNOWN_ACCESSOR, True, True),
@@ -208,7 +217,10 @@ class TokenTests(EndpointTestCase):
             )
 
     def test_promotion(self):
-        """The check needs to read as an operator, and ACLs, wherever the token can be checked."""
+        """
+        The promotion check is refused without C{operator:read} or C{acl:read}. If the token cannot be checked, the
+        check goes on, and here refuses because dc1 is the primary already.
+        """
         configuration = SimpleNamespace(datacenter="dc1", primary_datacenter="dc1")
         checker = PromotionChecker(configuration, Mock(), Mock(), self.server, jobs=list, validate_as_primary=None)
         checker._servers = list
@@ -221,7 +233,10 @@ class TokenTests(EndpointTestCase):
             self.assertRefused(cause, checker.check, PromotionCheckRequest())
 
     def test_refusals(self):
-        """A refusal of the token or a bug ends the search for a server. Only the former is reported as the token's."""
+        """
+        C{first_result} stops at a denied permission or an unexpected exception, but tries the next call after
+        L{NotCaughtUp}. Only the denied permission counts as an obstacle.
+        """
         for error, ends in ((PermissionDenied(), True), (ValueError(), True), (NotCaughtUp(), False)):
             result = first_result([partial(fail, error), partial(succeed, 1)], 1, self.served.clock)
             self.failureResultOf(result, type(error)) if ends else self.successResultOf(result)
