@@ -48,7 +48,10 @@ class StepComparisonTests(SynchronousTestCase):
             self.assertTrue(compare(GET, one, other) and compare(GET, other, one), (one, other))
 
     def test_options(self) -> None:
-        """Order and wording count only if the step says so."""
+        """
+        The order of a list, the wording of an error, spacing and the exact exit status are compared only if the step
+        sets C{ordered} or C{exact}.
+        """
         for option, one, other in (
             ("ordered", response([1, 2]), response([2, 1])),
             ("exact", response("a", 400), response("b", 400)),
@@ -59,12 +62,14 @@ class StepComparisonTests(SynchronousTestCase):
             self.assertTrue(compare({**GET, option: True}, one, other))
 
     def test_leftOut(self) -> None:
-        """An ignored or volatile value does not hide the others."""
+        """The comparison skips ignored and volatile values, and still reports a difference in another field."""
         want, got = response([{"A": 1, "B": VOLATILE, "C": 1}]), response([{"A": 2, "B": 2, "C": 2}])
         self.assertEqual(compare({**GET, "ignore": ["/body/*/A"]}, want, got), ["/body/0/C: want 1, got 2"])
 
     def test_placeholders(self) -> None:
-        """Only the values of this run are replaced."""
+        """
+        The ports, directory and modify indexes of a run are replaced by placeholders, and similar values are kept.
+        """
         replace = Placeholders("/run", {"s1.http": 40000, "s1.https": -1}).replace
         self.assertEqual(replace([40000, "/run/a:40000"]), ["<port s1.http>", "<dir>/a:<port s1.http>"])
         self.assertEqual(replace({"CreateIndex": 5, "ModifyIndex": 6})["ModifyIndex"], "<modified>")
@@ -79,7 +84,10 @@ class RecordingFileTests(SynchronousTestCase):
         self.folder, self.scenario = Path(self.mktemp()), Scenario("kv/a.yaml", {}, [GET])
 
     def test_steps(self) -> None:
-        """A recording has what two runs have in common, and fits only its number of steps."""
+        """
+        A value that differs between the two recorded runs is stored as volatile. Reading the recording for a scenario
+        with another number of steps is an error.
+        """
         write_recording(self.folder, self.scenario, [response([1, 2])], [response([3, 1])])
         self.assertEqual(read_recording(self.folder, self.scenario), [response([1, VOLATILE])])
         for count in (0, 2):
@@ -94,7 +102,7 @@ class RecordingFileTests(SynchronousTestCase):
             read_recording(self.folder, self.scenario)
 
     def test_defaultFolder(self) -> None:
-        """Nothing is recorded into the default folder."""
+        """C{--record} is refused unless C{TXCONSUL_RECORDINGS} names a folder."""
         self.patch(sys, "argv", ["", "--record", sys.executable, "--program", sys.executable])
         with patch.dict(os.environ, TXCONSUL_RECORDINGS=""), redirect_stderr(io.StringIO()) as printed:
             self.assertRaises(SystemExit, parse_arguments)
@@ -110,18 +118,23 @@ class ScenarioVerdictTests(SynchronousTestCase):
         return {int(line.split()[1]) for line in lines}
 
     def test_exceptions(self) -> None:
-        """An exception covers only its steps of its scenario."""
+        """
+        If all 30 steps of C{kv/paths.yaml} differ, only steps 21 and 22, which are listed as exceptions, do not fail.
+        """
         self.assertEqual(self.failing("kv/paths.yaml", response(1), response(2)), set(range(30)) - {21, 22})
 
     def test_fork(self) -> None:
-        """The fork's response is accepted for HashiCorp's in the named scenarios, but not the reverse."""
+        """
+        In C{health/cached.yaml}, C{X-Consul-KnownLeader: true} is accepted where C{false} was recorded. The reverse
+        fails, and so does that difference in another scenario.
+        """
         fork, original = (response(1, headers={"X-Consul-KnownLeader": value}) for value in ("true", "false"))
         self.assertFalse(self.failing("health/cached.yaml", original, fork))
         self.assertTrue(self.failing("health/cached.yaml", fork, original))
         self.assertTrue(self.failing("kv/a.yaml", original, fork))
 
     def test_caches(self) -> None:
-        """The headers of caches may differ only without caches."""
+        """A missing C{X-Cache} header is accepted only with C{without_caches}, and a different body fails even then."""
         hit = response(1, headers={"X-Cache": "HIT"})
         self.assertTrue(self.failing("kv/a.yaml", hit, response(1)))
         self.assertFalse(self.failing("kv/a.yaml", hit, response(1), without_caches=True))

@@ -39,7 +39,10 @@ class AgentsAuthorityTests(SynchronousTestCase):
         return authority.chain_problem([*map(read_certificate, chain)], {fingerprint(self.first_root)}, name, now)
 
     def test_names(self):
-        """A client agent's certificate has nothing of its node name, whatever that is."""
+        """
+        A server's certificate has its server and node names, localhost and its IP addresses. A client agent's does not
+        have its node name, even if that is a server's name.
+        """
         for role, name, hosts in (
             ("server", "one", [SERVER_NAME, f"one.{SERVER_NAME}", "localhost"]),
             ("client", SERVER_NAME, ["client.dc1.consul", "localhost"]),
@@ -50,11 +53,18 @@ class AgentsAuthorityTests(SynchronousTestCase):
             self.assertEqual([str(entry.value) for entry in names.value], [*hosts, "127.0.0.1", "::1", "10.0.0.1"])
 
     def test_otherNames(self):
+        """
+        A server's certificate is accepted for its own datacenter only, and a client agent's is not accepted as a
+        server's.
+        """
         self.assertEqual(self.problem(self.sign()), "")
         self.assertIn("not valid for", self.problem(self.sign("client", SERVER_NAME)))
         self.assertIn("not valid for", self.problem(self.sign(), name="server.dc2.consul"))
 
     def test_dates(self):
+        """
+        A certificate is accepted in the first and the last second of its lifetime, and refused one second outside it.
+        """
         certificate = self.sign()
         for now in (NOW - EARLY_SECONDS, NOW + CERTIFICATE_SECONDS):
             self.assertEqual(self.problem(certificate, now=now), "")
@@ -69,17 +79,21 @@ class AgentsAuthorityTests(SynchronousTestCase):
         self.assertIn("not from the expected CA", self.problem(self.sign(cluster=other), root, link))
 
     def test_forgedIssuer(self):
-        """The name of the real root is not enough."""
+        """A certificate that names the real root as its issuer, but is signed with another key, is refused."""
         forged = replace(self.cluster, private_key=self.key)
         self.assertIn("not from the expected CA", self.problem(self.sign(cluster=forged)))
 
     def test_agentCannotSign(self):
+        """A server certificate that a client agent has signed with its own certificate is refused."""
         own = self.sign("client")
         forged = replace(self.cluster, private_key=self.key, authority=replace(self.cluster.authority, roots=(own,)))
         self.assertIn("not from the expected CA", self.problem(self.sign(cluster=forged), own))
 
     def test_links(self):
-        """The first root verifies certificates until its own link is dropped."""
+        """
+        An agent that trusts only the first root accepts new certificates until C{LINKS_MAX} rotations have dropped the
+        cross-signed certificate that leads to that root.
+        """
         self.rotate(LINKS_MAX - 1)
         self.cluster = replace(self.cluster, authority=replace(self.cluster.authority, roots=self.roots()[-1:]))
         self.assertEqual(self.problem(self.sign()), "")
@@ -88,7 +102,7 @@ class AgentsAuthorityTests(SynchronousTestCase):
         self.assertIn("not from the expected CA", self.problem(self.sign()))
 
     def test_numberOfLinks(self):
-        """No link is dropped below the limit."""
+        """Each rotation of the root adds one cross-signed certificate, until there are C{LINKS_MAX} of them."""
         for count in range(len(self.cluster.authority.links), LINKS_MAX + 3):
             self.assertEqual(len(self.cluster.authority.links), min(count, LINKS_MAX))
             self.rotate(1)
@@ -97,7 +111,10 @@ class AgentsAuthorityTests(SynchronousTestCase):
         return self.cluster.authority.roots
 
     def test_ordinaryChain(self):
-        """OpenSSL accepts it under each trusted root. It has no link of a distrusted one."""
+        """
+        After two rotations, OpenSSL verifies an agent's chain under each of the trusted roots. If only the newest root
+        is trusted, the chain has no cross-signed certificates.
+        """
         self.rotate(2)
         leaf, *links = (
             crypto.X509.from_cryptography(read_certificate(pem))

@@ -131,7 +131,10 @@ class BindingTests(SynchronousTestCase):
         self.assertEqual((self.state.routes("web"), self.state.routes("raw")), (None, None))
 
     def test_routes(self) -> None:
-        """Routes are bound to listeners with the same protocol, and removed with their status."""
+        """
+        An HTTP and a TCP route are bound to the listeners of their protocol. Deleting a route removes it and its
+        service from the gateway.
+        """
         self.state.write(gateway(), http_route("r", "gw"), tcp_route("t", "gw/raw"))
         self.assertEqual((self.state.routes("web"), self.state.routes("raw")), (["r"], ["t"]))
         self.assertEqual(self.state.said("http-route", "r"), {"Accepted": "Accepted", "Bound gw/": "Bound"})
@@ -240,7 +243,7 @@ class BindingTests(SynchronousTestCase):
         self.assertEqual(self.state.routes("web"), ["r"])
 
     def test_times(self) -> None:
-        """An unchanged condition keeps its time."""
+        """If one condition of a gateway's status changes, it gets a new transition time, and the others keep theirs."""
         self.state.write(gateway())
         before = self.state.get("api-gateway", "gw")
         self.state.write(tcp_route("a", "gw"), tcp_route("b", "gw"))
@@ -266,7 +269,10 @@ class BindingTests(SynchronousTestCase):
         )
     )
     def test_history(self, steps: list[Any]) -> None:
-        """After any changes, the computed entries only depend on the current ones, and need one step."""
+        """
+        After any sequence of writes and deletions, the bound gateways and their services equal those computed afresh
+        from the final entries.
+        """
         state, late = State(), State()
         for step in steps:
             if isinstance(step, dict):

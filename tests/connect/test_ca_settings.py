@@ -64,6 +64,6 @@ class SettingsTests(SynchronousTestCase):
         ),
     )
     def test_anyValues(self, provider: str, given: dict[str, Any]) -> None:
-        """Any values raise only the declared exception."""
+        """Reading arbitrary values as CA settings raises no other error than L{BadCASettings}."""
         with contextlib.suppress(BadCASettings):
             settings_for(provider, given)

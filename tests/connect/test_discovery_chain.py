@@ -65,7 +65,9 @@ class ChainTests(SynchronousTestCase):
         self.assertEqual((headers.set, headers.add, headers.remove), ({"x": "b", "y": "a"}, {"w": "b"}, ("r", "s")))
 
     def test_outside(self) -> None:
-        """A service outside the mesh has its own name, and no gateway."""
+        """
+        A service with C{ExternalSNI} is an external target with that SNI, and ignores the default mesh gateway mode.
+        """
         chain = compiled(
             "ext",
             {"Kind": "proxy-defaults", "MeshGateway": {"Mode": "local"}},
@@ -76,7 +78,10 @@ class ChainTests(SynchronousTestCase):
         self.assertEqual(found.name, "ext.default.dc1.internal.t.consul")
 
     def test_overruled(self) -> None:
-        """Overrides are hashed as in Consul, unless they have no effect."""
+        """
+        Overriding a chain's gateway mode, protocol or timeout gives Consul's customization hash, or none if nothing
+        changes.
+        """
         for mode, protocol, seconds, hashed in (
             ("local", "http2", 7, "ff86fc37"),
             ("", "grpc", 0, "ef15b5b5"),
@@ -88,7 +93,7 @@ class ChainTests(SynchronousTestCase):
             self.assertEqual(compiled("web", setting=setting).customization_hash, hashed)
 
     def test_withoutHTTP(self) -> None:
-        """Without HTTP, there is neither routing nor splitting."""
+        """If the protocol is overridden to TCP, the chain skips the service's splitter and starts at its resolver."""
         splits = [{"Weight": 100, "Service": "b"}]
         entries = HTTP, {"Kind": "service-splitter", "Name": "a", "Splits": splits}
         chain = compiled("a", *entries, setting=HERE._replace(protocol="tcp"))
@@ -128,7 +133,10 @@ class AnyEntriesTests(SynchronousTestCase):
     @settings(max_examples=tries(40))
     @given(st.lists(ENTRIES.filter(_valid), max_size=8), st.sampled_from(("", "", "tcp", "grpc")))
     def test_followedToItsEnd(self, said: list[dict[str, Any]], protocol: str) -> None:
-        """In each chain, every path ends at a target; otherwise there is an error."""
+        """
+        Any valid config entries either are refused, or compile to a chain in which each referenced node and target
+        exists and no splitter leads to another.
+        """
         try:
             chain = compiled("a", HTTP, *said, setting=HERE._replace(protocol=protocol))
         except InvalidRequest as refusal:

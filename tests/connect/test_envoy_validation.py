@@ -98,7 +98,7 @@ class EntryTests(SynchronousTestCase):
     """See L{validate_entry}."""
 
     def test_refused(self) -> None:
-        """The error names the field."""
+        """A config entry with a value that Envoy would reject is refused, and the error names the field."""
         ring = {"Policy": "ring_hash", "RingHashConfig": {"MinimumRingSize": 9, "MaximumRingSize": 8}}
         path = {"Match": "regex", "Value": LOOKAHEAD}
         for entry, field in (
@@ -135,7 +135,7 @@ class EntryTests(SynchronousTestCase):
             self.assertIn(field, problem_of(entry))
 
     def test_portsInRange(self) -> None:
-        """The highest port is accepted, and so is none."""
+        """Config entries with the port 65535, the port 0 or no port are accepted."""
         for entry in (
             outbound_port("proxy-defaults", 65535),
             outbound_port("service-defaults", 0),

@@ -48,7 +48,7 @@ class RequestTests(SynchronousTestCase):
 
     @given(st.integers(0), st.binary(max_size=8))
     def test_damaged(self, place: int, change: bytes) -> None:
-        """Any bytes are a request or refused."""
+        """Reading a damaged request for an intermediate certificate raises no other error than L{InvalidRequest}."""
         good = signing.new_intermediate_request(OWN, key(2), "sec-1")
         place %= len(good)
         with contextlib.suppress(InvalidRequest):

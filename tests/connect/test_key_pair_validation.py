@@ -82,7 +82,7 @@ class KeyPairTests(SynchronousTestCase):
 
     @given(st.binary(max_size=40), st.text(max_size=20))
     def test_anything(self, data: bytes, text: str) -> None:
-        """Any bytes are refused with the declared exception."""
+        """Arbitrary or damaged text as the key or as the certificate is refused with L{BadCertificate}."""
         good = certificate()
         for one in (text, f"-----BEGIN {text}-----\n{text}\n-----END {text}-----", good[:40] + data.hex() + good[80:]):
             self.refused(good, one, "")

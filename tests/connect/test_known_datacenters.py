@@ -51,14 +51,20 @@ class KnownDatacenterTests(SynchronousTestCase):
         return known_datacenter(self.clusters[at], name).authority.roots == self.clusters[name].authority.roots
 
     def test_secrets(self):
-        """No report has the authority's key or the LAN's. Only the primary's has what it shares."""
+        """
+        A datacenter's report never has its CA key or LAN gossip key. Only the primary's has the WAN key and the
+        replication token.
+        """
         for name, cluster in self.clusters.items():
             text = encode(self.report(name)).decode()
             secrets = (cluster.private_key.split()[4], *cluster.lan_keys, *cluster.wan_keys, cluster.replication_token)
             self.assertEqual([secret in text for secret in secrets], [False, False, name == "dc1", name == "dc1"])
 
     def test_onlyOwnRoots(self):
-        """An introduction does not change a known datacenter, and an older report changes nothing."""
+        """
+        A datacenter takes another's new roots only from that datacenter's own report, not from the primary's. An older
+        report does not undo the change.
+        """
         older = self.report("dc3")
         self.rotate("dc3")
         self.send("dc3", "dc1")
@@ -69,7 +75,10 @@ class KnownDatacenterTests(SynchronousTestCase):
         self.assertTrue(self.is_current("dc3", at="dc2"))
 
     def test_onlyPrimaryForgetsAndReplaces(self):
-        """A secondary that missed it cannot bring a forgotten datacenter back."""
+        """
+        Only the primary's report removes or replaces a datacenter at a secondary. A secondary that still knows a
+        forgotten datacenter cannot bring it back to the others.
+        """
         self.admit("dc4")
         self.send("dc1", "dc2")
         self.clusters["dc1"] = without_datacenter(self.clusters["dc1"], "dc3", NOW)
@@ -87,7 +96,10 @@ class KnownDatacenterTests(SynchronousTestCase):
         self.assertTrue(self.is_current("dc3", at="dc2"))
 
     def test_lostWrites(self):
-        """A datacenter whose version went back continues above the one that another has."""
+        """
+        If a datacenter goes back to an earlier state, the primary accepts its roots again after one exchange of
+        reports.
+        """
         before = self.clusters["dc2"]
         for _ in range(3):
             self.rotate("dc2")
@@ -98,11 +110,13 @@ class KnownDatacenterTests(SynchronousTestCase):
         self.assertTrue(self.is_current("dc2", at="dc1"))
 
     def test_rootOfAnother(self):
+        """A report in which dc3 claims the roots of dc2 is refused, and the error names dc2."""
         report = self.report("dc3")
         report = replace(report, authority=replace(report.authority, roots=self.clusters["dc2"].authority.roots))
         self.assertIn("of datacenter dc2", str(self.assertRaises(InvalidRequest, self.send, "dc3", "dc1", report)))
 
     def test_lastForgotten(self):
+        """The list of forgotten datacenters keeps only the latest C{DATACENTERS_MAX} names."""
         self.patch(known_datacenters, "DATACENTERS_MAX", 3)
         names = [f"gone{number}" for number in range(6)]
         for count, name in enumerate(names):
@@ -111,6 +125,7 @@ class KnownDatacenterTests(SynchronousTestCase):
             self.clusters["dc1"] = without_datacenter(self.clusters["dc1"], name, NOW + 10 * count)
 
     def test_limit(self):
+        """With C{DATACENTERS_MAX} datacenters known, a new one is refused, but a known one can be admitted again."""
         self.patch(known_datacenters, "DATACENTERS_MAX", 2)
         self.assertIn("at most 2", str(self.assertRaises(InvalidRequest, self.admit, "dc4")))
         self.admit("dc3")

@@ -86,7 +86,10 @@ class LeafTests(SynchronousTestCase):
         self.assertEqual(self.leaf.take_output(), [RequestLeaf()])
 
     def test_otherRoot(self) -> None:
-        """After a change of the CA's key, it is renewed within half a minute, and immediately for a client's query."""
+        """
+        After the CA's key changes, the certificate stays valid but is due for renewal within 30 s. A client's query
+        requests the new one at once.
+        """
         self.leaf.root("b", 10)
         self.assertFalse(self.leaf.good(10))
         self.assertTrue(self.leaf.valid(10))
@@ -137,7 +140,10 @@ class LeafTests(SynchronousTestCase):
         self.assertEqual(leaf.take_output(), [RequestLeaf()])
 
     def test_everyOrder(self) -> None:
-        """For any order of events, there is at most one request, and no deadline is lost."""
+        """
+        In any order of queries, root changes and responses, at most one signing request is pending, and a valid
+        certificate without a pending request has a renewal time.
+        """
         happens: list[Callable[[Leaf, float], object]] = [
             lambda leaf, now: leaf.want(now),
             lambda leaf, now: leaf.root("a", now),

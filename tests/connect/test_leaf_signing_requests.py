@@ -53,7 +53,7 @@ class WantedTests(SynchronousTestCase):
         self.assertEqual(found.names.get_values_for_type(x509.DNSName), ["localhost"])
 
     def test_strangers(self) -> None:
-        """Others are refused with a reason."""
+        """A signing request for another datacenter, another trust domain or a CA is refused with the reason."""
         ids: tuple[tuple[SpiffeID, str], ...] = (
             (ServiceID(TRUST, "dc2", "web"), "from a different datacenter: dc2, we are dc1"),
             (AgentID(TRUST, "dc2", "n"), "from a different datacenter"),
@@ -64,7 +64,10 @@ class WantedTests(SynchronousTestCase):
             self.assertIn(words, str(self.assertRaises(InvalidRequest, wanted, request(id))))
 
     def test_names(self) -> None:
-        """A certificate has one id, no mail addresses, and no server's name, by which others identify servers."""
+        """
+        A signing request needs exactly one URI, and is refused with an email address or an invalid DNS name. A server
+        may ask for a server's DNS name, but a service may not.
+        """
         uri, other = x509.UniformResourceIdentifier(str(WEB)), x509.UniformResourceIdentifier("spiffe://x.consul")
         for names, words in (
             ((), "invalid number of URIs: 0"),
@@ -82,7 +85,10 @@ class WantedTests(SynchronousTestCase):
         self.assertEqual(wanted(with_names(uri, x509.DNSName("server.example"))).id, WEB)
 
     def test_wildcards(self) -> None:
-        """Nothing covers a server's name, in this or another datacenter and domain."""
+        """
+        A signing request is refused if a DNS name or wildcard in it could match a server's name in any datacenter.
+        Other wildcards are accepted.
+        """
 
         def sign(name: str, datacenter: str = "dc1") -> LeafSubject:
             csr = request(AgentID(TRUST, datacenter, "n"), name)
@@ -98,7 +104,7 @@ class WantedTests(SynchronousTestCase):
             self.assertEqual(sign(name).names.get_values_for_type(x509.DNSName), [name])
 
     def test_commonName(self) -> None:
-        """A plugin might copy the subject into the certificate."""
+        """A signing request is refused if its common name matches a server's name, since a CA plugin might copy it."""
 
         def with_subject(name: str) -> str:
             subject = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, name)])
@@ -111,7 +117,7 @@ class WantedTests(SynchronousTestCase):
         self.assertEqual(wanted(with_subject("server.svc.default.11111111.consul")).id, WEB)
 
     def test_possession(self) -> None:
-        """The client must have the private key for the certificate."""
+        """A signing request with a wrong signature is refused."""
         csr = x509.load_pem_x509_csr(request(WEB).encode())
         der = bytearray(csr.public_bytes(Encoding.DER))
         place = der.index(csr.signature) + len(csr.signature) - 1

@@ -27,7 +27,7 @@ class PeerTargetTests(SynchronousTestCase):
     """C{db-east} redirects to a peer's C{db}, and the local C{db} has a resolver."""
 
     def test_staysAtPeer(self) -> None:
-        """The local default subset and redirect do not move the target."""
+        """A redirect to a peer's C{db} ends at the peer, even if the local C{db} has a default subset or a redirect."""
         for fields in (SUBSET, {"Redirect": {"Service": "other"}}, {"Redirect": {"Service": "db", "Peer": "north"}}):
             self.assertEqual(list(compiled("db-east", TO_PEER, resolver("db", **fields)).targets or ()), [AT_PEER])
 
@@ -58,7 +58,10 @@ class PeerTargetTests(SynchronousTestCase):
         self.assertIn("circular resolver redirect", str(error))
 
     def test_validChainsCompile(self) -> None:
-        """Faults that validation does not reach for the local service leave the peer's target usable."""
+        """
+        The chain to a peer's C{db} compiles even if the local C{db} has a failover to a missing subset, or a redirect
+        together with an external SNI.
+        """
         failover = {"v1": {"Datacenters": ["dc2"]}, "*": {"Service": "spare", "ServiceSubset": "missing"}}
         external = {"Kind": "service-defaults", "Name": "db", "ExternalSNI": "db.example"}
         for entries in (

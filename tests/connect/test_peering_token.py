@@ -41,7 +41,10 @@ class TokenTests(SynchronousTestCase):
         self.assertEqual(read_token(encode_token(token)), token)
 
     def test_refused(self) -> None:
-        """All necessary fields are checked."""
+        """
+        A peering token with invalid base64, or without a valid address, peer ID, CA or server name, is refused with the
+        reason.
+        """
         here = {"ServerAddresses": ["a:1"], "PeerID": "x"}
         for text, words in (
             ("***", "failed to decode token: illegal base64 data at input byte 0"),
@@ -62,7 +65,7 @@ class TokenTests(SynchronousTestCase):
             read_token(text)
 
     def test_names(self) -> None:
-        """Names of peers are valid in DNS."""
+        """A peer's name is accepted only if it is a DNS label in lower case of at most 63 characters."""
         for name in ("a", "a-1", "x" * 63):
             check_peer_name(name)
         for name in ("", "-a", "a-", "A", "a.b", "x" * 64, "a\n"):

@@ -43,13 +43,18 @@ class ChainTests(SynchronousTestCase):
         return builder.sign(read_key(self.cluster.private_key), SHA256())
 
     def test_leaves(self):
-        """A server needs a certificate, and that of an authority is not enough."""
+        """
+        A server's chain is refused if it is empty or begins with a CA certificate, and accepted with an ordinary one.
+        """
         self.assertIn("no certificate", self.problem())
         self.assertEqual(self.problem(self.signed(), self.root), "")
         self.assertIn("not valid for", self.problem(self.signed(x509.BasicConstraints(True, None)), self.root))
 
     def test_expiredLink(self):
-        """A link counts only while it is valid. Only the expected root's dates are blamed on the clocks."""
+        """
+        A chain through a cross-signed certificate is accepted while that is valid. Once it has expired, the error says
+        that the CA is not the expected one.
+        """
         later = with_new_root(self.cluster, NOW, self.entropy)
         for now, cause in ((NOW, ""), (NOW / 2, "its certificate is not from the expected CA")):
             bridge = link(
@@ -63,7 +68,10 @@ class ChainTests(SynchronousTestCase):
         self.assertIn("not from the expected", self.problem(self.leaf, self.root))
 
     def test_contents(self):
-        """Only servers get the shared secrets. An ordinary chain has no root."""
+        """
+        Only a server's credentials have the WAN gossip keys and the replication token. The chain of a cluster with one
+        root has only the agent's own certificate.
+        """
         for role in (CLIENT, SERVER):
             credentials = credentials_for(self.cluster, role, "", "", "", "", ())
             self.assertEqual([*map(bool, (credentials.wan_keys, credentials.replication_token))], [role == SERVER] * 2)
@@ -81,7 +89,10 @@ class ReportTests(SynchronousTestCase):
         return with_report(self.own, report_of(cluster, (), is_primary=is_primary), primary)
 
     def test_secrets(self):
-        """The shared secrets come only from the configured primary, and only if it says that it is that."""
+        """
+        A datacenter takes the WAN gossip keys from a report only if the sender is its configured primary and says so
+        itself.
+        """
         for is_primary, primary, source in (
             (True, "dc2", self.other),
             (True, "dc3", self.own),
@@ -90,7 +101,10 @@ class ReportTests(SynchronousTestCase):
             self.assertEqual(self.after(self.other, is_primary, primary).wan_keys, source.wan_keys)
 
     def test_versions(self):
-        """A lower version counts only from another cluster. Only changes that servers must apply raise the own one."""
+        """
+        A report with a lower version is accepted if it has another cluster ID, and raises the receiver's own version. A
+        report that only has a higher version does not raise it.
+        """
         restored = self.after(cluster_of("dc2", cluster_id="restored"))
         self.assertEqual((restored.datacenters[0].authority.cluster_id, restored.authority.version), ("restored", 2))
         self.own = self.after(self.other)
@@ -106,7 +120,10 @@ class ReportTests(SynchronousTestCase):
         self.assertRaises(InvalidRequest, known_datacenters.with_new_datacenter, self.own, posing, NOW)
 
     def test_introduced(self):
-        """A third datacenter is taken if it has roots of its own, and while there is room."""
+        """
+        Of the datacenters that a report introduces, one with the receiver's own roots is skipped, and the others are
+        added as unconfirmed until the limit is reached.
+        """
         self.patch(known_datacenters, "DATACENTERS_MAX", 2)
         third = [cluster_of("dc3", roots=self.own.authority.roots), cluster_of("dc4", version=9), cluster_of("dc5")]
         known = self.after(cluster_of("dc2", others=third, version=5)).datacenters
@@ -137,7 +154,10 @@ class RequestTests(SynchronousTestCase):
         return builder.sign(private_key, hash).public_bytes(Encoding.PEM).decode()
 
     def test_refused(self):
-        """No authority, namespace or partition is signed, and no key of another kind."""
+        """
+        A signing request for a CA, for another namespace or partition, or with an Ed25519 key is refused. A SPIFFE ID
+        with a query is invalid.
+        """
         for cause, pem in (
             ("must be a service", request(AuthorityID(TRUST))),
             ("Enterprise only", request(f"spiffe://{TRUST}/ns/other/dc/dc1/svc/web")),
@@ -148,7 +168,7 @@ class RequestTests(SynchronousTestCase):
         self.assertRaises(BadSpiffeID, parse_spiffe_id, f"{self.WEB}?query")
 
     def test_accepted(self):
-        """An address is no host name, and an agent's partition is dropped."""
+        """A signing request may have an IP address. A partition in an agent's SPIFFE ID is dropped."""
         self.assertEqual(self.read(self.request(key(1), SHA256(), x509.IPAddress(ip_address("::1")))).id, self.WEB)
         agent = f"spiffe://{TRUST}/ap/other/agent/client/dc/dc1/id/n"
         self.assertEqual(self.read(request(agent)).id, AgentID(TRUST, "dc1", "n"))

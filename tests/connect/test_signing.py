@@ -87,7 +87,10 @@ class CertificateTests(SynchronousTestCase):
         self.assertEqual((crossed.subject, crossed.public_key()), (new.subject, new.public_key()))
 
     def test_record(self) -> None:
-        """The stored record of a root."""
+        """
+        The record of a root certificate has its serial number, key type, key size and expiry, is active, and has
+        Consul's name.
+        """
         record = root_record(signing.root(key(1), 12, "n", AuthorityID(TRUST), NOW, 3600), "consul", CLUSTER)
         self.assertEqual(
             (record.serial_number, record.private_key_type, record.private_key_bits, record.active, record.name),
@@ -96,7 +99,7 @@ class CertificateTests(SynchronousTestCase):
         self.assertEqual(record.not_after, pack_time(int(NOW + 3600) * 1_000_000_000))
 
     def test_unreadable(self) -> None:
-        """An invalid certificate, request or key is refused with its name."""
+        """Reading damaged text, or PEM of another kind, as a certificate, request or key raises L{BadCertificate}."""
         pem = request(ServiceID(TRUST, "dc1", "web"))
         for read in (read_certificate, read_request, read_key):
             for text in ("", "soon", "-----BEGIN X-----", pem[:100], pem.replace("M", "N"), "\udcff" + pem[:60]):
@@ -136,7 +139,9 @@ class CapturedTests(SynchronousTestCase):
                 self.assertEqual(getattr(ours, name), getattr(theirs, name), name)
 
     def test_agentsRequest(self) -> None:
-        """An agent's request has the same content as a real one."""
+        """
+        An agent's signing request has a valid signature, and the same kinds of extensions as one recorded from Consul.
+        """
         ours = read_request(
             signing.new_request(AgentID("unknown", "dc1", "n"), key(1), ["localhost"] * 2, [ip_address("::1")])
         )
@@ -150,7 +155,10 @@ class RSAKeyTests(SynchronousTestCase):
     """Reading private RSA keys."""
 
     def test_numbers(self) -> None:
-        """The numbers must fit together. The factors are not tested for being primes, which takes long."""
+        """
+        An RSA key is read if its numbers fit together, even with the factor 15, which is not prime. A wrong private
+        exponent is refused.
+        """
 
         def pem(d: int) -> str:
             numbers = rsa.RSAPrivateNumbers(15, 11, d, 5, 7, 11, rsa.RSAPublicNumbers(3, 165))

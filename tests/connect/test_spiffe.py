@@ -46,7 +46,9 @@ class SpiffeTests(SynchronousTestCase):
         self.assertEqual(id, ServiceID("a.consul", "dc1", "web", "shop", "east"))
 
     def test_refused(self) -> None:
-        """Any other id is refused."""
+        """
+        A SPIFFE ID with another scheme, an incomplete or longer path, a query or a fragment raises L{BadSpiffeID}.
+        """
         for text in (
             "",
             "http://a.consul/ns/default/dc/dc1/svc/web",
@@ -75,7 +77,7 @@ class SpiffeTests(SynchronousTestCase):
 
     @given(st.text())
     def test_anyText(self, text: str) -> None:
-        """Any text raises only the declared exception."""
+        """Parsing arbitrary text as a SPIFFE ID raises no other error than L{BadSpiffeID}."""
         for one in (text, f"spiffe://{text}", f"spiffe://a.consul/{text}"):
             with contextlib.suppress(BadSpiffeID):
                 self.assertIsInstance(parse_spiffe_id(one), SpiffeID)

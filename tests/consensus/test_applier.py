@@ -55,7 +55,7 @@ class BudgetTests(SynchronousTestCase):
         return batches
 
     def test_slowEntries(self) -> None:
-        """A turn ends after the entry that exceeds the budget, at the leader and at a follower."""
+        """Entries that take 3 ms each are applied two per reactor turn, at the leader and at a follower."""
         for proposed in (True, False):
             self.assertEqual(self.batches(0.003, proposed=proposed), [2] * 20)
 
@@ -64,7 +64,10 @@ class BudgetTests(SynchronousTestCase):
         self.assertEqual(self.batches(0.0001), [ENTRIES])
 
     def test_slowWaking(self) -> None:
-        """The work at the end of a batch counts, as soon as it is known."""
+        """
+        If the work after a batch takes as long as its entries, the batches after the first shrink from eight entries to
+        four.
+        """
         self.assertEqual(self.batches(0.00055, 0.00055), [8, *[4] * 8])
 
 
@@ -87,31 +90,43 @@ class FailureTests(SynchronousTestCase):
         return str(self.failed.call_args.args[1].value)
 
     def test_entry(self) -> None:
+        """
+        If applying an entry fails, the error names its index, its command and the exception's type, but not its
+        content.
+        """
         self.machine.apply.side_effect = [None, KeyError("secret")]
         self.assertEqual(self.error(3), "applying entry 2 (SESSION) failed with KeyError")
 
     def test_proposal(self) -> None:
+        """A failure to apply an entry that this server has proposed is reported with its index and command too."""
         self.applier.add_proposals(2, EntryType.COMMAND, [self.log.entry(2).data], [object()], [Deferred()])
         self.test_entry()
 
     def test_endOfBatch(self) -> None:
-        """An error after an entry was applied is not that of the next entry."""
+        """If the work after a batch of one entry fails, the error names that entry and not the next."""
         self.machine.applied.side_effect = KeyError
         self.assertEqual(self.error(1), "applying entry 1 (KVS) failed with KeyError")
 
     def test_endOfLongerBatch(self) -> None:
+        """If the work after a batch of several entries fails, the error names their range and commands."""
         self.applier.commit(1)
         self.machine.applied.side_effect = KeyError
         self.assertEqual(self.error(3), "applying entries 2 to 3 (SESSION, TXN) failed with KeyError")
 
     def test_pieces(self) -> None:
-        """The name of a command in several entries comes from its own first piece."""
+        """
+        If the last piece of a split command fails, the error names the command from its first piece, even if a piece of
+        another command lies between.
+        """
         for byte, number, place in ((Command.TXN, 1, 0), (Command.KVS, 2, 0), (Command.SESSION, 1, 1)):
             self.append(bytes([byte]), bytes([8, number, 16, place, 24, 2]))
         self.machine.apply_piece.side_effect = [None, None, KeyError()]
         self.assertEqual(self.error(6), "applying entry 6 (TXN) failed with KeyError")
 
     def test_firstPieceIsGone(self) -> None:
+        """
+        If a later piece of a split command fails and the log lacks its first piece, the error says "unknown command".
+        """
         self.append(bytes([Command.KVS]), bytes([8, 1, 16, 1, 24, 2]))
         self.machine.apply_piece.side_effect = KeyError
         self.assertEqual(self.error(4), "applying entry 4 (unknown command) failed with KeyError")

@@ -17,7 +17,10 @@ class CommitBacklogTests(SynchronousTestCase):
             self.backlog.note_append(AppendEntries(1, committed=index), 0, index)
 
     def test_catchingUp(self):
-        """The bound never understates a wait, and a follower that makes progress is not frozen."""
+        """
+        The backlog keeps at most C{COMMITS_MAX} records and never understates how long an entry has waited. A follower
+        that applies one old entry each second does not count as frozen.
+        """
         self.assertLessEqual(len(self.backlog.commits), COMMITS_MAX)
         for index in range(1, 1000):
             self.backlog.note_applied(index, 1, 1000 + index)
@@ -26,12 +29,15 @@ class CommitBacklogTests(SynchronousTestCase):
         self.assertEqual([*self.backlog.commits], [(1, 1000, 1000)])
 
     def test_snapshot(self):
-        """A snapshot may take longer than an entry, but not for ever."""
+        """
+        A follower that applies nothing counts as frozen at 20 s. If it installs a snapshot, it does so only later, at
+        40 s.
+        """
         self.assertTrue(self.backlog.is_frozen(20, installs_snapshot=False))
         self.assertFalse(self.backlog.is_frozen(20, installs_snapshot=True))
         self.assertTrue(self.backlog.is_frozen(40, installs_snapshot=True))
 
     def test_lostRestore(self):
-        """An entry of the next leader ends the waits, also with a lower index."""
+        """Applying an entry of a later term empties the backlog, even if its index is lower than the waiting ones."""
         self.backlog.note_applied(5, 2, 1000)
         self.assertFalse(self.backlog.commits)

@@ -79,7 +79,7 @@ class DamagedSnapshotTests(SynchronousTestCase):
             self.assertEqual(leader.machine.words, WORDS, name)
 
     def test_newServer(self) -> None:
-        """A new server gets the state, and never the damaged one."""
+        """A server that joins gets the complete state, whichever way the leader's newest snapshot is damaged."""
         for leader in self.leaders():
             new = Host(self.clock, leader.network, "b")
             new.start()

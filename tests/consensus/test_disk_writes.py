@@ -58,7 +58,10 @@ class HeldOutputTests(SynchronousTestCase):
         self.clock.advance(2.0)
 
     def test_entriesAfterTheLost(self) -> None:
-        """Entries after the lost ones are refused, since there would be a gap; later ones are accepted."""
+        """
+        If entries are lost to a full disk, the follower confirms none that follow them, and accepts entries again once
+        there is space.
+        """
         self.append("c", 3, 5, 2, entries(3, 6))
         self.room()
         self.assertEqual(self.host.watcher.failures, [])
@@ -68,7 +71,10 @@ class HeldOutputTests(SynchronousTestCase):
         self.assertEqual((self.confirmed(), self.host.log.last), ([5], 5))
 
     def test_entriesInsteadOfTheLost(self) -> None:
-        """Entries that replace the lost ones are refused, too, and not confirmed; later ones are accepted."""
+        """
+        If a new leader replaces entries while the disk is full, the follower confirms none of them, and accepts them
+        once there is space and they are sent again.
+        """
         self.append("c", 3, 2, 2, entries(3, 3, 4, 5, 6))
         self.room()
         self.assertEqual(self.host.watcher.failures, [])

@@ -50,14 +50,14 @@ class SilentSenderTests(GroupCase):
         return receiver
 
     def test_leaderLosesPower(self) -> None:
-        """The receiver takes entries from the next leader."""
+        """If the leader dies while a follower receives its snapshot, the two remaining servers still commit a write."""
         self.begin(self.first)
         self.leader.crash()
         self.clock.advance(SECONDS)
         self.write(self.first, self.second)
 
     def test_allFollowersReceive(self) -> None:
-        """After a restore, all followers receive a snapshot. They elect a leader although no later term has begun."""
+        """If the leader dies while both followers receive its snapshot, they elect a new leader and commit a write."""
         self.begin(self.first)
         self.begin(self.second)
         self.leader.crash()

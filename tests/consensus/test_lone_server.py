@@ -166,7 +166,7 @@ class LoneServerTests(SynchronousTestCase):
         self.assertEqual(self.clock.getDelayedCalls(), [])
 
     def test_readsAreCertain(self) -> None:
-        """Without other servers, a read needs no confirmation."""
+        """A lone server serves a consistent read at once, without waiting for a confirmation of its leadership."""
         self.propose(b"x")
         self.assertIsNone(self.consensus.verify())
         self.assertTrue(self.consensus.has_newest_state())
@@ -198,7 +198,7 @@ class LoneServerTests(SynchronousTestCase):
         self.assertEqual(self.host.machine.records, [None])
 
     def test_trailingEntries(self) -> None:
-        """A snapshot deletes nothing of a log that has at most the trailing entries."""
+        """With eight trailing entries configured, a snapshot deletes all but the last eight entries of the log."""
         self.host.trailing = 8
         self.host.crash()
         self.host.start()
@@ -317,7 +317,7 @@ class LoneServerTests(SynchronousTestCase):
         self.assertEqual(self.host.disk.snapshots, [])
 
     def test_archiveWithoutRoom(self) -> None:
-        """A snapshot without enough space changes nothing."""
+        """A restore that runs out of disk space fails, keeps the old state, and does not block later writes."""
         self.propose(b"x")
         restored = self.consensus.restore(SnapshotMeta(size=400000), BytesIO(b"p\n" * 200000))
         self.clock.advance(0.0015)
@@ -335,7 +335,10 @@ class LoneServerTests(SynchronousTestCase):
         self.failureResultOf(host.start("b"), DiskFull)
 
     def test_crashWithinBootstrap(self) -> None:
-        """A crash between the first entry and its term has no effect."""
+        """
+        If the term cannot be stored during a bootstrap, the start fails, and a second bootstrap after a crash elects
+        the server.
+        """
         host = Host(self.clock, self.host.network, "b")
         host.disk.full_for_votes = True
         starting = host.start("b")
@@ -378,7 +381,10 @@ class LoneServerTests(SynchronousTestCase):
         self.assertEqual({type(value) for value in stats.values()}, {str})
 
     def test_askedBeforeItStarted(self) -> None:
-        """A server that is still starting refuses calls, and has no data."""
+        """
+        A server that is still starting reports no term or leader and refuses writes and snapshots, and then becomes the
+        leader.
+        """
         self.propose(b"x")
         self.consensus.snapshot()
         self.clock.advance(0.1)
@@ -395,7 +401,7 @@ class LoneServerTests(SynchronousTestCase):
         self.assertTrue(consensus.is_leader)
 
     def test_stoppedWhileItStarts(self) -> None:
-        """An interrupted start leaves nothing behind."""
+        """Stopping a server while it starts ends the start and leaves no delayed call."""
         self.propose(b"x")
         self.consensus.snapshot()
         self.clock.advance(0.1)

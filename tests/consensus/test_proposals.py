@@ -34,7 +34,9 @@ class QueuedProposalTests(SynchronousTestCase):
         self.clock.advance(0.001)
 
     def test_oneAppend(self) -> None:
-        """Commands of several turns are one append, although the followers reply in between."""
+        """
+        Three commands that are proposed in different turns during one sync are appended to the log together after it.
+        """
         self.start_sync(0.03)
         later = []
         for word in ("x", "y", "z"):
@@ -46,7 +48,9 @@ class QueuedProposalTests(SynchronousTestCase):
         self.assertEqual(self.leader.log.appends, [1, 3])
 
     def test_writtenAgainAtOnce(self) -> None:
-        """A command that follows a result in the same moment joins those that waited for its sync."""
+        """
+        A command that is proposed right after a result is appended together with one that waited for the same sync.
+        """
         self.start_sync(0.03)
         self.first.addCallback(lambda _: self.clock.callLater(0, self.consensus.propose, b"again"))
         self.consensus.propose(b"x")
@@ -74,19 +78,25 @@ class QueuedProposalTests(SynchronousTestCase):
         self.assertEqual(self.write_again(GROUP_MIN), [GROUP_MIN])
 
     def test_groupDoesNotReturn(self) -> None:
-        """The wait for other writers has a limit."""
+        """
+        If only one of several concurrent writers writes again, its command waits for the others at most
+        C{GROUP_SECONDS}.
+        """
         self.sync_group(GROUP_MIN)
         self.assertEqual(self.write_again(1), [])
         self.clock.advance(GROUP_SECONDS)
         self.assertEqual(self.leader.log.appends, [1])
 
     def test_largeGroup(self) -> None:
-        """A large group does not wait for more writers."""
+        """
+        Once C{GROUP_MAX} commands have arrived, they are appended without waiting for the rest of a larger group of
+        writers.
+        """
         self.sync_group(GROUP_MAX * 2)
         self.assertEqual(self.write_again(GROUP_MAX), [GROUP_MAX])
 
     def test_fewWriters(self) -> None:
-        """Few writers never wait for each other."""
+        """After a sync for fewer than C{GROUP_MIN} writers, the next command is appended without waiting for others."""
         self.sync_group(GROUP_MIN - 1)
         self.assertEqual(self.write_again(1), [1])
 
@@ -96,7 +106,7 @@ class QueuedProposalTests(SynchronousTestCase):
         self.assertEqual(self.write_again(1), [1])
 
     def test_manyBytes(self) -> None:
-        """A full batch does not wait."""
+        """A command of C{BATCH_BYTES} is appended at once, without waiting for the end of the running sync."""
         self.start_sync(0.03)
         self.consensus.propose(b"x" * BATCH_BYTES)
         self.clock.advance(0.001)
@@ -112,7 +122,10 @@ class QueuedProposalTests(SynchronousTestCase):
         self.assertEqual(order, ["command", "barrier"])
 
     def test_leadershipLost(self) -> None:
-        """If the disk hangs, a waiting command is certainly not applied, so that its caller may repeat it."""
+        """
+        If the leader's disk hangs, the command being synced fails with L{LeadershipLost}. A queued one fails with
+        L{NoLeader} and is not applied by the other servers.
+        """
         self.start_sync(60.0)
         waiting = self.consensus.propose(b"x")
         self.clock.advance(2.0)

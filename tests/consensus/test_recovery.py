@@ -69,7 +69,10 @@ class RecoveryTests(SynchronousTestCase):
         self.assertEqual([host.machine.words for host in two], [[b"w"] * 30 + [b"x"]] * 2)
 
     def test_differentEnds(self) -> None:
-        """Uncommitted entries of a deposed leader count as committed on that server, and are replaced later."""
+        """
+        If a deposed leader with uncommitted entries is recovered together with its successor, both end with the
+        successor's state.
+        """
         for host in self.hosts.values():
             host.start()
         self.clock.advance(2.0)

@@ -99,7 +99,7 @@ class HandoverTests(_GroupTestCase):
             self.assertIs(self.leader(), self.followers[fast])
 
     def test_hangsWhileOthersAreSlow(self) -> None:
-        """Slow followers are better than a disk that hangs."""
+        """A leader whose disk hangs hands over even if the followers' disks are slow."""
         take(self.first, FOR_GOOD)
         for host in self.followers:
             take(host, 0.2)
@@ -107,7 +107,7 @@ class HandoverTests(_GroupTestCase):
         self.assertWrites(1)
 
     def test_aloneAfterAllHung(self) -> None:
-        """All disks hang, and only the leader's does not return."""
+        """If all disks hang and only the followers' recover, the leader hands over, and the next write succeeds."""
         take(self.first, FOR_GOOD)
         for host in self.followers:
             take(host, 2.0, 0.001)
@@ -115,7 +115,10 @@ class HandoverTests(_GroupTestCase):
         self.assertWrites(1)
 
     def test_othersRecover(self) -> None:
-        """All disks were slow, and only the leader's stays so. It hands over when its patience has ended."""
+        """
+        If all disks were slow and only the leader's stays so, the leader first stays, and hands over after
+        C{AFTER_SLOW_FOLLOWERS_SECONDS}.
+        """
         self.assertStaysWith(lambda: 0.5, 1)
         for host in self.followers:
             take(host, 0.001)
@@ -144,14 +147,16 @@ class HandoverTests(_GroupTestCase):
         self.assertWrites(1)
 
     def test_afterRequestedTransfer(self) -> None:
-        """A transfer that an operator has requested does not make the successor patient."""
+        """A leader that took over at an operator's request hands over without extra delay when its disk hangs."""
         self.first.consensus.transfer_leadership()
         self.clock.advance(0.2)
         take(self.leader(), FOR_GOOD)
         self.failureResultOf(self.write(SOON), LeadershipLost)
 
     def test_probesEnd(self) -> None:
-        """If each sync ends just after a probe was appended, probes do not follow each other for ever."""
+        """
+        After one write, a leader with a slow disk appends at most three more entries to probe the followers' disks.
+        """
         take(self.first, TIMING.lease + 0.1)
         for host in self.followers:
             take(host, 0.06)
@@ -178,16 +183,21 @@ class EvenDisksTests(_GroupTestCase):
     """No disk is better than another."""
 
     def test_equal(self) -> None:
-        """Each sync takes several leases."""
+        """If each sync takes 0.5 s on all servers, the writes succeed and no election takes place."""
         self.assertStaysWith(lambda: 0.5, 4)
 
     def test_random(self) -> None:
-        """The times of the syncs differ by several leases."""
+        """
+        If syncs take between 0.1 and 0.9 s at random on all servers, the writes succeed and no election takes place.
+        """
         rng = Random(2)
         self.assertStaysWith(lambda: rng.uniform(0.1, 0.9), 25)
 
     def test_allHang(self) -> None:
-        """All disks hang, and the leader's is the last to return."""
+        """
+        If all disks hang once, and the leader's a second longer than the others, the writes succeed without an
+        election.
+        """
         take(self.first, 3.0, 0.001)
         for host in self.followers:
             take(host, 2.0, 0.001)
@@ -195,7 +205,9 @@ class EvenDisksTests(_GroupTestCase):
         self.assertEqual(self.elections(), 0)
 
     def test_othersHangALittleLater(self) -> None:
-        """The followers still store the write that meets the leader's disk. That one is the last to return."""
+        """
+        If the leader's disk hangs at one write and the followers' at the next, the writes succeed without an election.
+        """
         take(self.first, 3.0, 0.001)
         for host in self.followers:
             take(host, 0.001, 2.0, 0.001)
@@ -203,7 +215,7 @@ class EvenDisksTests(_GroupTestCase):
         self.assertEqual(self.elections(), 0)
 
     def test_onlyOneDiskWorks(self) -> None:
-        """No server could be elected. The leader stays, and so serves reads."""
+        """If all disks but one follower's hang, a write stays pending, but the leader stays and serves reads."""
         take(self.first, FOR_GOOD)
         for host in self.followers[1:]:
             take(host, 0.001, FOR_GOOD)
@@ -242,7 +254,7 @@ class FullDisksTests(_GroupTestCase):
         self.assertEqual(self.elections(), 1)
 
     def test_all(self) -> None:
-        """No other server has space either, so the leader stays and serves reads."""
+        """If all disks are full, the leader logs no warning about a handover, and still serves reads."""
         self.fill_all()
         self.first.consensus.propose(b"x").addErrback(lambda failure: failure.trap(DiskFull, NoSpaceAtOthers))
         self.assertEqual(self.warnings(10 * TIMING.election), [])

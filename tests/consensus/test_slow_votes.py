@@ -61,7 +61,10 @@ class SlowVoteTests(SynchronousTestCase):
         self.assertEqual(self.sent, [])
 
     def test_lastContact(self) -> None:
-        """Heartbeats do not make the state look recent while nothing can be applied."""
+        """
+        While a follower cannot store the new term, heartbeats do not reset its time since the last contact with the
+        leader.
+        """
         self.start("a", "b", "c")
         for _ in range(10):
             self.consensus.receive("a", AppendEntries(5, "a:8300", 1, 1, 0, ()))

@@ -64,7 +64,7 @@ class StrangerTests(SynchronousTestCase):
         self.assertEqual((self.first.machine.words, self.leader().machine.words), ([b"x"], [b"x", b"y"]))
 
     def test_archiveOfALostLeader(self) -> None:
-        """Only that leader has the snapshot, and gets the group's state when it returns."""
+        """A leader that was cut off while only it had a restored snapshot gets the group's state when it returns."""
         self.restoreAlone()
         self.network.heal()
         self.assertAlike([b"x", b"y"])
@@ -109,7 +109,10 @@ class StrangerTests(SynchronousTestCase):
         self.assertIsNone(self.first.consensus.refused_leader)
 
     def test_founderWithEmptiedDisk(self) -> None:
-        """A founder follows another leader while it receives again the entries from when it was alone."""
+        """
+        A server that once ran alone and has lost its disk accepts its old entries from one leader, and then follows the
+        next.
+        """
         founder = Host(self.clock, self.network, "d")
         founder.start("d")
         self.clock.advance(0.1)
@@ -122,7 +125,10 @@ class StrangerTests(SynchronousTestCase):
         self.assertEqual((founder.consensus.last_index, founder.consensus.leader_id), (2, "f"))
 
     def test_founder(self) -> None:
-        """A server that has founded a cluster takes no snapshot, in a lower or a higher term, and deposes nobody."""
+        """
+        A server that has founded its own cluster refuses another cluster's leader and snapshot, whatever their terms,
+        and does not raise that leader's term.
+        """
         self.first.consensus.transfer_leadership()
         founder = Host(self.clock, self.network, "d")
         founder.start("d")

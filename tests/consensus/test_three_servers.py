@@ -72,7 +72,10 @@ class ThreeServersTests(SynchronousTestCase):
         self.assertFalse(leader.consensus.is_leader)
 
     def test_lostLeadership(self) -> None:
-        """For a proposal of a leader that was cut off, the result is unknown."""
+        """
+        A proposal at a leader that is cut off fails with L{LeadershipLost}, and is not applied there after the link
+        returns.
+        """
         leader = self.leader()
         self.network.cut([leader.id], self.hosts)
         self.network.cut(self.hosts, [leader.id])
@@ -85,7 +88,7 @@ class ThreeServersTests(SynchronousTestCase):
         self.assertEqual(leader.machine.words, [])
 
     def test_handOver(self) -> None:
-        """The leadership is transferred to the given server."""
+        """Leadership is transferred to the named server, and a second request during the transfer is refused."""
         leader, other = self.leader(), self.follower()
         waiting = leader.consensus.transfer_leadership(other.id)
         self.failureResultOf(leader.consensus.transfer_leadership(other.id), Unavailable)
@@ -204,7 +207,9 @@ class ThreeServersTests(SynchronousTestCase):
         self.assertEqual([host.machine.words for host in self.hosts.values()], [[b"p"]] * 3)
 
     def test_readsDuringARestore(self) -> None:
-        """Before the restored state is committed, no read is confirmed."""
+        """
+        Consistent reads during a restore see the old state and then the restored one, and never go back to the old.
+        """
         leader = self.leader()
         leader.consensus.propose(b"x")
         self.clock.advance(0.5)

@@ -63,7 +63,10 @@ class UnknownCommandTests(SynchronousTestCase):
         self.clock.advance(2.0)
 
     def test_follower(self) -> None:
-        """A follower keeps its state, stores new entries, and has all data after its upgrade."""
+        """
+        A follower that meets an unknown command stops applying but goes on storing entries, and reports its state as
+        ageing. After its upgrade, it applies them all.
+        """
         self.start("a")
         if self.leader().id == "a":
             self.leader().consensus.transfer_leadership()
@@ -99,7 +102,10 @@ class UnknownCommandTests(SynchronousTestCase):
         self.assertEqual(old.machine.words, self.leader().machine.words)
 
     def test_leader(self) -> None:
-        """If such a server is elected, it transfers its leadership immediately, and accepts no writes."""
+        """
+        If leadership is transferred to a server that is stuck at an unknown command, another server leads again, and
+        writes succeed.
+        """
         self.start("a")
         if self.leader().id == "a":
             self.leader().consensus.transfer_leadership()
@@ -114,7 +120,10 @@ class UnknownCommandTests(SynchronousTestCase):
 
     @slow
     def test_leading(self) -> None:
-        """A leader that reaches such a command fails its pending calls, and steps down."""
+        """
+        If no server supports a command, the writes from it onwards fail and no server leads. After all are upgraded,
+        those writes are applied.
+        """
         self.start(*self.hosts)
         leader = self.leader()
         waiting = [leader.consensus.propose(word) for word in (b"one", b"new", b"two")]

@@ -31,7 +31,10 @@ class NodeTests(SynchronousTestCase):
     """C{NAME.node}."""
 
     def test_types(self) -> None:
-        """An address of its own family, metadata as TXT or beside the address, all for ANY; nothing for others."""
+        """
+        A query for a node returns its address for A, its metadata for TXT, and both for ANY. An A response has the
+        metadata as additional records. Other types get an empty answer with the SOA record.
+        """
         asking = Asking(node_ttl=7)
         asking.register("n1", "10.0.0.1", node_meta={"a": "1", "RFC1035-b": "x=y", " `=": "`"})
         texts = ["n1.node.consul. 7 TXT ` ```==``", "n1.node.consul. 7 TXT a=1", "n1.node.consul. 7 TXT x=y"]
@@ -74,7 +77,10 @@ class NodeTests(SynchronousTestCase):
             self.assertEqual(soa.data[2][:4], NOW.to_bytes(4, "big"))
 
     def test_hostName(self) -> None:
-        """A node whose address is a host name is its alias; one of this domain is followed."""
+        """
+        A node whose address is a host name gets a CNAME record, followed by the address if the name is in the C{consul}
+        domain.
+        """
         asking = Asking()
         asking.register("n1", "10.0.0.1")
         asking.register("ext", "www.example.com")
@@ -93,7 +99,7 @@ class NodeTests(SynchronousTestCase):
         self.assertLessEqual(len(asking.answers("a.node.consul")), 5)
 
     def test_tagged(self) -> None:
-        """The tagged address of a family counts for its questions."""
+        """A node with a tagged IPv6 address returns it for AAAA queries, and its ordinary address for A queries."""
         asking = Asking()
         asking.register("n1", "10.0.0.1", tagged_addresses={"lan_ipv6": "2001:db8::1", "wan": "192.0.2.1"})
         self.assertEqual(asking.answers("n1.node.consul"), ["n1.node.consul. 0 A 10.0.0.1"])
@@ -113,7 +119,10 @@ class ServiceTests(SynchronousTestCase):
     """C{NAME.service}."""
 
     def test_addresses(self) -> None:
-        """The address of each instance, or of its node, without duplicates."""
+        """
+        A service query returns each instance's address, or else its node's, without duplicates. AAAA and MX queries get
+        an empty answer with the SOA record.
+        """
         asking = Asking(service_ttl={"web": 9})
         asking.service("n1", "10.0.0.1", "web")
         asking.service("n2", "10.0.0.2", "web", address="10.9.0.2")
@@ -127,7 +136,10 @@ class ServiceTests(SynchronousTestCase):
             self.assertEqual([*map(show, message.authority)], [SOA])
 
     def test_srv(self) -> None:
-        """Port, weight and a name for each instance, with the addresses and metadata beside them."""
+        """
+        An SRV response has the port, weight and target of each instance, and their addresses and node metadata as
+        additional records.
+        """
         asking = Asking()
         asking.service("n1", "10.0.0.1", "web", 8001)
         asking.register("n1", "10.0.0.1", node_meta={"a": "1"})
@@ -153,7 +165,10 @@ class ServiceTests(SynchronousTestCase):
         )
 
     def test_ports(self) -> None:
-        """A port by its name, at the instances that have it. Without a name, it is the default port."""
+        """
+        C{PORT.port.SERVICE.service} returns only the instances with that named port, or NXDOMAIN if none has it. A
+        plain SRV query returns the default ports.
+        """
         asking = Asking(translate_wan_addrs=True)
         ports = (ServicePort(name="http", port=8080, default=True), ServicePort(name="Metrics", port=9102))
         asking.service("n1", "10.0.0.1", "web", 0, ports=ports)
@@ -182,7 +197,9 @@ class ServiceTests(SynchronousTestCase):
             self.assertEqual(asking.ask(f"{name}.consul", "SRV").rcode, NXDOMAIN)
 
     def test_portsFarAway(self) -> None:
-        """The port of a tagged address stands for the default port only."""
+        """
+        For another datacenter, the port of the WAN address replaces only the default port, and other named ports stay.
+        """
         ports = (ServicePort(name="http", port=8080, default=True), ServicePort(name="metrics", port=9102))
         tagged = {"wan": ServiceAddress(address="192.0.2.7", port=443)}
         service = NodeService(service="web", port=8080, ports=ports, tagged_addresses=tagged)
@@ -193,7 +210,9 @@ class ServiceTests(SynchronousTestCase):
             self.assertEqual(service_address(settings, found.service, "dc1", SRV), ("192.0.2.7", port))
 
     def test_weights(self) -> None:
-        """The worst status decides; maintenance mode means 0, and an unknown status 1."""
+        """
+        An instance's weight is that of its worst check status: 0 in maintenance mode, and 1 for an unknown status.
+        """
         checks = {"": "passing", "w": "warning", "u": "unknown", "_node_maintenance": "passing"}
         for ids, wanted in (
             (["", "w"], 2),
@@ -218,7 +237,10 @@ class ServiceTests(SynchronousTestCase):
             self.assertEqual(len(asking.answers("web.service.consul")), wanted)
 
     def test_tags(self) -> None:
-        """A tag selects, in both forms, whatever its case."""
+        """
+        C{TAG.SERVICE} and C{_SERVICE._TAG} return only instances with that tag, in any letter case. C{_tcp} means no
+        tag.
+        """
         asking = Asking()
         asking.service("n1", "10.0.0.1", "web", tags=("V1.2",))
         asking.service("n2", "10.0.0.2", "web")
@@ -238,13 +260,15 @@ class ServiceTests(SynchronousTestCase):
         self.assertEqual(asking.answers("web.service.consul"), ["web.service.consul. 0 A 10.0.0.1"])
 
     def test_ownName(self) -> None:
-        """A service whose address is its own name has its node's."""
+        """If an instance's address is the service's own DNS name, the answer has the address of its node."""
         asking = Asking()
         asking.service("n1", "10.0.0.1", "web", address="Web.service.consul")
         self.assertEqual(asking.answers("web.service.consul"), ["web.service.consul. 0 A 10.0.0.1"])
 
     def test_tagged(self) -> None:
-        """Tagged addresses of a service choose the family."""
+        """
+        An instance with tagged IPv4 and IPv6 addresses returns the first for A queries and the second for AAAA queries.
+        """
         asking = Asking()
         tagged = {"lan_ipv4": ServiceAddress("10.9.0.1", 81), "lan_ipv6": ServiceAddress("2001:db8::9", 82)}
         asking.service("n1", "10.0.0.1", "web", tagged_addresses=tagged)
@@ -317,7 +341,10 @@ class ServiceTests(SynchronousTestCase):
             self.assertEqual(asking.ask(f"web.{kind}.consul").rcode, NXDOMAIN)
 
     def test_virtual(self) -> None:
-        """A virtual address is returned for every type; a peer has none; a new address replaces the cached response."""
+        """
+        C{SERVICE.virtual} returns the virtual IP once the service is in the mesh, even for an SRV query. A name without
+        a virtual IP gets an empty answer, not NXDOMAIN.
+        """
         asking = Asking()
         entry = SystemMetadataEntry(key="virtual-ips", value="true")
         asking.served.call("SystemMetadata.Apply", SystemMetadataRequest(datacenter="dc1", op="upsert", entry=entry))
@@ -344,7 +371,7 @@ class ZoneTests(SynchronousTestCase):
         self.assertEqual({one.name for one in message.authority}, {(b"Consul",)})
 
     def test_transfer(self) -> None:
-        """The zone is not handed out."""
+        """A request for a zone transfer (AXFR) gets NOTIMP."""
         self.assertEqual(Asking().ask("consul", "AXFR").rcode, NOTIMP)
 
     def test_domains(self) -> None:
@@ -439,7 +466,10 @@ class ParentTests(SynchronousTestCase):
             self.assertEqual(self.asking.ask(f"{name}.consul").rcode, NXDOMAIN, name)
 
     def test_notStale(self) -> None:
-        """The response follows the catalog."""
+        """
+        The parent of a dotted node name or tag gets NXDOMAIN once that is deregistered, and exists again with a new
+        one.
+        """
         self.asking.deregister("ip-1.ec2.internal")
         for name in ("internal.node.consul", "3.web.service.consul"):
             self.assertEqual(self.asking.ask(name).rcode, NXDOMAIN)
@@ -467,7 +497,10 @@ class NamelessTests(SynchronousTestCase):
     """Names that have the form of a service's, and no name in it."""
 
     def test_service(self) -> None:
-        """A name without a service is an error of the client, which must not be cached as a missing name."""
+        """
+        An SRV query with an empty service name gets SERVFAIL without an SOA record, so that it is not cached as
+        missing.
+        """
         message = Asking().ask("_._tcp.service.consul", "SRV")
         self.assertEqual((message.rcode, message.authority), (SERVFAIL, []))
 
@@ -476,7 +509,10 @@ class ReverseTests(SynchronousTestCase):
     """Names of addresses."""
 
     def test_found(self) -> None:
-        """A node's name counts before a service's, for every type."""
+        """
+        A reverse lookup returns the name of the node or service with that address. If both have it, the node's name
+        wins.
+        """
         asking = Asking()
         asking.service("n1", "10.0.0.1", "web", address="10.9.0.1")
         asking.register("n6", "2001:DB8::5")
@@ -490,7 +526,10 @@ class ReverseTests(SynchronousTestCase):
         self.assertIn("PTR n2.node.dc1.consul.", asking.answers("1.0.9.10.in-addr.ARPA", "PTR")[0])
 
     def test_changes(self) -> None:
-        """The first instance in the catalog's order counts, at its present address. Tagged addresses do not."""
+        """
+        If several instances share an address, a reverse lookup names the first by node name, and follows changes of the
+        catalog. Tagged addresses are not found.
+        """
         asking = Asking()
         tagged = {"wan": ServiceAddress("10.9.0.1", 80)}
         for node, name, address in (("n3", "c", "10.9.0.1"), ("n2", "b", "10.9.0.1"), ("n1", "a", "10.9.0.2")):
@@ -533,9 +572,7 @@ class EDNSTests(SynchronousTestCase):
         self.assertEqual((found.size, found.options), (1400, ((CLIENT_SUBNET, subnet),)))
 
     def test_scope(self) -> None:
-        """
-        The answer to a prepared query may depend on the client's subnet, and has its scope. A missing name has none.
-        """
+        """The response for a missing prepared query returns the client's EDNS subnet with the scope 0."""
         found = Asking().ask("q.query.consul", size=1400, options=[(CLIENT_SUBNET, b"\0\1\x18\x05\x0a\0\0")]).edns()
         assert found is not None
         self.assertEqual(found.options[0][1][3], 0)

@@ -72,7 +72,10 @@ class SharingTests(SynchronousTestCase):
         self.assertEqual(sizes[FORMS_MAX], sizes[-1])
 
     def test_split(self) -> None:
-        """If a packet can be split, decoding it gives the same question and form."""
+        """
+        For each mutated query that C{split_query} accepts, the question and form equal those from decoding the whole
+        packet.
+        """
         rng, count = Random(2), 0
         for _, valid in zip(range(5000), questions(rng), strict=False):
             packet = mutated(valid, rng)
@@ -110,7 +113,7 @@ class AddressTests(SynchronousTestCase):
             patch.restore()
 
     def test_orders(self) -> None:
-        """Each response is a new choice, and all choices are equally likely."""
+        """With four instances and two records per response, all 12 ordered pairs are returned about equally often."""
         asking = many(4, udp_answer_limit=2)
         counts = Counter(tuple(asking.ask("many.service.consul").answer) for _ in range(2400))
         self.assertEqual(len(counts), 12)
@@ -129,7 +132,10 @@ class BoundTests(SynchronousTestCase):
     """The size of the cache."""
 
     def test_evicted(self) -> None:
-        """The oldest entries are evicted, with their watches; also those that were cleared."""
+        """
+        The cache stays within its byte budget under many different queries, and evicted entries give up their watches.
+        Stopping the server frees all of them.
+        """
         asking = many(3)
         watches = asking.served.store.watches
         cache = asking.server.cache = AnswerCache(asking.served.door, Budget(20_000))
@@ -211,7 +217,10 @@ class LateTests(SynchronousTestCase):
         self.assertEqual(self.asking.ask("many.service.consul").rcode, NXDOMAIN)
 
     def test_reloaded(self) -> None:
-        """A request that was made with the former settings is not repeated."""
+        """
+        After a reload turns on C{only_passing}, a late result of a read with the old settings is not used for later
+        queries.
+        """
         self.asking.service("n00", "10.7.0.0", "many", status="warning")
         self.start()
         self.asking.server.change(DNSSettings(datacenter="dc1", only_passing=True))

@@ -71,7 +71,10 @@ class NearClientTests(SynchronousTestCase):
         self.assertCountEqual(self.addresses("10.0.0.1", seconds=1), self.clients[1:])
 
     def test_refused(self) -> None:
-        """The shared result does not replace a refusal."""
+        """
+        If a client's own read is refused for lack of permission, it gets no addresses, and not the result shared by
+        all.
+        """
         self.addresses("10.0.0.1")
         self.asking.cached.counting.error = PermissionDenied()
         self.assertEqual(self.addresses("10.0.0.2"), [])
@@ -81,7 +84,9 @@ class CachedTests(SynchronousTestCase):
     """Services and nodes."""
 
     def test_follows(self) -> None:
-        """Responses show a change in the turn of its write, with and without the cache."""
+        """
+        Cached responses show each registration and deregistration at once, and use only one entry of the agent's cache.
+        """
         asking = CachedAsking()
         self.assertEqual(asking.ask("web.service.consul").rcode, NXDOMAIN)
         asking.cached.turn()
@@ -95,7 +100,7 @@ class CachedTests(SynchronousTestCase):
         self.assertEqual(len(asking.cached.cache), 1)
 
     def test_nodes(self) -> None:
-        """Nodes, too; their absence is remembered no longer than it lasts."""
+        """A cached NXDOMAIN for a node ends as soon as that node is registered."""
         asking = CachedAsking()
         self.assertEqual(asking.ask("n1.node.consul").rcode, NXDOMAIN)
         asking.cached.turn()
@@ -122,7 +127,7 @@ class CachedTests(SynchronousTestCase):
             self.assertEqual(len(asking.ask("web.service.consul").answer), 1)
 
     def test_fetchedSeldom(self) -> None:
-        """Encoded answers are dropped when a later fetch returns a new value."""
+        """If fetches are rate-limited, a new instance appears in the answer only after the next fetch."""
         asking = CachedAsking(FetchLimits(0.1, 1))
         asking.service("n1", "10.0.0.1", "web")
         for _ in range(40):
@@ -144,7 +149,10 @@ class CachedTests(SynchronousTestCase):
         self.assertEqual(asking.cached.cache.counts["hit", "health-services"], hits)
 
     def test_queries(self) -> None:
-        """A prepared query is answered from what was fetched for it, as long as that is young enough."""
+        """
+        The cached result of a prepared query is used until it is older than C{cache_max_age}. An unknown query is
+        NXDOMAIN.
+        """
         asking = CachedAsking(cache_max_age=10.0)
         asking.service("n1", "10.0.0.1", "web")
         query = PreparedQuery(name="q", service=ServiceQuery(service="web"))

@@ -11,7 +11,9 @@ from txconsul.errors import NoLeader
 
 class MissingMethodTests(SynchronousTestCase):
     def test_otherError(self):
-        """Another error ends a reverse lookup, without the costly reads for servers that lack the method."""
+        """
+        A reverse lookup that fails with L{NoLeader} makes no further reads, unlike one at servers that lack the method.
+        """
         reader = Mock(missing=MissingMethods(lambda: 0.0), read=Mock(side_effect=NoLeader()))
         self.failureResultOf(Lookups(reader, "").name_of(ip_address("10.0.0.1")), NoLeader)
         reader.read.assert_called_once()

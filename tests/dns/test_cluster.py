@@ -92,7 +92,7 @@ class ClusterTests(SynchronousTestCase):
         return {address: "".join(show(one).split()[-1] for one in got.answer) for address, got in responses.items()}
 
     def test_reverse(self) -> None:
-        """A reverse lookup is one call, which returns one name."""
+        """A reverse lookup returns only a name that the DNS token may read, and costs a client agent one RPC."""
         self.calls.clear()
         self.assertEqual(self.names("client1"), NAMES)
         self.assertEqual(self.calls, ["Catalog.ReverseLookup"] * len(NAMES))
@@ -100,7 +100,10 @@ class ClusterTests(SynchronousTestCase):
 
     @slow
     def test_olderServers(self) -> None:
-        """If the servers lack the method, Consul's give the same names. It is tried again only after a while."""
+        """
+        If the servers lack C{Catalog.ReverseLookup}, a client agent finds the same names by Consul's older methods, and
+        tries the new one again only after C{MISSING_METHOD_SECONDS}.
+        """
         self.missing = {"Catalog.ReverseLookup", "Catalog.NameWithSuffix"}
         self.calls.clear()
         self.assertEqual(self.names("client1"), NAMES)
@@ -114,7 +117,7 @@ class ClusterTests(SynchronousTestCase):
         self.assertEqual(set(self.calls), {"Catalog.ReverseLookup"})
 
     def test_olderServersElsewhere(self) -> None:
-        """What the servers of one datacenter lack is still asked of another."""
+        """A method that is known to be missing in dc2 does not count as missing in dc1."""
         missing = MissingMethods(self.cluster.clock.seconds)
         missing.add("dc2", "Catalog.NameWithSuffix")
         self.assertEqual([missing.is_missing(name, "Catalog.NameWithSuffix") for name in ("dc1", "dc2")], [False, True])
@@ -127,7 +130,10 @@ class ClusterTests(SynchronousTestCase):
             self.assertEqual({name: self.ask(agent, f"{name}.consul").rcode for name in codes}, codes)
 
     def test_permissionsChange(self) -> None:
-        """No cached response outlives the permissions with which it was made, however many there are."""
+        """
+        A change of ACL tokens invalidates all cached DNS responses at once, and a service that is now denied gets
+        NXDOMAIN.
+        """
         for agent in ("client1", "server1") * 2:
             self.assertEqual(len(self.ask(agent, "web.service.consul").answer), 1)
         server: Any = self.cluster["server1"].agent

@@ -191,7 +191,7 @@ class MalformedTests(SynchronousTestCase):
         encode(message)
 
     def test_loops(self) -> None:
-        """A pointer to itself, ahead, or round about is refused."""
+        """A name whose compression pointer points to itself, forwards, or in a circle is refused as malformed."""
         head = b"\0\1\0\0\0\1\0\0\0\0\0\0"
         for name in (b"\xc0\x0c", b"\xc0\x0e\0", b"\1a\xc0\x0c", b"\1a\xc0\x0e\1b\xc0\x0c"):
             with self.assertRaises(Malformed):
@@ -230,7 +230,7 @@ class MalformedTests(SynchronousTestCase):
                 decode(encode(message)).edns()
 
     def test_id(self) -> None:
-        """The id of what is no message can be read all the same, if there is a header."""
+        """C{read_id} returns the ID of any packet with a whole header, and C{None} for a shorter one."""
         self.assertEqual(read_id(b"\1\2" + bytes(10)), 0x0102)
         self.assertIsNone(read_id(b"\1\2"))
 
@@ -239,7 +239,10 @@ class NameTests(SynchronousTestCase):
     """Text to names."""
 
     def test_make(self) -> None:
-        """The dot at the end is no matter; a lone dot is the root."""
+        """
+        C{make_name} splits a name into labels, with or without a final dot, and C{format_name} joins them. A lone dot
+        is the root.
+        """
         self.assertEqual(make_name("a.B."), (b"a", b"B"))
         self.assertEqual(make_name("a.B"), (b"a", b"B"))
         self.assertEqual(make_name("."), ())
@@ -252,7 +255,7 @@ class NameTests(SynchronousTestCase):
                 make_name(text)
 
     def test_text(self) -> None:
-        """A long text is several strings, an empty one is one."""
+        """TXT data of more than 255 bytes is split into several strings, and empty data is one empty string."""
         self.assertEqual(txt_data(b""), b"\0")
         self.assertEqual(txt_data(b"a" * 256), b"\xff" + b"a" * 255 + b"\1a")
 

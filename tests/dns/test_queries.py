@@ -55,7 +55,10 @@ class QueryTests(SynchronousTestCase):
         return written
 
     def test_names(self) -> None:
-        """By name or id, with dots, with a datacenter, as RFC 2782 has it; whatever the case."""
+        """
+        A prepared query is found by its name in any letter case, by its ID, with a datacenter, and in the RFC 2782
+        form. Unknown names get NXDOMAIN, and the parents of valid names an empty answer.
+        """
         id = self.put("all")
         self.put("with.dots", OnlyPassing=True)
         for name in ("all", "ALL", id):
@@ -72,7 +75,10 @@ class QueryTests(SynchronousTestCase):
             self.assertEqual((reply.rcode, reply.answer), (NOERROR, []), parent)
 
     def test_types(self) -> None:
-        """A type that the addresses do not have is answered with nothing, but not with an error."""
+        """
+        An AAAA query for a prepared query with only IPv4 instances gets an empty answer, and an SRV query gets the
+        ports.
+        """
         self.put("all")
         reply = self.asking.ask("all.query.consul", "AAAA")
         self.assertEqual((reply.rcode, reply.answer, len(reply.authority)), (NOERROR, [], 1))
@@ -80,7 +86,7 @@ class QueryTests(SynchronousTestCase):
         self.assertEqual(places[0], "all.query.consul. 0 SRV 1 1 8001 n1.node.dc1.consul.")
 
     def test_ttl(self) -> None:
-        """The TTL of the prepared query, or else the configured one of its service."""
+        """An answer has the TTL of its prepared query in whole seconds, or else the C{service_ttl} of its service."""
         self.start(service_ttl={"web": 40})
         self.put("said", ttl="90s", OnlyPassing=True)
         self.put("unsaid", OnlyPassing=True)
@@ -96,7 +102,7 @@ class QueryTests(SynchronousTestCase):
         self.assertEqual(len(self.asking.answers("web.service.consul")), 1)
 
     def test_keptUntilItChanges(self) -> None:
-        """An answer is cached until its prepared query, its service, or a query with the same name changes."""
+        """The cached answer of a prepared query is replaced when an instance is added or the query is updated."""
         id = self.put("all")
         self.assertEqual(len(self.asking.answers("all.query.consul")), 2)
         self.assertEqual(self.asking.server.cache.watched(), 1)
@@ -194,7 +200,10 @@ class QueryTests(SynchronousTestCase):
             self.assertEqual(reply.answer[0].data, (b"\n\0\0\2",))
 
     def test_manyClients(self) -> None:
-        """The request of each client is watched, but the watches do not add up."""
+        """
+        Queries from many client subnets for one prepared query keep the number of watches bounded by C{WATCHES_MAX}
+        plus one.
+        """
         self.put("all")
         for number in range(3 * WATCHES_MAX):
             subnet = (CLIENT_SUBNET, b"\0\1\x18\0\n\0" + bytes([number]))
@@ -214,7 +223,10 @@ class QueryTests(SynchronousTestCase):
         self.assertEqual(EDNS(1232).subnet(), "")
 
     def test_failures(self) -> None:
-        """A template that cannot be filled in with this name is a failure of the server."""
+        """
+        A query template that fails for one name gives SERVFAIL for that name only, and is not cached. A template that
+        fails for the empty name is refused when it is created.
+        """
         body = {"Name": "n-", "Template": {"Type": "name_prefix_match"}, "Service": {"Service": "${10/(match(0)+1)}"}}
         body["Template"] = {"Type": "name_prefix_match", "Regexp": "n-(.*)"}
         body["Service"] = {"Service": '${name.suffix == "" ? 1 : name.suffix + 1}'}

@@ -22,7 +22,10 @@ class FormTests(SynchronousTestCase):
     """Each form of names."""
 
     def test_service(self) -> None:
-        """A service, with tags and places; the case is no matter."""
+        """
+        A service name is parsed in any letter case, with an optional tag and a datacenter or peer. Other suffixes are
+        invalid.
+        """
         self.assertEqual(asked("Web.Service"), ParsedName("service", "web"))
         self.assertEqual(asked("v1.2.web.service"), ParsedName("service", "web", "v1.2"))
         self.assertEqual(asked("web.service.dc2"), ParsedName("service", "web", "", "dc2", "", "dc2"))
@@ -34,7 +37,9 @@ class FormTests(SynchronousTestCase):
         self.assertIsNone(asked("service"))
 
     def test_port(self) -> None:
-        """A port by its name, for which the name has exactly three labels."""
+        """
+        C{PORT.port.SERVICE.service} names a port only with exactly these labels. With fewer or more, they are a tag.
+        """
         self.assertEqual(asked("HTTP.port.web.service"), ParsedName("service", "web", port="http"))
         self.assertEqual(asked("http.port.web.service.dc2.dc"), ParsedName("service", "web", "", "dc2", port="http"))
         self.assertEqual(asked("port.web.service"), ParsedName("service", "web", "port"))
@@ -66,13 +71,16 @@ class FormTests(SynchronousTestCase):
         self.assertIsNone(asked("query"))
 
     def test_mesh(self) -> None:
-        """For names of the mesh, only the last label counts."""
+        """
+        In a C{connect}, C{virtual} or C{ingress} name, the label before that word is the service, and earlier ones are
+        ignored.
+        """
         for kind in ("connect", "virtual", "ingress"):
             self.assertEqual(asked(f"tag.shop.{kind}"), ParsedName(kind, "shop"))
             self.assertIsNone(asked(kind))
 
     def test_addresses(self) -> None:
-        """Hexadecimal digits are an address, wherever it is; nothing else is."""
+        """C{HEX.addr} is parsed whatever follows it, and only 8 or 32 hexadecimal digits are an IP address."""
         self.assertEqual(asked("0A01fe02.addr.dc7.x.y"), ParsedName("addr", "0a01fe02"))
         self.assertIsNone(asked("a.b.addr"))
         self.assertEqual(address_of("0a01fe02"), ip_address("10.1.254.2").packed)
@@ -81,14 +89,19 @@ class FormTests(SynchronousTestCase):
             self.assertIsNone(address_of(digits), digits)
 
     def test_last(self) -> None:
-        """The rightmost word that means something counts; without one there is nothing."""
+        """
+        If a name has several words such as C{service} and C{node}, the rightmost decides its kind. Without one, it is
+        invalid.
+        """
         self.assertEqual(asked("web.service.node"), ParsedName("node", "web.service"))
         self.assertIsNone(asked("a.b.c"))
         self.assertIsNone(parse((), True))
 
     @given(st.lists(st.sampled_from(["_a", "b", "service", "node", "query", "dc", "addr", "peer"]), max_size=7))
     def test_any(self, words: list[str]) -> None:
-        """Any words are a valid name or not, for every type."""
+        """
+        Parsing any sequence of keywords raises no error, and only a service or query lookup can have an empty name.
+        """
         for for_srv in (False, True):
             found = parse(tuple([word.encode() for word in words]), for_srv)
             if found is not None:

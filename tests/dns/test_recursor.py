@@ -92,13 +92,17 @@ class SkippingTests(_RecursorsTestCase):
         self.assertIn("192.0.2.1:53 (UDP) responds to no query and no probe", self.warnings[0])
 
     def test_back(self) -> None:
-        """A skipped recursor answers the first query after its return, also slowly if it responds to a probe."""
+        """
+        A skipped recursor that responds to probes again is waited for, so its slow response to the next query is used.
+        """
         self.silence_first()
         self.delays[FIRST] = lambda asked: 1.0 if asked.name[-1] == b"corp" else 0.0
         self.assertEqual(self.answered_by("db.corp", 1.2), 1)
 
     def test_oldEvidence(self) -> None:
-        """Without queries there are no probes, and the recursor gets its whole timeout again."""
+        """
+        After five seconds without queries, no probes are sent, and a skipped recursor gets its whole timeout again.
+        """
         self.silence_first()
         self.clock.advance(5.0)
         self.assertEqual((self.network.sent, self.network.places), ([], []))
@@ -133,7 +137,7 @@ class SkippingTests(_RecursorsTestCase):
         self.assertEqual([self.answered_by("db.corp", 0.7) for _ in range(2)], [2, 1])
 
     def test_fewStayOpen(self) -> None:
-        """Only some queries stay open for such a response, besides the two probes."""
+        """At most C{SKIPPED_OPEN_MAX} queries to a skipped recursor keep their sockets open, besides the two probes."""
         self.patch(recursor, "SKIPPED_OPEN_MAX", 3)
         self.silence_first()
         sent = [self.asking.send(question(f"{number}.example")) for number in range(10)]
@@ -141,7 +145,7 @@ class SkippingTests(_RecursorsTestCase):
         self.assertEqual((all(sent), len(self.network.places)), (True, 3 + 2))
 
     def test_allSilent(self) -> None:
-        """A recursor is not skipped for one that is silent too."""
+        """If both recursors were silent, the first is not skipped, and its slow response to the next query is used."""
         self.delays = {FIRST: never, SECOND: never}
         self.assertEqual(self.ask("a.example", 6.3).rcode, SERVFAIL)
         self.delays[FIRST] = only_corp(1.0)
@@ -165,7 +169,10 @@ class BoundTests(_RecursorsTestCase):
         return [decode(got[0]).rcode if got else None for got in sent]
 
     def test_silentZone(self) -> None:
-        """At the bound, the oldest query fails, and another name is answered. No group of pending queries fills up."""
+        """
+        At C{RECURSOR_QUERIES_MAX} pending queries, each new one makes the oldest fail, so another name is still
+        answered.
+        """
         self.patch(recursor, "RECURSOR_QUERIES_MAX", 4)
         self.patch(server, "FLOODING_QUERIES_MAX", 2)
         self.patch(pending_queries, "GROUP_QUERIES_MAX", 2)
@@ -174,7 +181,10 @@ class BoundTests(_RecursorsTestCase):
         self.assertEqual(self.codes(sent), [SERVFAIL, SERVFAIL, None, None, None])
 
     def test_silentServers(self) -> None:
-        """Queries that wait for the catalog keep only their like out, and none for the recursors."""
+        """
+        If too many queries wait for the catalog, further ones get SERVFAIL, but queries for the recursors are still
+        answered.
+        """
         self.patch(server, "FLOODING_QUERIES_MAX", 2)
         self.patch(pending_queries, "GROUP_QUERIES_MAX", 2)
         self.patch(catalog_lookups.DNSReader, "read", lambda *_: Deferred())
@@ -184,7 +194,10 @@ class BoundTests(_RecursorsTestCase):
         self.assertEqual(self.answered_by("db.corp", 0.05), 1)
 
     def test_tcp(self) -> None:
-        """A displaced query closes its connection, and does not go on to the next recursor."""
+        """
+        At the limit of forwarded TCP queries, the oldest gets SERVFAIL, closes its connection, and tries no other
+        recursor.
+        """
         self.patch(recursor, "RECURSOR_TCP_QUERIES_MAX", 2)
         sent = [self.asking.send(question(f"{number}.example"), udp=False) for number in range(3)]
         self.assertEqual(self.codes(sent), [SERVFAIL, None, None])
@@ -192,7 +205,10 @@ class BoundTests(_RecursorsTestCase):
         self.assertEqual({description for description, _ in self.network.connections}, {"tcp:192.0.2.1:53"})
 
     def test_loop(self) -> None:
-        """A question that comes again and again is refused, until its queries have ended."""
+        """
+        A question that is already pending C{SAME_QUESTIONS_MAX} times gets SERVFAIL, and is answered again once those
+        have ended.
+        """
         self.patch(recursor, "SAME_QUESTIONS_MAX", 2)
         sent = [self.asking.send(question(name)) for name in ("db.corp", "DB.corp", "db.corp")]
         self.assertEqual(self.codes(sent), [None, None, SERVFAIL])
@@ -200,7 +216,10 @@ class BoundTests(_RecursorsTestCase):
         self.assertEqual(self.answered_by("db.corp", 0.05), 1)
 
     def test_loopsOfSeveralNames(self) -> None:
-        """Loops that reach the total bound first end too."""
+        """
+        At the limit of pending queries, a new name makes the oldest query fail, but a name that is already pending
+        fails itself.
+        """
         self.patch(recursor, "RECURSOR_QUERIES_MAX", 4)
         sent = [self.asking.send(question(f"{name}.corp")) for name in "ababca"]
         self.assertEqual(self.codes(sent), [SERVFAIL, None, None, None, None, SERVFAIL])

@@ -37,7 +37,10 @@ class TrimmingTests(SynchronousTestCase):
     """The size of UDP answers."""
 
     def test_small(self) -> None:
-        """A small UDP answer has three records, with what belongs to them; TCP has all."""
+        """
+        Without EDNS, a UDP response has three of 40 instances and only their additional records. A TCP response has all
+        40.
+        """
         asking = many(40)
         message = asking.ask("many.service.consul")
         self.assertEqual((len(message.answer), message.truncated), (3, False))
@@ -138,7 +141,7 @@ class KeepingTests(SynchronousTestCase):
             self.assertEqual(asking.ask(name, "PTR" if "arpa" in name else "A").rcode, NOERROR)
 
     def test_beginningOfAnID(self) -> None:
-        """A node that was found by a prefix of its id is not cached, because another one may match later."""
+        """A node can be found by a prefix of its ID, and that name is NXDOMAIN once the node is deregistered."""
         asking = Asking()
         id = "10000000-0000-4000-8000-000000000001"
         asking.register("n1", "10.0.0.1", id=id)
@@ -148,7 +151,7 @@ class KeepingTests(SynchronousTestCase):
         self.assertEqual(asking.ask("10000000.node.consul").rcode, NXDOMAIN)
 
     def test_id(self) -> None:
-        """A kept answer has the id of its question."""
+        """A cached response is sent with the ID of the current query."""
         asking = Asking()
         asking.service("n1", "10.0.0.1", "web")
         for id in (1, 0xFFFF):
@@ -190,7 +193,7 @@ class KeepingTests(SynchronousTestCase):
         self.assertEqual(stale.count, 1)
 
     def test_failures(self) -> None:
-        """A failure is not kept, nor what is not known of another datacenter."""
+        """Neither the responses after a failed read nor the NXDOMAIN for an unknown datacenter are cached."""
         asking = Asking()
 
         def fail(*_: object) -> None:
@@ -237,7 +240,7 @@ class RefusalTests(SynchronousTestCase):
         self.assertEqual(self.flushLoggedErrors(), [])
 
     def test_answers(self) -> None:
-        """An answer is never answered, so that two servers cannot talk for ever."""
+        """A packet that is itself a response gets no reply, so that two servers cannot answer each other for ever."""
         asking = Asking()
         for packet in (encode(Message(id=1, response=True)), b"\0\7\x81\0\0\1\0\0\0\0\0\0"):
             self.assertEqual(asking.send(packet), [])
@@ -269,7 +272,7 @@ class RefusalTests(SynchronousTestCase):
             )
 
     def test_mistakes(self) -> None:
-        """A mistake of ours is a failure of the server, and logged."""
+        """An unexpected exception while answering a query gives SERVFAIL and is logged."""
         asking = Asking()
         asking.server._reader.door = None  # type: ignore[assignment]
         self.assertEqual(asking.ask("web.service.consul").rcode, SERVFAIL)
@@ -326,7 +329,10 @@ class StreamTests(SynchronousTestCase):
         self.assertEqual(self.asking.server.streams.open, set())
 
     def test_slow(self) -> None:
-        """While a client does not read its answers, no more questions are read from it."""
+        """
+        While a client does not read its responses, no more queries are read from it, and its connection is aborted
+        after the idle time.
+        """
         self.stream.pauseProducing()
         self.assertEqual(self.transport.producerState, "paused")
         self.stream.resumeProducing()
@@ -420,7 +426,10 @@ class RecursorTests(SynchronousTestCase):
         self.assertEqual((self.network.places, self.asking.server.cache.watched()), ([], 0))
 
     def test_forged(self) -> None:
-        """An answer from elsewhere, with another id or to another question, is no matter."""
+        """
+        A recursor's response is ignored if it has another sender, ID or question, or is malformed. The real one is
+        still accepted.
+        """
         self.start()
         self.reply(source=("192.0.2.9", 53))
         self.reply(id=decode(self.network.sent[0][0]).id ^ 1)
@@ -472,7 +481,10 @@ class RecursorTests(SynchronousTestCase):
         self.assertEqual(decode(self.got[0]).answer, [])
 
     def test_cut(self) -> None:
-        """A response may end anywhere, but only with the TC flag. The client gets its whole records."""
+        """
+        A recursor's response that is cut off is accepted only if it has the TC flag, and the client gets its complete
+        records.
+        """
         asked = question("www.example.com")
         questions = decode(asked).questions
         records = [ResourceRecord(questions[0].name, A, 9, (bytes([number] * 4),)) for number in range(3)]
@@ -514,7 +526,10 @@ class RecursorTests(SynchronousTestCase):
         self.assertEqual(len(self.network.sent), 1)
 
     def test_networks(self) -> None:
-        """The name of a network is forwarded too, but never denied: an address in it may be in the catalog."""
+        """
+        A reverse query for a partial address is forwarded, but the recursor's NXDOMAIN becomes an empty answer, since
+        an address in that network may be in the catalog.
+        """
         self.start("0.10.in-addr.arpa")
         self.reply(rcode=NXDOMAIN, answer=[])
         self.start("0.10.in-addr.arpa")

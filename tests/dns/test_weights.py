@@ -97,7 +97,7 @@ class ShareTests(SynchronousTestCase):
                 self.assertShare(with_canary(Asking(**ONE), hosts), canary, 5, WEB, kind, 10_000, udp=udp)
 
     def test_off(self):
-        """Without the setting, weights do not matter."""
+        """Without C{use_weights}, instances with the weights 95 and 5 are each returned half of the time."""
         self.assertShare(with_canary(Asking(a_record_limit=1)), CANARY, 50)
 
     def test_warning(self):
@@ -159,7 +159,9 @@ class ShareTests(SynchronousTestCase):
             self.assertShare(asking, CANARY, 75, kind=kind)
 
     def test_reload(self):
-        """The setting can be turned on and off."""
+        """
+        A reload that turns C{use_weights} on or off changes the share of the lighter instance between 5 and 50 percent.
+        """
         asking, settings = with_canary(Asking()), DNSSettings(datacenter="dc1", a_record_limit=1)
         for use_weights, percent in ((False, 50), (True, 5), (False, 50)):
             asking.server.change(replace(settings, use_weights=use_weights))
@@ -204,7 +206,7 @@ class ZeroTests(SynchronousTestCase):
         self.assertEqual(self.found(), [CANARY])
 
     def test_hostName(self):
-        """A host name with a positive weight replaces it."""
+        """An instance with weight 0 is left out if another one has a positive weight and a host name as its address."""
         add(self.asking, "main", "main.example", 1)
         self.assertEqual(self.found(), ["main.example."])
 

@@ -67,7 +67,9 @@ class SocketTests(ListeningTestCase):
 
     @inlineCallbacks
     def test_twisted(self) -> Any:
-        """Twisted's resolver finds addresses, places and texts, and what is not there."""
+        """
+        Twisted's resolver gets A, SRV, TXT and PTR records from the server, and a name error for an unknown service.
+        """
         answers, _, _ = yield self.resolver.lookupAddress("web.service.consul")
         self.assertEqual(answers[0].payload.dottedQuad(), "10.0.0.1")
         answers, _, more = yield self.resolver.lookupService("_web._tcp.service.consul")
