@@ -41,25 +41,36 @@ class EndpointTransportTests(SimulatedHosts, SynchronousTestCase):
         return self.transport.network(options, self.below, self.context)
 
     def test_clientsAreRefused(self):
+        """Creating the network of an L{EndpointTransport} for the link C{clients} raises L{ValueError}."""
         self.assertRaises(ValueError, self.network, "clients")
 
     def test_unknownOptionIsRefused(self):
         self.assertRaises(ValueError, self.network, size="1")
 
     def test_prepareWithoutResultIsRefused(self):
+        """Creating the network raises L{ValueError} if the transport's C{prepare} returns C{None}."""
         self.transport.prepare = lambda *_: None
         self.assertRaises(ValueError, self.network)
 
     def test_prepareWithOneMethodIsRefused(self):
+        """
+        Creating the network raises L{ValueError} if the result of C{prepare} has only one of C{wrap_client} and
+        C{wrap_server}.
+        """
         for name in ("wrap_client", "wrap_server"):
             self.transport.prepare = lambda *_, name=name: SimpleNamespace(**{name: getattr(self.transport, name)})
             self.assertRaises(ValueError, self.network)
 
     def test_arguments(self):
+        """
+        C{wrap_client} gets an endpoint with the destination's host and port, the transport's options, its context and
+        the clock.
+        """
         self.network(colour="blue").connect("tcp:one:80", Factory.forProtocol(Protocol))
         self.assertEqual(self.transport.got, ("one", 80, {"colour": "blue"}, self.context, self.clock))
 
     def test_connectionOverTheLimitIsClosed(self):
+        """With C{max_connections} of 8, a port keeps twice as many incoming connections: 16 of 17 stay open."""
         self.network(max_connections="8").listen("tcp:80", Factory.forProtocol(Protocol))
         other = self.wire.host("two", "10.0.0.2")
         for _ in range(17):
@@ -70,10 +81,15 @@ class EndpointTransportTests(SimulatedHosts, SynchronousTestCase):
         self.assertEqual(len(other.streams), 16)
 
     def test_noPoolWithoutFraming(self):
+        """A transport that does not change the bytes refuses the option C{max_connections}."""
         self.transport.changes_bytes = False
         self.assertRaises(ValueError, self.network, max_connections="8")
 
     def test_timeLimitWithoutFraming(self):
+        """
+        With a transport that does not change the bytes, a connection attempt that hangs fails after 5 seconds on the
+        link C{rpc}, and after 15 on C{wan}.
+        """
         self.transport.changes_bytes = False
         self.transport.wrap_client = lambda *_: SimpleNamespace(connect=lambda _: Deferred())
         for link, seconds in (("rpc", 5), ("wan", 15)):
@@ -84,11 +100,16 @@ class EndpointTransportTests(SimulatedHosts, SynchronousTestCase):
             self.failureResultOf(connecting, TimeoutError)
 
     def test_earlyResultIsExplained(self):
+        """
+        If a wrapped endpoint reports success before it has built the protocol, connecting fails with a L{NoProtocol}
+        that says so.
+        """
         self.transport.wrap_client = lambda *_: SimpleNamespace(connect=succeed)
         connecting = self.network().connect("tcp:one:80", Factory.forProtocol(Protocol))
         self.assertIn("before its protocol", self.failureResultOf(connecting, NoProtocol).getErrorMessage())
 
     def test_serviceIsPassedOn(self):
+        """If C{prepare} returns a service, starting and stopping the network starts and stops that service."""
         tunnels = Tunnels()
         self.transport.prepare = lambda *_: tunnels
         service = IService(self.network())

@@ -99,14 +99,14 @@ class FramingTests(SynchronousTestCase):
         self.assertFalse(ISecureNetwork.providedBy(FramedNetwork(self.sender.below, self.sender.context)))
 
     def test_oneConnection(self) -> None:
-        """The packets for one member share a connection."""
+        """Three packets to one member all arrive over a single connection."""
         for _ in range(3):
             self.send(self.sender)
         level = self.receiver.metrics.level("memberlist.framed.connections", network="wan", direction="incoming")
         self.assertEqual((len(self.receiver.packets), level.value), (3, 1))
 
     def test_anyPieces(self) -> None:
-        """The network below may deliver single bytes."""
+        """A packet is delivered even if its connection receives the data one byte at a time."""
         data = wire.PACKETS + wire.encode_sender(ADVERTISED) + wire.encode_packet(b"ping", 0)
         self.connect(self.sender.below, *(bytes([byte]) for byte in data))
         self.assertEqual(self.receiver.packets, [(b"ping", ADVERTISED)])
@@ -161,11 +161,17 @@ class FramingTests(SynchronousTestCase):
         return [number for number, client in enumerate(clients) if client.ended.called]
 
     def test_recentGreetingsStay(self) -> None:
-        """A new connection does not replace one that has just begun its greeting."""
+        """
+        If the port is full of connections that have only just begun their greetings, a new connection is closed and the
+        others stay.
+        """
         self.assertEqual(self.crowd(0.1), [16])
 
     def test_slowGreetingIsReplaced(self) -> None:
-        """Connections that do not finish their greetings keep no member out."""
+        """
+        If the port is full of connections whose greetings have been unfinished for C{SLOW_HANDSHAKE_SECONDS}, a new
+        connection replaces the oldest.
+        """
         self.assertEqual(self.crowd(SLOW_HANDSHAKE_SECONDS), [0])
 
     def test_emptyRead(self) -> None:
@@ -179,7 +185,7 @@ class FramingTests(SynchronousTestCase):
         accept.assert_called_once_with(connection, ord("t"))
 
     def test_limitIsNoNumber(self) -> None:
-        """The error names the option."""
+        """A C{max_connections} that is not a decimal number raises a L{ValueError} that names the option."""
         for limit in ("many", "\N{SUPERSCRIPT NINE}"):
             with self.assertRaisesRegex(ValueError, "max_connections must be"):
                 FramedNetwork(self.sender.below, self.sender.context, {"max_connections": limit})
@@ -192,7 +198,7 @@ class FramingTests(SynchronousTestCase):
         self.assertEqual(self.sender.below.streams, {})
 
     def test_listensOnlyOnTCP(self) -> None:
-        """A description with TLS does not open a port without it."""
+        """Listening with the description C{ssl:443} fails with L{ValueError}."""
         self.failureResultOf(self.receiver.network.listen("ssl:443", Factory()), ValueError)
 
     def test_secondReceiver(self) -> None:
@@ -206,7 +212,7 @@ class FramingTests(SynchronousTestCase):
         self.assertEqual(self.connect(self.sender.network, b"hello").data, b"hello")
 
     def test_packetsWithoutReceiver(self) -> None:
-        """Their connection is closed, since nothing would empty its buffer."""
+        """A connection for packets is closed if the port's receiver of packets has stopped listening."""
         self.receiver.transport.stopListening()
         self.successResultOf(self.connect(self.sender.below, wire.PACKETS + wire.encode_sender(ADVERTISED)).ended)
 
@@ -216,7 +222,7 @@ class FramingTests(SynchronousTestCase):
         self.successResultOf(self.connect(self.sender.network).ended)
 
     def test_stopTwice(self) -> None:
-        """A second stop does nothing."""
+        """Calling C{stopListening} twice succeeds, both on the port for packets and on the port for streams."""
         for port in [self.receiver.transport, self.successResultOf(self.receiver.listening)] * 2:
             self.successResultOf(port.stopListening())
 

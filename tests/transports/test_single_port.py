@@ -79,29 +79,37 @@ class SinglePortCase(SynchronousTestCase):
 
 class PortTests(SinglePortCase):
     def test_tags(self):
-        """Only the WAN pool learns the gossip port as the port for calls."""
+        """
+        The tag C{port}, which tells where to send calls, is the gossip port 8302 in the WAN pool, but the server port
+        8300 in the LAN pool.
+        """
         server = self.start()["server1"]
         for query, port in (("", "8300"), ("?wan=1", "8302")):
             members = json.loads(server.ask("GET", f"/v1/agent/members{query}").body)
             self.assertEqual({member["Tags"]["port"] for member in members}, {port})
 
     def test_uncompressedState(self):
-        """A large state begins with another byte than other streams, and reaches gossip too."""
+        """A WAN join over the single port succeeds if its state is not compressed, and so begins with another byte."""
         self.start()
         self.patch(stream, "COMPRESSED_BYTES_MAX", 0)
         self.assert_joins()
 
     def test_raft(self):
+        """A Raft connection is closed at the WAN port, but stays open at the server port."""
         self.start()
         raft = bytes([FirstByte.RAFT])
         self.assertEqual(self.are_open(self.connect(raft), self.connect(raft, 8300)), [False, True])
 
     def test_allowedNetworks(self):
+        """A connection for calls at the WAN port stays open only if it comes from C{serf_wan_allowed_cidrs}."""
         inside = self.start(serf_wan_allowed_cidrs=["10.0.0.0/24", "10.1.0.0/24"]).wire.host("inside", "10.1.0.9")
         self.assertEqual(self.are_open(self.connect(RPC), self.connect(RPC, host=inside)), [False, True])
 
     def test_connectionsPerClient(self):
-        """The calls of an address count together at both ports."""
+        """
+        C{rpc_max_conns_per_client} limits the sum of an address's connections for calls at the server port and the WAN
+        port.
+        """
         self.start(limits={"rpc_max_conns_per_client": 3})
         self.assertEqual(self.are_open(self.connect(RPC, 8300), self.connect(RPC), self.connect(RPC)), [True] * 3)
         self.assertEqual(self.are_open(self.connect(RPC)), [False])
@@ -114,7 +122,10 @@ class PortTests(SinglePortCase):
         self.assert_joins()
 
     def test_shareOfFiles(self):
-        """Connections to LAN gossip and to the server port do not use up the files for calls."""
+        """
+        The WAN port still accepts connections for calls after the LAN gossip port and the server port have reached
+        their shares of the open files.
+        """
         self.patch(memory_agent, "FILES", 200)
         self.start()
         others = [self.connect(data, port) for data, port in ((b"", 8301), (RPC, 8300)) for _ in range(70)]
@@ -142,7 +153,10 @@ class PortTests(SinglePortCase):
         self.assertEqual(self.are_open(self.connect(RPC), after=100), [True])
 
     def test_flowControl(self):
-        """The server port's code gets the transport's own connection, so it can pause it."""
+        """
+        A connection for calls at the WAN port is served directly on the transport's own connection, without another
+        wrapper.
+        """
         connections = self.start()["server1"].agent.delegate.port.port.connections
         self.assertEqual({type(connection.transport) for connection in connections}, {Encoded})
 
@@ -159,18 +173,23 @@ class SecuredPortTests(SinglePortCase):
         return self.are_open(client)[0]
 
     def test_raftInsideTLS(self):
+        """In a secured cluster, the WAN port accepts calls inside TLS but not Raft, which the server port accepts."""
         self.start(secure=True)
         attempts = ((FirstByte.RAFT, 8302), (FirstByte.RAFT, 8300), (FirstByte.RPC, 8302))
         self.assertEqual([self.dial(*attempt) for attempt in attempts], [False, True, True])
 
     def test_withoutCertificate(self):
-        """The requests of client agents for their first certificate are refused."""
+        """
+        The kind of connection with which client agents ask for their first certificate is closed at the WAN port, but
+        accepted at the server port.
+        """
         port = self.start(secure=True)["server1"].agent.delegate.port.port
         self.patch(port, "tls", SimpleNamespace(insecure=port.tls.incoming, incoming=None))
         first = bytes([FirstByte.TLS_INSECURE])
         self.assertEqual(self.are_open(self.connect(first), self.connect(first, 8300)), [False, True])
 
     def test_requiresTLS(self):
+        """In a secured cluster, the WAN port closes a connection for calls without TLS."""
         self.start(secure=True)
         self.assertEqual(self.are_open(self.connect(RPC)), [False])
 
@@ -212,7 +231,10 @@ class FederationTests(SinglePortCase):
 
     @slow
     def test_threeRounds(self):
-        """A running federation works after each restart of the change, and of the way back."""
+        """
+        Both datacenters accept each other's writes after each restart, while the servers change from C{direct} to a
+        single-port transport in three rounds and back, secured or not.
+        """
         rounds = ["single accept=plain send=plain", "single accept=plain"]
         for secure in (False, True):
             self.start(secure=secure, wan="direct")
@@ -244,8 +266,14 @@ class FederationTests(SinglePortCase):
 
     @slow
     def test_openInvitation(self):
-        """An invitation that names the former port still works."""
+        """
+        A datacenter can join with an invitation that was issued before the primary changed to a single-port transport.
+        """
         self.redeem_after_change(8302)
 
     def test_openInvitationWithOtherPort(self):
+        """
+        If the primary has a WAN port other than the default, a datacenter joins with an invitation from before the
+        change of transport and that port in C{retry_join_wan}.
+        """
         self.redeem_after_change(9302, retry_join_wan=["10.0.0.1:9302"])

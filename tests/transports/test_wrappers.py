@@ -49,7 +49,10 @@ class ClusterTests(SynchronousTestCase):
         self.assertIn("truncated", cluster["client1"].ask("PUT", "/v1/snapshot").text)
 
     def test_olderServer(self):
-        """A server that needs a half-close gets a clear error from a transport without one."""
+        """
+        Saving a snapshot fails with C{NO_HALF_CLOSE} if the server is an older one that needs a half-close, and the
+        transport cannot send one.
+        """
         self.patch(tags, "FEATURES", ())
         response = self.start(Minimal)["client1"].ask("GET", "/v1/snapshot")
         self.assertEqual((response.status, response.text), (500, NO_HALF_CLOSE))
@@ -62,7 +65,10 @@ class ClusterTests(SynchronousTestCase):
         self.assertEqual(cluster["server1"].ask("PUT", "/v1/snapshot", archive).status, 200)
 
     def test_refusedConnection(self):
-        """Twisted's wrapper cannot take None for a protocol. A connection above a limit is closed without an error."""
+        """
+        With Twisted's L{ProtocolWrapper} as transport, a connection above C{rpc_max_conns_per_client} is closed without
+        an error, and the others stay open.
+        """
         cluster = self.start(ProtocolWrapper, limits={"rpc_max_conns_per_client": 3})
         address = f"tcp:{cluster['server1'].address}:8300"
         clients = [cluster.result(cluster.client.connect(address, Factory.forProtocol(Collector))) for _ in range(4)]

@@ -53,7 +53,10 @@ class WebTests(SynchronousTestCase):
         self.assertEqual(start.body, (WEB / "start.js").read_bytes())
 
     def test_upgrade(self) -> None:
-        """A browser may keep the files of a version. They never change, and other versions do not exist."""
+        """
+        The UI's files under a version's URL are marked as immutable and keep their content. After a file changes, the
+        page names a new version, and the old version's URLs give 404.
+        """
         root = Path(self.mktemp()).resolve()
         root.mkdir()
         (root / "index.html").write_text("{{version}}")
@@ -77,7 +80,10 @@ class WebTests(SynchronousTestCase):
         self.assertEqual(json.loads(about), {"Version": new, "Path": "a//b"})
 
     def test_files(self) -> None:
-        """All files of the page exist, and none is loaded from another host."""
+        """
+        The UI's script, style sheet and C{robots.txt} are served with their content types, and with a
+        Content-Security-Policy that allows scripts only from the agent.
+        """
         asking = self.serve("/ui/")
         for name, kind in {"app.js": b"javascript", "style.css": b"text/css", "robots.txt": b"text/plain"}.items():
             answer = asking.ask("GET", f"/ui/{name}")
@@ -86,7 +92,10 @@ class WebTests(SynchronousTestCase):
             self.assertIn(b"default-src 'none'; script-src 'self'", answer.head)
 
     def test_modules(self) -> None:
-        """Every module that is imported is there, and what is vendored is as its list says."""
+        """
+        Each JavaScript module that the UI imports exists, and C{vendor/README.md} lists each vendored library with its
+        SHA-256.
+        """
         for module in set(WEB.rglob("*.js")) - set(WEB.glob("vendor/*")):
             for name in re.findall(r'^import .* from "(.*)";$', module.read_text("utf-8"), re.M):
                 self.assertTrue((module.parent / name).is_file(), f"{module.name} imports {name}")
@@ -101,7 +110,10 @@ class WebTests(SynchronousTestCase):
         self.assertEqual(changing, [])
 
     def test_root(self) -> None:
-        """The root redirects to the UI. Other paths do not exist."""
+        """
+        C{/} and the UI's path without its final slash redirect to the UI. If that is at C{/panel/}, C{/ui/} gives 404,
+        and the API still responds.
+        """
         asking = self.serve()
         answer = asking.ask("GET", "/")
         self.assertEqual((answer.status, answer.body), (301, b'<a href="/panel/">Moved Permanently</a>.\n\n'))
@@ -110,7 +122,10 @@ class WebTests(SynchronousTestCase):
         self.assertEqual(asking.ask("GET", "/v1/status/leader").status, 200)
 
     def test_disabled(self) -> None:
-        """Both addresses say how to enable the UI."""
+        """
+        If the UI is disabled, C{/} (with status 200) and the UI's paths (with 404) return a text that says how to
+        enable it.
+        """
         asking = Asking()
         asking.api = APIDispatcher(asking.served.door, settings(), [*ROUTES, *disabled_routes("/ui/")])
         for path, status in {"/": 200, "/ui/": 404, "/ui/dc1/services": 404}.items():
@@ -118,7 +133,10 @@ class WebTests(SynchronousTestCase):
             self.assertEqual((answer.status, answer.body), (status, UI_DISABLED))
 
     def test_ownDirectory(self) -> None:
-        """Files of another folder are shown as they are, and none beside it."""
+        """
+        With a custom UI directory, its files are served unchanged, and paths that lead outside it get its
+        C{index.html}. Without that file, the UI's path gives 404.
+        """
         root = Path(self.mktemp()).resolve()
         (root / "ui").mkdir(parents=True)
         (root / "secret").write_text("no")

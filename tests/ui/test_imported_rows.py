@@ -49,7 +49,10 @@ class ImportedRowTests(SynchronousTestCase):
         return finish(METHODS[method].function(self.state.store, request or DCSpecificRequest(), authorizer))
 
     def test_permissions(self) -> None:
-        """Rules for single names do not count for imported rows. A token that may write a service sees them all."""
+        """
+        Services and nodes imported from peers are listed for a token that may read all services and nodes, or write any
+        service. Read rules for single names show only the local rows.
+        """
         node = 'node "n1" { policy = "read" } '
         for rules, shown in (
             ('node_prefix "" { policy = "read" } service_prefix "" { policy = "read" }', ALL),
@@ -78,7 +81,10 @@ class ImportedRowTests(SynchronousTestCase):
         self.assertEqual([self.read(method)[0] for method in LISTS], [self.state.index] * 2)
 
     def test_servicesAtClient(self) -> None:
-        """A client agent makes the same rows from a server's instances."""
+        """
+        Decoding a server's C{Internal.ServiceDump}, as a client agent does, gives the same rows as C{UI.Services} on
+        the server.
+        """
         body = replies.SERVICE_DUMP.encode(ReadResponse(*self.read("Internal.ServiceDump", ServiceDumpBody())), None)
         rows = replies.UI_SERVICES.decode(body if isinstance(body, bytes) else b"".join(body), None).value
         self.assertEqual([row.record for row in rows], [row.record for row in self.read("UI.Services")[1]])
@@ -90,7 +96,7 @@ class ImportedRowTests(SynchronousTestCase):
             self.assertEqual(peers(form.decode(body, None).value), ALL)
 
     def test_nodesFromConsul(self) -> None:
-        """Consul's servers send imported nodes in a field of their own."""
+        """Decoding a node dump of Consul returns the nodes of both its fields C{Dump} and C{ImportedDump}."""
         own, imported = (to_wire(NodeInfo)(NodeInfo(node="n1", peer_name=name)) for name in ("", "east"))
         body = pack({"Dump": [own], "ImportedDump": [imported], "Index": 1})
         self.assertEqual(peers(replies.NODE_DUMP.decode(body, None).value), ["", "east"])

@@ -39,7 +39,10 @@ class MetricsProxyTests(SynchronousTestCase):
         self.assertEqual(self.sent, ["http://192.0.2.1:9090/base/api/v1/query?query=a%7Bb%3D%22c%22%7D&x"])
 
     def test_token(self) -> None:
-        """The agent's token is not sent to the metrics server."""
+        """
+        The query parameter C{token} is removed, even if its name is percent-encoded, before the request goes to the
+        metrics server.
+        """
         asking = self.serve("http://192.0.2.1:9090")
         asking.ask("GET", PROXY + "/api/v1/query?token=secret&query=up&tok%65n=secret")
         self.assertEqual(self.sent, ["http://192.0.2.1:9090/api/v1/query?query=up"])
@@ -61,6 +64,6 @@ class MetricsProxyTests(SynchronousTestCase):
         self.assertEqual(self.sent, ["http://192.0.2.1:9090/base/%40192.0.2.9%3Fa%23b"])
 
     def test_onlyReads(self) -> None:
-        """Nothing is written there."""
+        """A POST to the metrics proxy gets status 405 and is not sent on."""
         self.assertEqual(self.serve("http://192.0.2.1:9090").ask("POST", PROXY + "/x").status, 405)
         self.assertEqual(self.sent, [])

@@ -29,7 +29,10 @@ class LongListTests(SynchronousTestCase):
     """Lists that are converted element by element."""
 
     def test_sameResult(self) -> None:
-        """The data, the cursor and the next request equal those of a short list, also if pieces split characters."""
+        """
+        Processing a response one byte at a time gives the same index, output, cursor and next request as processing it
+        at once, even if that splits UTF-8 characters.
+        """
         for count in (0, 1, 3):
             body = json.dumps([{"Key": f"a/<é€{n}", "Flags": 2**63} for n in range(count)], ensure_ascii=False).encode()
             results = []
@@ -41,12 +44,12 @@ class LongListTests(SynchronousTestCase):
             self.assertEqual(*results)
 
     def test_steps(self) -> None:
-        """Each element has a step of its own."""
+        """Processing a response with 200 keys takes at least 200 steps."""
         body = json.dumps([{"Key": "a" * 100}] * 200).encode()
         self.assertGreaterEqual(len([*ChangeDetector(KEYS).process_in_steps(200, 7, body)]), 200)
 
     def test_invalid(self) -> None:
-        """An error at the end of the list is refused."""
+        """A long list whose end is missing or malformed raises L{BadResponse}."""
         start = json.dumps([{"Key": "a" * 100}] * 200).encode()[:-1]
         for end in (b"", b"]]", b',"\xff"]', b"," + b"[" * 5000):
             self.assertRaises(BadResponse, finish, ChangeDetector(KEYS).process_in_steps(200, 7, start + end))
@@ -127,7 +130,10 @@ class ProgressTests(SynchronousTestCase):
             self.assertEqual(Cursor.read(value), Cursor())
 
     def test_absent(self) -> None:
-        """A missing key is null; an existing one is returned without its list."""
+        """
+        A watch on one key reports C{None} if the key is missing, and otherwise the key's object rather than a list. An
+        empty list raises L{BadResponse}.
+        """
         plan = parse({"type": "key", "key": "a"})
         progress = ChangeDetector(plan)
         change = progress.response_received(404, 5, b"")
@@ -156,7 +162,10 @@ class ProgressTests(SynchronousTestCase):
         self.assertRaises(BadResponse, progress.response_received, 200, 0, b'{"ID": "w"}')
 
     def test_statuses(self) -> None:
-        """Another status is an error with the agent's text."""
+        """
+        A response with status 501 raises a L{BadResponse} with the agent's text. For a watch on services, 404 is an
+        error too.
+        """
         error = self.assertRaises(BadResponse, ChangeDetector(SERVICES).response_received, 501, 0, b"not served\n")
         self.assertEqual(str(error), "Unexpected response code: 501 (not served)")
         self.assertRaises(BadResponse, ChangeDetector(SERVICES).response_received, 404, 0, b"")
@@ -194,7 +203,10 @@ class EventTests(SynchronousTestCase):
         return None if change is None else [one["ID"] for one in change.data]
 
     def test_new(self) -> None:
-        """Events after the last one are reported; their indexes are not sorted."""
+        """
+        A watch on events reports only the events after the last reported one, even if the response's index has
+        decreased.
+        """
         progress = ChangeDetector(EVENTS)
         self.assertEqual(self.ids(progress, 1, b"[]"), [])
         self.assertEqual(self.ids(progress, 900, events("a", "b")), ["a", "b"])
@@ -203,7 +215,7 @@ class EventTests(SynchronousTestCase):
         self.assertIsNone(self.ids(progress, 21, events("a", "b", "c")))
 
     def test_forgotten(self) -> None:
-        """If the last one is missing, all are new."""
+        """If the last reported event is no longer in the response, all events in it are reported."""
         progress = ChangeDetector(EVENTS, Cursor("events", "z"))
         self.assertEqual(self.ids(progress, 5, events("a")), ["a"])
 

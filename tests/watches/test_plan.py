@@ -15,7 +15,7 @@ class PlanTests(SynchronousTestCase):
     """L{parse}."""
 
     def test_questions(self) -> None:
-        """Each type has its own request."""
+        """Each type of watch is parsed to the path and the query parameters of its HTTP request."""
         for values, path, params in (
             ({"type": "key", "key": "/a/b"}, "/v1/kv/a/b", {}),
             ({"type": "keyprefix", "prefix": "a/", "stale": True}, "/v1/kv/a/", {"stale": "", "recurse": ""}),
@@ -39,7 +39,7 @@ class PlanTests(SynchronousTestCase):
             self.assertEqual((plan.path, plan.params), (path, params))
 
     def test_whoAndWhere(self) -> None:
-        """Every type has a datacenter and a token."""
+        """The parameters C{datacenter} and C{token} of a watch are stored in its plan."""
         plan = parse({"type": "nodes", "datacenter": "dc2", "token": "t"})
         self.assertEqual((plan.datacenter, plan.token), ("dc2", "t"))
 
@@ -101,7 +101,10 @@ class HTTPHandlerTests(SynchronousTestCase):
         self.assertEqual(self.handler({"path": "http://a/"}), HTTPHandler("http://a/", "POST", (), 10.0, True))
 
     def test_everything(self) -> None:
-        """All parameters, also as lists with one block from HCL."""
+        """
+        The path, method, headers, timeout and C{tls_skip_verify} of an HTTP handler are read, also if blocks are
+        wrapped in lists, as HCL gives them.
+        """
         header = {"x-foo": ["bar", "baz"]}
         config = {"path": "https://a/", "method": "PUT", "timeout": "1500ms", "tls_skip_verify": True}
         expected = HTTPHandler("https://a/", "PUT", (("x-foo", ("bar", "baz")),), 1.5, False)
@@ -109,7 +112,7 @@ class HTTPHandlerTests(SynchronousTestCase):
         self.assertEqual(self.handler([{**config, "header": [header]}]), expected)
 
     def test_mistakes(self) -> None:
-        """Errors name the invalid parameter after its place."""
+        """An invalid C{http_handler_config} raises a L{BadWatch} that names this block and then the mistake."""
         for config, text in (
             ({}, "Requires 'path' to be set"),
             ("x", "expected a map"),

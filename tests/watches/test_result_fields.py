@@ -51,7 +51,10 @@ class ShapeTests(SynchronousTestCase):
         self.assertEqual(durations, ["1m30s", "1.5s", "1h0m0s"])
 
     def test_service(self) -> None:
-        """An instance has the library's format: empty objects stay, most empty strings do not."""
+        """
+        A watch reports an instance in the format of C{consul watch}: empty objects stay, and the empty C{SocketPath},
+        C{PeerName} and C{Mode} are left out.
+        """
         service = {
             "ID": "web",
             "Service": "web",
@@ -80,7 +83,7 @@ class ShapeTests(SynchronousTestCase):
         )
 
     def test_upstreams(self) -> None:
-        """Each upstream of a proxy has the mode of its gateway."""
+        """An upstream without C{MeshGateway} is reported with an empty object in that field."""
         proxy = {"DestinationServiceName": "web", "Upstreams": [{"DestinationName": "db", "LocalBindPort": 9}]}
         found = result_fields.AGENT_SERVICE({"ID": "p", "Proxy": proxy})["Proxy"]
         self.assertEqual(found["Upstreams"], [{"DestinationName": "db", "LocalBindPort": 9, "MeshGateway": {}}])

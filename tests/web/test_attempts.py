@@ -52,7 +52,10 @@ class AttemptTests(SynchronousTestCase):
             self.assertIsNone(service_of(_outline(httpx.Request("GET", f"http://{host}/")), "consul"), host)
 
     def test_notConnected(self) -> None:
-        """Whatever was not sent goes to other instances, up to the limit."""
+        """
+        After a failure to connect, even a POST with a streamed body is tried at other instances, up to the limit of
+        three.
+        """
         for error in (httpx.ConnectError, httpx.ConnectTimeout):
             self.assertEqual(len(set(self.hosts(error, "POST", content=iter([b"a"])))), 3)
 
@@ -63,7 +66,10 @@ class AttemptTests(SynchronousTestCase):
                 _for_instance(httpx.Request("POST", WEB), self.attempts("POST"), address)
 
     def test_sent(self) -> None:
-        """A request that was sent is repeated only without an effect, and with a body in memory."""
+        """
+        After a broken connection, a GET with its body in memory is tried at other instances. A streamed body, a writing
+        method, or a read, write or pool timeout gets only one attempt.
+        """
         for error in (httpx.ReadError, httpx.WriteError, httpx.RemoteProtocolError):
             self.assertEqual(len(set(self.hosts(error, "GET", content=b"a"))), 3)
             self.assertEqual(len(self.hosts(error, "GET", content=iter([b"a"]))), 1)
@@ -98,6 +104,8 @@ class AttemptTests(SynchronousTestCase):
         self.assertEqual(self.attempts().first(), ("10.0.0.1", 80))
 
     def test_urlOfInstance(self) -> None:
-        """The path and the query stay as they are written."""
+        """
+        The URL for an instance has its address and port, and keeps the request's path and query without decoding them.
+        """
         request = httpx.Request("GET", f"{WEB}a%2Fb?c")
         self.assertEqual(_for_instance(request, self.attempts(), ("::1", 81))[0].url, "http://[::1]:81/a%2Fb?c")

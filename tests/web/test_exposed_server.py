@@ -103,7 +103,10 @@ class ExposedServerTests(SynchronousTestCase):
 
     @served
     async def test_disconnect(self):
-        """An application that reads on learns that the client has left, and still gets no body."""
+        """
+        An application that calls C{receive} a second time gets C{http.disconnect} when the client leaves, and not the
+        request's body.
+        """
         await self.connect("GET /stream HTTP/1.1\r\nHost: web\r\nContent-Length: 3\r\n\r\nabc")
         await self.seen.get()
         self.writers[0].close()
@@ -129,13 +132,18 @@ class ExposedServerTests(SynchronousTestCase):
 
     @served
     async def test_idleAfterResponse(self):
-        """A connection that has got its response can be replaced too."""
+        """
+        With a limit of one connection, a second client is served although the first keeps its connection open after its
+        response.
+        """
         self.patch(exposed_server, "CONNECTIONS_MAX", 1)
         self.assertEqual([await self.status("GET /metrics") for _ in range(2)], [200, 200])
 
     @served
     async def test_requestLimit(self):
-        """A request counts until it ends, also if its client has left."""
+        """
+        With a limit of one, a new request gets 503 while the application still handles a request whose client has left.
+        """
         self.patch(exposed_server, "CONNECTIONS_MAX", 1)
         reader = await self.start_slow_request()
         self.writers[0].write_eof()
@@ -165,7 +173,10 @@ class OpenExposureTests(SynchronousTestCase):
         return str(self.assertRaises(CannotExpose, open_exposure("127.0.0.1", port, paths, mesh_port=8443).__enter__))
 
     def test_wrongPort(self):
-        """Paths need a valid port of their own."""
+        """
+        Exposing paths is refused if the port is out of range, is 0, or is the mesh's port. The error names
+        C{-expose-port}.
+        """
         for port in (0, -1, 65536, 8443):
             self.assertIn("-expose-port", self.refusal(port, "/metrics"))
 

@@ -34,18 +34,25 @@ class GuardedAppTests(SynchronousTestCase):
         return self.guarded({**scope, "state": {CONNECTION_KEY: self.connection}}, None, self.send)
 
     def test_scheme(self):
-        """The application gets the scheme that the caller names, if that is one of HTTP."""
+        """
+        The application gets the scheme C{http} if C{X-Forwarded-Proto} says so, and C{https} if that header names a
+        scheme such as C{ftp}.
+        """
         for named, expected in (b"http", "http"), (b"ftp", "https"):
             asyncio.run(self.request("http", (b"x-forwarded-proto", named)))
             self.assertEqual(self.app.call_args.args[0]["scheme"], expected)
 
     def test_deniedWebSocket(self):
+        """A WebSocket request that the intentions deny is answered only with C{websocket.close}."""
         self.set_default(allow=False)
         asyncio.run(self.request("websocket"))
         self.send.assert_called_once_with({"type": "websocket.close"})
 
     def test_deniedAfterHandler(self):
-        """A denial ends a WebSocket whose connection has outlived its handler."""
+        """
+        If a WebSocket's connection is still open after its handler has returned, it is aborted once the intentions deny
+        its caller.
+        """
 
         async def run():
             await self.request("websocket")
@@ -74,7 +81,10 @@ class GuardedAppTests(SynchronousTestCase):
         asyncio.run(run())
 
     def test_failedReview(self):
-        """A review that the agent has not answered is repeated without a further change."""
+        """
+        If the agent does not answer whether an open WebSocket is still allowed, the question is repeated without a
+        change of the intentions, and a denial then aborts the connection.
+        """
         self.set_default(allow=None)
         self.inbound.denial = AsyncMock(side_effect=["", Unavailable("no response"), "denied"])
         self.inbound.subscriber.change_of = lambda state: asyncio.Event().wait()
@@ -91,7 +101,7 @@ class GuardedAppTests(SynchronousTestCase):
         self.inbound.present.return_value = self.inbound.present()[0], rules
 
     def test_unsupportedPattern(self):
-        """A pattern that only Envoy can compile is a denial, and does not end the review of WebSockets."""
+        """An open WebSocket is aborted if its intention changes to a path pattern that only Envoy can compile."""
 
         async def run():
             await self.request("websocket")
@@ -102,7 +112,10 @@ class GuardedAppTests(SynchronousTestCase):
         asyncio.run(run())
 
     def test_manyPatterns(self):
-        """A permission is not compiled again for each later one."""
+        """
+        Checking a request against 20 permissions compiles each pattern only twice: for the path as it is sent, and
+        decoded.
+        """
         compiling = Mock(wraps=request_matchers._whole_text_pattern)
         self.patch(request_matchers, "_whole_text_pattern", compiling)
         self.set_patterns([f"/{number}" for number in range(20)])

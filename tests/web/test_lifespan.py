@@ -28,14 +28,22 @@ def events_sent(*responses, is_optional):
 
 class LifespanTests(SynchronousTestCase):
     def test_required(self):
+        """If the lifespan is required, an exception in the application's startup propagates to the server."""
         self.assertRaises(OSError, events_sent, is_optional=False)
 
     def test_optional(self):
+        """
+        If the lifespan is optional, an exception in the application's startup logs a warning, and the server is told
+        that startup and shutdown are complete.
+        """
         with self.assertLogs("txconsul.client", "WARNING"):
             self.assertEqual(events_sent(is_optional=True), COMPLETE)
 
     def test_reportedFailure(self):
-        """An application that reports its failure has a lifespan, so its exception counts."""
+        """
+        If an application sends C{lifespan.startup.failed}, its exception propagates even though the lifespan is
+        optional.
+        """
         self.assertRaises(OSError, events_sent, "lifespan.startup.failed", is_optional=True)
 
     def test_takenForRequest(self):

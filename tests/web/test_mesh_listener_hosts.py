@@ -13,7 +13,10 @@ from txconsul.client.web.mesh_listener import MeshConnection, MeshListener
 
 class HostTests(SynchronousTestCase):
     def test_wildcard(self):
-        """Only the mesh's server at all IPv6 addresses gets those of IPv4 too."""
+        """
+        The mesh's server for the host C{::} also listens at C{0.0.0.0}. Its other hosts, and other servers at C{::},
+        are not changed.
+        """
         listener = MeshListener(None, speaks_http2=False, offers_http2=False)
         listener.prepare(loop := SimpleNamespace(create_server=lambda host, **options: succeed(host)))
         servers = ("::", listener), ("::1", listener), ("::", None)
@@ -23,7 +26,10 @@ class HostTests(SynchronousTestCase):
 
 class ClosedTests(SynchronousTestCase):
     def test_listener(self):
-        """A listener is closed only after it has served."""
+        """
+        C{is_closed} is false before the listener's server is created and while it serves, and true once it has stopped
+        serving.
+        """
         listener = MeshListener(None, speaks_http2=False, offers_http2=False)
         server = SimpleNamespace(is_serving=lambda: True)
         listener.prepare(loop := SimpleNamespace(create_server=lambda **options: succeed(server)))

@@ -46,25 +46,31 @@ class ParentTests(SynchronousTestCase):
         return around.paths
 
     def test_bounded(self):
-        """If no new worker starts, the renewals end."""
+        """
+        If a worker ends and no new one starts, the parent renews the instance's check 10 times and then stops. The
+        instance is deregistered when the parent ends.
+        """
         self.assertEqual(self.requests(WORKER_SERVES, WORKER_ENDS, *SILENCE), [RENEW] * 10 + [DEREGISTER])
 
     def test_replaced(self):
-        """A new worker renews the check itself, so that the check fails if it is blocked."""
+        """The parent stops renewing the instance's check as soon as a new worker serves."""
         self.assertEqual(self.requests(WORKER_SERVES + WORKER_ENDS, WORKER_SERVES, *SILENCE), [RENEW, DEREGISTER])
 
     def test_neverServed(self):
-        """An instance with the same ID is left alone if no worker has started."""
+        """The parent neither renews nor deregisters the instance if no worker has ever served."""
         self.assertEqual(self.requests(*SILENCE), [])
 
     def test_remainingWorker(self):
-        """A worker that remains at the stop deregisters the instance itself."""
+        """The parent does not deregister the instance if a worker is still running when it stops."""
         worker = WorkerLock("web")
         self.addCleanup(worker.close)
         worker.join()
         self.assertEqual(self.requests(WORKER_SERVES), [])
 
     def test_refused(self):
-        """The parent goes on after an error."""
+        """
+        If the agent refuses the parent's requests, the parent still repeats the renewal and finally tries to
+        deregister.
+        """
         paths = self.requests(WORKER_SERVES, WORKER_ENDS, None, error=Refused(404, "unknown"))
         self.assertEqual(paths, [RENEW, RENEW, DEREGISTER])

@@ -33,19 +33,21 @@ class StartTests(SynchronousTestCase):
         self.assertEqual(self.started, [])
 
     def test_proxyHeaders(self):
-        """Headers of proxies count only if the user asks for that."""
+        """uvicorn is started with C{proxy_headers} only if the user gives C{--proxy-headers}."""
         for options in ((), ("--proxy-headers",)):
             self.assertRaises(SystemExit, run_command_line, ["main:app", *options], service="web")
         run("main:app", service="web")
         self.assertEqual([options["proxy_headers"] for options in self.started], [False, True, False])
 
     def test_olderRelease(self):
-        """A release without a factory for TLS contexts is refused."""
+        """A release of uvicorn without a factory for TLS contexts is refused with an error that names version 0.47."""
         self.patch(mesh_uvicorn, "_CONFIG_PARAMETERS", {})
         self.assertIn("0.47", str(self.assertRaises(UnsafeServer, run, "main:app", service="web")))
 
     def test_changedSupervisor(self):
-        """A release is refused if its parent process would not tell when it stops the workers."""
+        """
+        A release of uvicorn whose supervisor has no method C{terminate_all} is refused with an error that names it.
+        """
         self.patch(mesh_uvicorn._main, "Multiprocess", object)
         self.assertIn("terminate_all", str(self.assertRaises(UnsafeServer, run, "main:app", service="web")))
 
@@ -84,17 +86,20 @@ class ExposedApplicationTests(SynchronousTestCase):
         return config.loaded_app
 
     def test_onlyIfExposed(self):
+        """A worker's application is wrapped to run the exposed port's server only if paths are exposed."""
         with_server = self.make_server.return_value.during_lifespan.return_value
         self.assertEqual([self.load(exposure) is with_server for exposure in (None, Mock())], [False, True])
 
     def test_asgi(self):
-        """The application comes without the middleware that trusts the headers of proxies."""
+        """
+        The exposed port's server gets the ASGI application itself, without uvicorn's middleware for proxy headers.
+        """
         for proxy_headers in (False, True):
             self.load(Mock(), proxy_headers=proxy_headers)
             self.assertIs(self.make_server.call_args.args[0], self.app)
 
     def test_wsgi(self):
-        """The adapter calls the application directly, so it looks for no caller."""
+        """For a WSGI application, the exposed port's server gets an adapter that wraps the application directly."""
         self.load(Mock(), interface="wsgi")
         self.flushWarnings()  # uvicorn prefers a2wsgi
         self.assertIs(self.make_server.call_args.args[0].app, self.app)
@@ -113,7 +118,10 @@ class ExposedApplicationTests(SynchronousTestCase):
 
 class CallerTests(SynchronousTestCase):
     def test_unverified(self):
-        """No header and no text stands for a verified caller."""
+        """
+        L{caller_of} raises L{UnverifiedCaller} for a request that has only a client certificate header, or a plain
+        tuple in place of a verified caller.
+        """
         header = "URI=spiffe://x.consul/ns/default/dc/dc1/svc/bank"
         scope = {"headers": [(b"x-forwarded-client-cert", header.encode())]}
         for request in (scope, {"HTTP_X_FORWARDED_CLIENT_CERT": header}, {KEY: ("bank", "dc1")}):

@@ -27,19 +27,24 @@ class WorkerLockTests(SynchronousTestCase):
         return lock
 
     def test_last(self) -> None:
-        """The second to leave is the last, also before the first has ended. Other instances do not count."""
+        """
+        Of an instance's two workers, C{leave} returns true only for the second to leave, even if the first has not
+        closed its lock. Closing it then removes the instance's file, and keeps that of another instance.
+        """
         self.joined("db")
         self.assertEqual((self.one.leave(), self.other.leave()), (False, True))
         self.other.close()
         self.assertEqual(len(list(self.directory.iterdir())), 1)
 
     def test_killed(self) -> None:
-        """A worker whose file the system has closed does not count."""
+        """
+        If one of two workers has closed its lock without leaving, as when it is killed, the other is the last to leave.
+        """
         self.one.close()
         self.assertTrue(self.other.leave())
 
     def test_joinDuringDeregistration(self) -> None:
-        """A new worker waits for the last one's deregistration, which would otherwise undo its registration."""
+        """A worker cannot join after the last one has left, until that one has closed its lock."""
         self.one.close()
         self.other.leave()
         self.assertFalse(self.one.join())

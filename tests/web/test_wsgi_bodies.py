@@ -31,14 +31,14 @@ class BodyTests(SynchronousTestCase):
         return bodies
 
     def test_complete(self):
-        """The application may read to the end."""
+        """A WSGI application reads the whole body of a request that arrives in two parts without a length."""
         self.assertEqual(self.bodies_read({"type": "http.request", "body": b"two"}), [b"one,two"])
 
     def test_length(self):
-        """The application is told the length, without which Django reads nothing."""
+        """For a body of unknown length, the WSGI application gets the total length in C{CONTENT_LENGTH}."""
         self.bodies_read({"type": "http.request", "body": b"two"})
         self.assertEqual(self.length, "7")
 
     def test_interrupted(self):
-        """The application does not get the beginning of a body as if it were all."""
+        """If the client disconnects before the end of the body, the WSGI application is not called."""
         self.assertEqual(self.bodies_read({"type": "http.disconnect"}), [])

@@ -31,7 +31,10 @@ class SettingsTests(SynchronousTestCase):
     """The fields of C{AccessLogs}."""
 
     def test_listenerLogs(self) -> None:
-        """Each filter has a log. That of a listener is only for connections without a filter chain, and optional."""
+        """
+        Each listener's filter chain has an access log. The listener also has a log for connections that match no chain
+        (flag C{NR}), unless C{disable_listener_logs} is set.
+        """
         for is_disabled, flags in ((False, [["NR"]]), (True, [])):
             for listener in generated(sidecar(disable_listener_logs=is_disabled))[LISTENER].values():
                 self.assertEqual(len(found(listener["filter_chains"], "access_log")), 1)
@@ -80,7 +83,10 @@ class OpenTelemetryTests(SynchronousTestCase):
         self.assertEqual([*map(int, found(listeners, "int_value"))], [2])
 
     def test_skipped(self) -> None:
-        """A log that cannot be applied counts as skipped, but not one for another version."""
+        """
+        An OpenTelemetry log whose target service is unknown is listed as skipped, unless its version constraint
+        excludes this Consul version anyway.
+        """
         log = otel("a", GrpcService={"Target": {"Service": {"Name": "absent"}}})
         self.assertEqual(configuration(extended(log)).skipped, [log.name])
         self.assertEqual(configuration(extended(replace(log, consul_version="< 1"))).skipped, [])
@@ -121,7 +127,10 @@ class RejectionTests(SynchronousTestCase):
             self.assertFalse(LogSearch(plain[name]).try_next())
 
     def test_logs(self) -> None:
-        """All listeners arrive without logs. These are tried again only when they change."""
+        """
+        If Envoy rejects access logs, both listeners are sent again without them. The logs are not tried again until
+        their settings change.
+        """
         self.update(sidecar(), "access_log")
         self.assertEqual(len(self.has), 2)
         self.assertEqual(self.update(sidecar(), "access_log"), 0)
@@ -129,7 +138,10 @@ class RejectionTests(SynchronousTestCase):
         self.assertEqual(len(found(self.has, "access_log")), 4)
 
     def test_otherCause(self) -> None:
-        """The listener with intentions is closed, and comes back with its logs. The other one keeps them."""
+        """
+        If Envoy rejects the public listener for its intentions, that listener is removed, and the upstream's listener
+        keeps its logs. Once it is accepted again, the public listener has its logs too.
+        """
         self.update(sidecar(), "nothing")
         self.update(sidecar(type="stderr"), "rules")
         self.assertEqual(([*self.has], len(found(self.has, "access_log"))), (["db:127.0.0.1:9000"], 2))
@@ -154,6 +166,6 @@ class RejectionTests(SynchronousTestCase):
         self.assertNotIn(PUBLIC, self.has)
 
     def test_harmlessLog(self) -> None:
-        """A log is not named if the listener is rejected for another cause."""
+        """C{rejected_logs} is empty if Envoy rejects a listener with an OpenTelemetry log for another cause."""
         self.update(extended(otel("a")), "rules")
         self.assertEqual(self.deltas.rejected_logs(), [])

@@ -29,7 +29,10 @@ HOSTS = f"{ANYWHERE} {LOOPBACK} {LOOPBACK_IPV6} 127.0.0.2 10.0.0.9 ::ffff:10.0.0
 
 class RuleTests(SynchronousTestCase):
     def test_hosts(self) -> None:
-        """Only the interface's port is refused, at the hosts that may be its own."""
+        """
+        An address is refused if it has the port of Envoy's admin interface and a host that may lead to that interface.
+        No host is refused at another port.
+        """
         for text, refused in {
             "127.0.0.1:19000": f"{ANYWHERE} {LOOPBACK}",
             "[::1]:19000": f"{ANYWHERE} {LOOPBACK_IPV6}",
@@ -45,7 +48,9 @@ class RuleTests(SynchronousTestCase):
             self.assertEqual([host for host in HOSTS.split() if admin.refusal(host, 19001)], [])
 
     def test_unknown(self) -> None:
-        """A sidecar of an earlier release may have its service at the default port."""
+        """
+        C{admin_address} returns C{None} for a sidecar that does not report its admin address, so no default is assumed.
+        """
         self.assertIsNone(admin_address("", "connect-proxy"))
 
 
@@ -66,7 +71,10 @@ class ClusterTests(SynchronousTestCase):
         return proxy_of(NodeService(kind=kind, service="g", address="10.0.0.9", port=8443), admin="10.0.0.9:19005")
 
     def test_terminatingGateway(self) -> None:
-        """The other instances, and the other addresses of a destination, stay."""
+        """
+        A terminating gateway leaves out the instances and destination addresses that may lead to Envoy's admin
+        interface, reports them as problems, and keeps the others.
+        """
         for destination in (None, DestinationConfig(addresses=("10.0.0.9", "db.example", "10.0.0.1"), port=19005)):
             linked = RepresentedService(
                 link=GatewayService(),
@@ -81,6 +89,7 @@ class ClusterTests(SynchronousTestCase):
             self.assertIn("db.example:19005 may lead to Envoy's admin interface", configuration(gateway).problems[1])
 
     def test_meshGateway(self) -> None:
+        """A mesh gateway leaves out the instances that may lead to Envoy's admin interface, and keeps the other one."""
         self.assertEqual(targets(MeshGateway(proxy=self.proxy("mesh-gateway"), services=[self.service])), ["10.0.0.1"])
 
     def sidecar(self, admin: str, *, dual_stack: bool = False, **fields: Any) -> list[str]:
@@ -90,13 +99,19 @@ class ClusterTests(SynchronousTestCase):
         return targets(replace(sidecar, proxy=replace(proxy, options=options)))
 
     def test_socket(self) -> None:
-        """A socket is recognized by its file name."""
+        """
+        A sidecar leaves out a local service socket that has the same file name as Envoy's admin socket, in any
+        directory.
+        """
         admin = "unix:///run/envoy/admin.sock"
         for path in ("/run/envoy/admin.sock", "/var/run/envoy/../envoy//admin.sock", "admin.sock"):
             self.assertEqual(self.sidecar(admin, local_service_socket_path=path), [])
         self.assertEqual(self.sidecar(admin, local_service_socket_path="/run/envoy/web.sock"), ["/run/envoy/web.sock"])
 
     def test_dualStack(self) -> None:
-        """Both addresses that Envoy tries are checked."""
+        """
+        A dual-stack sidecar leaves out only the loopback address, IPv4 or IPv6, at which Envoy's admin interface has
+        the service's port.
+        """
         self.assertEqual(self.sidecar("127.0.0.1:8080", dual_stack=True), ["::1"])
         self.assertEqual(self.sidecar("[::1]:8080", dual_stack=True), ["127.0.0.1"])

@@ -64,7 +64,7 @@ class ListenerTests(SynchronousTestCase):
     """Ports and their TLS."""
 
     def test_withoutRoutes(self) -> None:
-        """A port opens with its first route."""
+        """An API gateway has no Envoy listener for a port without routes, and has one once the port has a route."""
         self.assertEqual(generated(gateway())[LISTENER], {})
         self.assertEqual([*generated(gateway(route(TO_A)))[LISTENER]], ["http:10.0.0.9:80"])
 
@@ -80,7 +80,7 @@ class ListenerTests(SynchronousTestCase):
         self.assertNotIn("SECRET", repr(there[LISTENER]))
 
     def test_meshCertificate(self) -> None:
-        """TLS settings without certificates do not mean plain text."""
+        """A listener with TLS settings but no certificates uses the gateway's leaf certificate from the mesh."""
         there = generated(gateway(route(TO_A), listeners=[WEB | {"TLS": {"MinVersion": "TLSv1_3"}}]))
         self.assertEqual(found(found(there[LISTENER], "tls_certificate_sds_secret_configs"), "name"), ["leaf"])
 
@@ -110,7 +110,10 @@ class RouteTests(SynchronousTestCase):
         self.assertEqual(found(there[ROUTE], "domains"), [["*.example", "*.example:80"], ["a.example", "a.example:80"]])
 
     def test_manyHeaders(self) -> None:
-        """A rule whose filters together add more headers than Envoy accepts costs only itself."""
+        """
+        A rule whose filters together add 1,001 headers is left out, and the route's other rule stays. With 1,000
+        headers, both stay.
+        """
         for count, routes in ((1000, 2), (1001, 1)):
             filters = [{"Add": {f"x-{at}": "x" for at in range(start, count, 2)}} for start in (0, 1)]
             self.assertEqual(len(routes_of(gateway(route(TO_A | {"Filters": {"Headers": filters}}, TO_A)))), routes)
@@ -128,19 +131,25 @@ class RouteTests(SynchronousTestCase):
         self.assertEqual(retried_services(route(*rules)), {"a", "b"})
 
     def test_olderFirst(self) -> None:
-        """A newer route does not take the requests of an older one with the same match."""
+        """Of two routes with the same match, the older one comes first in Envoy's routes, whatever their names."""
         older = replace(route({"Services": [{"Name": "b"}]}, name="z"), create_index=1)
         routes = routes_of(gateway(replace(route(TO_A), create_index=2), older))
         self.assertEqual([cluster[0] for cluster in found(routes, "cluster")], ["b", "a"])
 
     def test_unavailable(self) -> None:
-        """The requests of a rule that cannot be served do not reach a more general rule."""
+        """
+        A rule with an unknown service, no service or an unusable JWT filter answers with 503, ahead of a more general
+        rule.
+        """
         for rule in ({"Services": [{"Name": "unknown"}]}, {}, TO_A | {"Filters": {"JWT": {}}}):
             first, _ = routes_of(gateway(route(TO_A, rule | {"Matches": [{"Method": "GET"}]})))
             self.assertEqual(first["direct_response"], {"status": 503})
 
     def test_invalid(self) -> None:
-        """A stored rule that Envoy would reject costs only itself."""
+        """
+        A stored rule with a regular expression that Envoy would reject is left out and reported. The route's other rule
+        stays.
+        """
         snapshot = gateway(route(TO_A | {"Matches": [{"Path": {"Match": "regex", "Value": "(?!a)"}}]}, TO_A))
         self.assertEqual(len(routes_of(snapshot)), 1)
         self.assertIn("Rule[0] of the http-route r is left out", configuration(snapshot).problems[0])
@@ -159,7 +168,10 @@ class RouteTests(SynchronousTestCase):
         )
 
     def test_fractions(self) -> None:
-        """Services with different routes get fractions. A small one keeps the proportions of its splitter."""
+        """
+        If the services of a rule need different Envoy routes, their weights 1 and 999 become fractions of requests. The
+        small share is still divided equally by its service's splitter.
+        """
         services = [{"Name": "b"}, {"Name": "a", "Weight": 999, "Filters": {"URLRewrite": {"Path": "/a/"}}}]
         routes = routes_of(gateway(route({"Services": services}), chains=[HALVES]))
         self.assertEqual(found(routes, "numerator"), [1000, 1_000_000])

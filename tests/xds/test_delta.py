@@ -176,7 +176,10 @@ class DeltasTests(SynchronousTestCase):
         return count
 
     def test_refusedWithOthers(self) -> None:
-        """One invalid resource rejects its whole response. The others, and the removals, arrive all the same."""
+        """
+        If Envoy rejects responses because of one invalid cluster and one invalid listener, it still gets the other 199
+        new clusters, the other listener and the removals, in fewer than 40 responses.
+        """
         self.change({"a": 1}, {"x": 1, "y": 1})
         names = {f"n{number}": 1 for number in range(200)}
         self.deltas.change(configuration({"a": 1, **names}, {"x": 2, "z": 2}))
@@ -185,7 +188,10 @@ class DeltasTests(SynchronousTestCase):
         self.assertEqual(self.envoy.has, in_full(configuration({"a": 1, **names}, {"x": 2})))
 
     def test_refusedIntentions(self) -> None:
-        """A listener whose new intentions are rejected does not stay open with the old ones. Others stay."""
+        """
+        If Envoy rejects the new version of a listener that applies intentions, that listener is removed until the next
+        change. Another rejected listener stays.
+        """
         self.change({"a": 1}, {"x": 1, "y": 1})
         self.deltas.change(configuration({"a": 1}, {"x": 2, "y": 2}, "x"))
         self.listen_rejecting("x:1.2.3.4:5", "y:1.2.3.4:5")
@@ -194,7 +200,9 @@ class DeltasTests(SynchronousTestCase):
         self.assertEqual(len(self.envoy.has[LISTENER]), 2)
 
     def test_refusedRestriction(self) -> None:
-        """A listener whose extension can refuse traffic does not stay open in its earlier version either."""
+        """
+        If Envoy rejects the new version of a listener whose extension can refuse traffic, the old version is removed.
+        """
         name = "x:1.2.3.4:5"
         restricted = listener("x", 2, False)._replace(is_restricted=True)
         self.deltas.change({**configuration({"a": 1}, {"x": 2}), LISTENER: {name: restricted}})
@@ -202,7 +210,7 @@ class DeltasTests(SynchronousTestCase):
         self.assertEqual(self.envoy.has[LISTENER], {})
 
     def test_refusedAfterChange(self) -> None:
-        """The rejection of a version does not count for a later one."""
+        """If Envoy rejects a listener that has changed again in the meantime, it still gets the newer version."""
         self.deltas.change(configuration({"a": 1}, {"x": 2}, "x"))
         nonce = pieces(self.deltas.next())[3]
         self.deltas.change(configuration({"a": 1}, {"x": 3}, "x"))
@@ -220,7 +228,7 @@ class DeltasTests(SynchronousTestCase):
         self.assertIsNone(self.deltas.next())
 
     def test_routesOfIntentionsDoNotWait(self) -> None:
-        """Envoy would keep the old intentions until the new listener has its routes."""
+        """The routes of a listener with new intentions are sent while Envoy has not yet accepted a new cluster."""
         resources = {**configuration({"a": 1, "b": 1}, {"x": 1, "new": 1})}
         resources[LISTENER] = {"x:1.2.3.4:5": listener("x", 2, True, routes="new")}
         self.deltas.change(resources)
@@ -229,7 +237,10 @@ class DeltasTests(SynchronousTestCase):
         self.assertEqual(self.envoy.has[ROUTE]["new"]["name"], "new")
 
     def test_secretsDoNotWait(self) -> None:
-        """Envoy accepts a cluster only when it has its secrets. A renewed one is sent alone."""
+        """
+        A secret is sent while Envoy has not yet accepted a new cluster, and so is its renewal, without any other
+        resource.
+        """
         resources = configuration({"a": 1, "b": 1}, {"x": 1})
         for number, key in enumerate(("old", "new")):
             secret = {"name": "leaf", "tls_certificate": {"private_key": {"inline_string": key}}}
@@ -243,7 +254,7 @@ class DeltasTests(SynchronousTestCase):
             self.assertIsNone(self.deltas.next())
 
     def test_refusedBackAgain(self) -> None:
-        """Envoy may have accepted a part of a rejected response, so the earlier resources are sent again."""
+        """If the configuration changes back after Envoy has rejected a listener, the earlier version is sent again."""
         self.deltas.change(configuration({"a": 1}, {"x": 2}))
         self.ask(LISTENER, response_nonce=pieces(self.deltas.next())[3], error_detail={"code": 3})
         self.deltas.change(configuration({"a": 1}, {"x": 1}))
@@ -272,7 +283,7 @@ class DeltasTests(SynchronousTestCase):
         return found
 
     def test_nothing(self) -> None:
-        """Envoy only starts after a response for clusters and listeners, even if there are none."""
+        """With an empty configuration, Envoy still gets one response for clusters and one for listeners."""
         self.deltas = Deltas()
         self.envoy = talking(self.deltas)
         self.change({}, {})

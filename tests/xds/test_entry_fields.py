@@ -186,7 +186,7 @@ class EntryFieldTests(MeshTestCase):
         self.assertEqual(ignored, {"HTTP.Incoming.RequestNormalization.MergeSlashes"})
 
     def test_tablesAreCurrent(self) -> None:
-        """Each row is about an existing kind or field."""
+        """The tests' tables of examples, exceptions, refused kinds and values name only kinds and fields that exist."""
         self.assertLessEqual({*EXAMPLES, *EXCEPTIONS, *REFUSED_KINDS}, {*KINDS})
         paths = [f".{field.path}" for record in KINDS.values() for field in fields_of(record)]
         self.assertEqual([key for key in VALUES if not any(path.endswith(f".{key}") for path in paths)], [])

@@ -65,7 +65,10 @@ class CertificateTests(HostsTestCase):
         return tls
 
     def test_lan(self) -> None:
-        """A LAN pool accepts the agents of its datacenter."""
+        """
+        A LAN pool accepts the certificates of its datacenter's agents, from the agents' CA or the mesh's. Those of
+        another CA, of another datacenter or for the command line are refused.
+        """
         tls = self.with_mesh()
         for accepted in (SERVER, CLIENT, issue(CA, ["node.example"], "spiffe://example.org/n"), issue(MESH, uri=AGENT)):
             self.assertTrue(self.accepts(tls, accepted))
@@ -94,7 +97,10 @@ class CertificateTests(HostsTestCase):
         self.assertTrue(self.accepts(unverified, issue(chained, NAMES), chained))
 
     def test_withoutAutoEncrypt(self) -> None:
-        """The mesh's certificates for agents count only with C{auto_encrypt}."""
+        """
+        An agent's certificate from the mesh's CA is accepted only if the server trusts that CA, as with
+        C{auto_encrypt}.
+        """
         chained = authority("Mesh CA", CA, ca=True)
         self.assertFalse(self.accepts(self.tls(), issue(chained, uri=AGENT), chained))
         self.assertTrue(self.accepts(self.with_mesh(chained), issue(chained, uri=AGENT), chained))
@@ -114,7 +120,7 @@ class CertificateTests(HostsTestCase):
         self.assertEqual((agent.packets, agent.count("refused")), ([], 1))
 
     def test_refusalAtSender(self) -> None:
-        """A sender counts that it has refused the receiver's certificate."""
+        """A sender that refuses the receiver's certificate adds one to its own metric C{refused}."""
         sender = self.host("10.0.0.1")
         self.send(sender, self.host("10.0.0.2", AcceptsAll(self.tls(STRANGER))))
         self.assertEqual(sender.count("refused"), 1)
@@ -153,7 +159,10 @@ class CertificateTests(HostsTestCase):
         self.assertIsInstance(Host(self.wire, "", self.tls(), {}, **calls).network, CallsOverTLS)
 
     def test_reload(self) -> None:
-        """New connections use reloaded files at once, and old ones do not last."""
+        """
+        After an agent reloads certificates of another CA, its new connections to a peer with the old ones fail at once,
+        and existing ones end within their lifetime. Packets arrive again once the peer has reloaded too.
+        """
         a, b = self.host("10.0.0.1"), self.host("10.0.0.2")
         self.assertTrue(self.send(a, b))
         other_ca = authority("Next CA")

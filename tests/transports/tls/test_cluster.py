@@ -45,7 +45,9 @@ class ClusterTests(LoggingTestCase):
         self.assertEqual(self.logged("refused") + self.logged("Suspecting"), [])
 
     def test_failure(self) -> None:
-        """Agents join and detect a failure."""
+        """
+        Agents that gossip over TLS all see each other as alive, and detect a silently killed agent within 15 seconds.
+        """
         cluster = self.create(1, 3).start()
         cluster.advance(5)
         self.assert_healthy()
@@ -65,7 +67,7 @@ class ClusterTests(LoggingTestCase):
         self.assertApproximates(sum(round_trips) / len(round_trips), 0.05, 0.01)
 
     def test_onlyStreams(self) -> None:
-        """The log does not speak of UDP if a member's packets are lost."""
+        """If a member's packets over TLS are lost, the log says that it responds to streams but not to packets."""
         cluster = self.create(1, 1).start()
         cluster.advance(5)
         self.patch(cluster["client1"].agent.pools.lan._protocol, "datagramReceived", lambda *_: None)
@@ -122,7 +124,10 @@ class ClusterTests(LoggingTestCase):
         self.assertEqual(self.states(cluster["server1"]), {"server1": ALIVE, "client1": ALIVE})
 
     def test_wan(self) -> None:
-        """Datacenters federate."""
+        """
+        Two datacenters with the transport C{tls} on the links C{wan} and C{rpc} forward writes and subscriptions,
+        without suspicions or refusals.
+        """
         cluster = self.create(1, 0, datacenters=("dc1", "dc2"))
         for server in cluster.servers:
             server.configuration["transports"] = {"wan": "tls", "rpc": "tls"}

@@ -38,22 +38,23 @@ def signed_again(certificate, signing_key, key=None, extension=None, until=None)
 
 class IdentityTests(HostsTestCase):
     def test_withoutCertificate(self):
-        """An agent has its CAs before it has an identity."""
+        """An agent with a CA file but no certificate has that CA in C{authorities}, and C{None} as its C{identity}."""
         tls = InternalTLS(self.configuration(self.files()))
         self.assertEqual((tls.identity, tls.authorities), (None, (CA[0],)))
 
     def test_repr(self):
+        """The C{repr} of an agent's identity shows its certificates, but not its private key."""
         self.assertEqual(repr(self.tls().identity), f"AgentIdentity(chain=({CLIENT[0]!r},))")
 
     def test_reload(self):
-        """A listener sees the reloaded files."""
+        """A listener for changes of the TLS files is called after a reload, and sees the new certificate."""
         tls, seen = self.tls(), []
         tls.listen(lambda: seen.append(tls.identity.chain))
         tls.prepare(self.configuration(self.files(SERVER)))()
         self.assertEqual(seen, [(SERVER[0],)])
 
     def test_stop(self):
-        """A stopped listener is not called, even for the present change."""
+        """A listener that an earlier listener stops during a change is not called for that change."""
         tls, seen = self.tls(), []
         tls.listen(lambda: stop())
         stop = tls.listen(lambda: seen.append(1))
@@ -73,7 +74,10 @@ class IdentityTests(HostsTestCase):
 
 class VerificationTests(HostsTestCase):
     def test_refused(self):
-        """The check does not rely on a handshake for signatures, dates, usages and sizes."""
+        """
+        Verifying a chain without a handshake refuses forged signatures, issuers that are no CAs, expired certificates,
+        wrong key usages, weak keys, and chains that are empty or too long.
+        """
         tls, leaf = self.tls(), SERVER[0]
         server_only = x509.ExtendedKeyUsage([x509.ExtendedKeyUsageOID.SERVER_AUTH])
         middle = authority("Intermediate", CA, ca=True)
@@ -101,18 +105,22 @@ class VerificationTests(HostsTestCase):
         self.assertEqual(refusal(self.tls(), "servers", authority("server.dc1.consul", middle)[0], limited), "")
 
     def test_weakSignature(self):
-        """The signature's algorithm counts. The library cannot sign with SHA-1, so SHA-256 takes its place."""
+        """
+        A certificate that is signed with SHA-1 is refused. The library cannot sign with SHA-1, so the test makes
+        SHA-256 count as SHA-1.
+        """
         tls = self.tls()
         self.patch(hashes, "SHA1", hashes.SHA256)
         self.assertIn("weak signature", refusal(tls, "servers", SERVER[0]))
 
     def test_unrelatedCA(self):
-        """The agents' CA counts only if it has signed the chain."""
+        """A certificate from the mesh's CA is refused as an agent's even if the agents' CA is appended to its chain."""
         tls = self.tls()
         tls.trust(shown(MESH).chain)
         self.assertIn("not from a CA for agents", refusal(tls, "datacenter", PRETENDER[0], CA[0]))
 
     def test_damaged(self):
+        """C{verify_peer} raises L{ValueError} for data that is not a certificate."""
         for der in (b"", b"no certificate"):
             self.assertRaises(ValueError, self.tls().mutual("servers").verify_peer, [der])
 
@@ -151,7 +159,9 @@ class StandardSSLTests(OperatedTestCase, Files):
         self.assert_joins(client, server)
 
     def test_newCA(self):
-        """Both pools work when the first root is no longer trusted."""
+        """
+        After the CA is rotated and the old root is no longer trusted, joins work in the LAN pool and the WAN pool.
+        """
         cluster = self.start(1, 1, datacenters=("dc1", "dc2"), **self.options)
         (server, remote), client = cluster.servers, cluster["client1"]
         [old] = client.agent.tls.authorities
@@ -183,6 +193,7 @@ class StandardSSLTests(OperatedTestCase, Files):
         self.assertIn("was removed", self.refusals(server, identity))
 
     def test_clientOnWAN(self):
+        """A server refuses a client agent's certificate at its WAN port."""
         self.options["configuration"]["ports"] = {"serf_wan": 8302}
         server, client = self.start(1, 1, **self.options).agents.values()
         self.assertIn("not that of a server", self.refusals(server, client.agent.tls.identity, "wan"))

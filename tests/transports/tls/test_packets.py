@@ -55,7 +55,10 @@ class PacketTests(HostsTestCase):
         self.assertEqual(inside.packets + outside.packets, [])
 
     def test_notReading(self) -> None:
-        """A peer that does not read costs bounded memory, and delays no other."""
+        """
+        While a peer does not read, the sender buffers little more than C{UNCONFIRMED_BYTES_MAX} and drops further
+        packets. Packets to another peer still arrive.
+        """
         other = self.host("10.0.0.3")
         self.send(self.a, self.b)
         for _ in range(200):
@@ -83,7 +86,10 @@ class PacketTests(HostsTestCase):
         self.assertTrue(self.send(self.a, self.host("10.0.0.2")))
 
     def test_silentlyLost(self) -> None:
-        """A connection that confirms nothing is replaced, and recent packets are repeated."""
+        """
+        If a connection stops delivering packets without being closed, a packet that is sent a second later still
+        arrives.
+        """
         self.send(self.a, self.b)
         (stream,) = self.b.below.streams
         stream.pauseProducing()
@@ -92,7 +98,10 @@ class PacketTests(HostsTestCase):
 
     @slow
     def test_boundedPools(self) -> None:
-        """Both pools evict their least recently used connections, and no packet is lost by that."""
+        """
+        An agent with C{max_connections} of 8 that exchanges packets with 30 others keeps 8 outgoing and 16 incoming
+        connections. No packet is lost, and a frequently used connection is never replaced.
+        """
         tls = self.tls()
         hub = self.host("10.0.1.1", tls, {"max_connections": "8"})
         others = [self.host(f"10.0.2.{number}", tls) for number in range(1, 31)]
@@ -105,7 +114,10 @@ class PacketTests(HostsTestCase):
         self.assertEqual(hub.metrics.level("memberlist.tls.connections", network="lan", direction="incoming").value, 16)
 
     def test_burst(self) -> None:
-        """Senders that find too many handshakes under way try again."""
+        """
+        The packets of 40 simultaneous senders all arrive, although the receiver has to close many of their connections
+        to stay within its limit.
+        """
         tls = self.tls()
         hub = self.host("10.0.1.1", tls, {"max_connections": "8"})
         for number in range(1, 41):
@@ -115,7 +127,10 @@ class PacketTests(HostsTestCase):
         self.assertGreater(hub.count("evicted"), 24)
 
     def test_silentConnections(self) -> None:
-        """Connections that send nothing are bounded, keep no agent out, and are closed."""
+        """
+        Of 50 connections that send nothing, a port keeps only 16 and closes those within 5 seconds. An agent's packet
+        still arrives meanwhile.
+        """
         hub = self.host("10.0.1.1", options={"max_connections": "8"})
         for _ in range(50):
             self.b.below.connect(f"tcp:10.0.1.1:{PORT}", factory_for(Protocol))
@@ -131,7 +146,9 @@ class PacketTests(HostsTestCase):
         self.assertEqual((self.a.below.streams, self.b.below.streams), ({}, {}))
 
     def test_stop(self) -> None:
-        """Nothing remains of a port that was closed."""
+        """
+        After C{stopListening}, no timer and no listening TCP port remain, even if a connection attempt was pending.
+        """
         self.send(self.a, self.b)
         self.send(self.b, self.a)
         self.a.transport.write(b"lost", ("10.0.0.99", PORT))
@@ -142,7 +159,10 @@ class PacketTests(HostsTestCase):
         self.assertIsNone(self.a.below.port_at("TCP", *self.a.address))
 
     def test_streams(self) -> None:
-        """Streams share the port, which stays open until neither needs it."""
+        """
+        Streams work on the same port as packets, and a second listener for streams is refused. Packets still arrive
+        after the listener for streams has stopped.
+        """
         description = f"tcp:{PORT}:interface=0.0.0.0"
         port = self.successResultOf(self.b.network.listen(description, factory_for(Echo)))
         self.failureResultOf(self.b.network.listen(description, factory_for(Echo)), CannotListenError)
