@@ -217,7 +217,10 @@ class WaitingTests(SynchronousTestCase):
         return [Waiting(served, read, request) for read in chosen for request in REQUESTS[read.request]]
 
     def test_noWakeUpIsLost(self) -> None:
-        """Queries about keys, sessions, the catalog and everything that is computed from them."""
+        """
+        After any sequence of writes, each blocking query outside ACLs whose result has changed is answered at once,
+        with the current result and a newer index.
+        """
 
         @settings(max_examples=EXAMPLES)
         @given(COMMANDS)

@@ -166,7 +166,7 @@ class ViewsTests(SynchronousTestCase):
                 self.assertIsNotNone(view)
 
     def test_replacedState(self) -> None:
-        """Another state, from a snapshot, leaves no view of the one before."""
+        """Restoring a snapshot drops all cached views, and the next read returns the restored state."""
         self.register("n1", "web", "passing")
         self.assertEqual(len(self.call("Health.ServiceNodes", health()).value), 1)
         for _ in self.served.machine.restore(BytesIO(b"".join(StateMachine().freeze()))):
@@ -202,7 +202,10 @@ class SharingTests(SynchronousTestCase):
         return self.successResultOf(result) if isinstance(result, Deferred) else result
 
     def test_wholeResult(self) -> None:
-        """Tokens that may read a whole result share two views, by whether they may read the whole catalog."""
+        """
+        Four tokens that may each read the whole result share two cached views: one for those that may read the whole
+        catalog, and one for the others.
+        """
         for number in range(40):
             self.served.call("Catalog.Register", register(f"prod-{number}", "web", "passing"))
         tokens = [
@@ -215,7 +218,10 @@ class SharingTests(SynchronousTestCase):
         self.assertEqual((len(views), len(self.views)), (2, 2))
 
     def test_notCached(self) -> None:
-        """Rows that are cached one by one get a view only for a limited token. A request with metadata gets none."""
+        """
+        C{UI.Nodes} gets a cached view only for a token with limited permissions, and never with a filter by node
+        metadata.
+        """
         self.served.call("Catalog.Register", register("n1", "web"))
         limited, plain = token(rule("node", "n1")), DCSpecificRequest()
         for request, authorizer, count in (
@@ -227,7 +233,7 @@ class SharingTests(SynchronousTestCase):
             self.assertEqual(len(self.views), count)
 
     def test_longNotCached(self) -> None:
-        """A long read without a view tells about hidden rows too."""
+        """A long uncached read returns only the rows that the token may read, and reports that others were hidden."""
         for number in range(250):
             self.served.call("Catalog.Register", replace(register(f"n{number}"), node_meta={"a": "b"}))
         self.views._slices = TimeSlicer(self.served.clock, 0)
@@ -254,7 +260,10 @@ class SharingTests(SynchronousTestCase):
         self.assertIs(self.read("Health.ServiceNodes", health("db"), ALLOW_ALL)[2], other)
 
     def test_readOnce(self) -> None:
-        """The first read of a token that may not see all rows makes only its own view, which others do not get."""
+        """
+        A token that may read only some rows gets and reuses a view of its own. A token with more permissions gets all
+        rows.
+        """
         for node in ("n1", "n2"):
             self.served.call("Catalog.Register", register(node, "web", "passing"))
         limited = token(rule("node", "n1"), rule("service", "web"))
@@ -267,7 +276,10 @@ class SharingTests(SynchronousTestCase):
         self.assertEqual((len(rows), hidden), (2, False))
 
     def test_waitingTokens(self) -> None:
-        """Tokens that ask during a long read get their own rows, wherever the first row is that one may not see."""
+        """
+        Tokens that ask during the same long read each get exactly their readable rows, whether their denied node is the
+        first, the last or none.
+        """
         names = [f"n{number:03}" for number in range(250)]
         for node in names:
             self.served.call("Catalog.Register", register(node))
@@ -285,7 +297,9 @@ class SharingTests(SynchronousTestCase):
 
     @slow
     def test_sameAsUncached(self) -> None:
-        """Each token gets the rows and the flag of a read with its own permissions, at once or in slices."""
+        """
+        For random tokens, a cached read gives the same rows and "hidden" flag as an uncached read with that token.
+        """
         rng = Random(7)
         nodes, services = [f"n{number}" for number in range(45)], ("web", "Web", "db")
         rules = [
@@ -320,13 +334,16 @@ class SharingTests(SynchronousTestCase):
                     self.assertEqual((value, hidden), (expected, own.hidden), method)
 
     def test_filterAfterPermissions(self) -> None:
-        """A filter does not run over rows that the token may not read."""
+        """A filtered read by a token that may not read the service caches only an empty result."""
         self.served.call("Catalog.Register", register("n1", "web"))
         self.read("Health.ServiceNodes", health(filter='Service.Service == "web"'), token(rule("service", "db")))
         self.assertEqual([view.value for view in self.views._views.values()], [[]])
 
     def test_errorNeedsPermission(self) -> None:
-        """A token without the permission does not get the error that others get."""
+        """
+        For a request with an invalid filter, a token without permission gets L{PermissionDenied}, and one with it the
+        filter's error.
+        """
         request = replace(health(filter="not valid ("), connect=True)
         self.assertRaises(PermissionDenied, self.read, "Health.ServiceNodes", request, token(rule("service", "db")))
         self.assertRaises(BadExpression, self.read, "Health.ServiceNodes", request, token(rule("service", "web")))
@@ -369,7 +386,10 @@ class BoundsTests(SynchronousTestCase):
         return self.read(Views(self.served.store, self.served.context.slices, Budget()), name).size + ENTRY_BYTES
 
     def test_longRequest(self) -> None:
-        """The request counts, since clients choose its length."""
+        """
+        The size of a cached view includes its request, so a service name of 100,000 characters counts against the
+        budget.
+        """
         self.assertGreater(self.empty_view_bytes("a" * 100_000), 100_000)
         self.assertGreater(self.empty_view_bytes("\udcff" * 100_000), 100_000)
 
@@ -390,7 +410,7 @@ class BoundsTests(SynchronousTestCase):
         self.assertGreater(len([*freeing]), 2)
 
     def test_number(self) -> None:
-        """The oldest view is dropped, with everything that belongs to it."""
+        """With a budget for three views, reading five drops the oldest two and their watches."""
         views = Views(self.served.store, self.served.context.slices, Budget(3 * self.empty_view_bytes("s0")))
         kept = [self.read(views, f"s{n}") for n in range(5)]
         self.assertEqual((len(views), len(views._watches)), (3, 3))
@@ -398,7 +418,9 @@ class BoundsTests(SynchronousTestCase):
         self.assertIsNot(self.read(views, "s0"), kept[0])
 
     def test_bytes(self) -> None:
-        """The size includes renderings. Those of dropped views do not count."""
+        """
+        Encoded responses count in the cache's size and can evict views. Encoding a view that was evicted adds nothing.
+        """
         empty = self.empty_view_bytes("a")
         views = Views(self.served.store, self.served.context.slices, Budget(2 * empty + 100))
         first, second = self.read(views, "a"), self.read(views, "b")
@@ -412,7 +434,10 @@ class BoundsTests(SynchronousTestCase):
         self.assertEqual((len(views), views._views.size, len(views._watches)), (0, 0, 0))
 
     def test_pieces(self) -> None:
-        """A long rendering is made once, as far as it is read, and counts as far as it is made."""
+        """
+        Two readers of a long response share its encoded pieces. Each piece is made once, when first read, and counts in
+        the cache's size from then on.
+        """
         view, made = self.read(self.served.door.views, "a"), []
 
         def render(value: Any) -> Iterator[bytes]:
@@ -441,7 +466,10 @@ class BoundsTests(SynchronousTestCase):
         self.assertEqual(budget.sending_bytes, before)
 
     def test_madeAgainInSteps(self) -> None:
-        """A rendering for one reader is made piece by piece, also if it was sent before."""
+        """
+        If the cached pieces are dropped while a reader is halfway, the response is encoded again one piece per step,
+        and the pieces that were already sent are skipped.
+        """
         made: list[int] = []
 
         def render(value: Any) -> Iterator[bytes]:
@@ -519,7 +547,7 @@ class SlicesTests(SynchronousTestCase):
 
     @slow
     def test_touchedAtAnyMoment(self) -> None:
-        """Whenever something changes while the answer of a blocking query is read, the query is answered with that."""
+        """A blocking query is answered with a change, at whichever step of its own long read that change happens."""
         for turns in range(12):
             answer = self.served.call("Health.ServiceNodes", health())
             self.turns(answer) if isinstance(answer, Deferred) else None

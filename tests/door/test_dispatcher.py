@@ -38,7 +38,10 @@ class PlaceTests(SynchronousTestCase):
     """The destination of a request."""
 
     def test_everyCase(self) -> None:
-        """Every combination has a destination, and these rules hold for it."""
+        """
+        A client agent sends a request to a server, and a server sends it to the datacenter that it names. A follower
+        sends writes and fresh reads to the leader, or nowhere without one. All else is handled locally.
+        """
         flags = (False, True)
         for rule, there, stale, server, leads, known, heard in product(Rule, flags, flags, flags, flags, flags, flags):
             status = AgentStatus("dc1", server, leads and server, known, heard)
@@ -66,7 +69,7 @@ class DoorTests(SynchronousTestCase):
     """Reads and writes at the leader."""
 
     def test_nowIsNow(self) -> None:
-        """An immediate answer is no Deferred."""
+        """A read that need not wait returns its response directly, not in a Deferred."""
         served = Served()
         self.assertEqual(served.call("KVS.Get", get(b"a")), ReadResponse(1, None))
         self.successResultOf(served.call("KVS.Apply", put(b"a")))
@@ -74,7 +77,7 @@ class DoorTests(SynchronousTestCase):
         self.assertEqual((answer.index, answer.value.value), (1, b"v"))
 
     def test_unknownMethod(self) -> None:
-        """A method that does not exist."""
+        """Calling a method that does not exist raises L{UnknownMethod}."""
         served = Served()
         self.assertRaises(UnknownMethod, served.call, "KVS.Nothing", get(b"a"))
 
@@ -118,7 +121,10 @@ class DoorTests(SynchronousTestCase):
         self.assertEqual(served.clock.getDelayedCalls(), [])
 
     def test_leaseIsOver(self) -> None:
-        """A default read is verified where the lease is over; a stale one never is."""
+        """
+        After the leader's lease has ended, a default read waits for leadership to be verified, but a stale read does
+        not.
+        """
         served = Served()
         served.consensus.leased = False
         served.consensus.unverified = Deferred()
@@ -138,7 +144,10 @@ class HoldTests(SynchronousTestCase):
     """Without a leader a request waits for one, and not for ever."""
 
     def test_cancelsAnother(self) -> None:
-        """The answer to one request may cancel another that waits, too."""
+        """
+        When a leader appears, the callback of one waiting request may cancel another: the first succeeds, the second
+        fails.
+        """
         served = Served(is_leader=False)
         first, second = (served.call("KVS.Get", get(b"a")) for _ in range(2))
         first.addCallback(lambda _: second.cancel())
@@ -156,7 +165,7 @@ class HoldTests(SynchronousTestCase):
         self.assertEqual(served.clock.getDelayedCalls(), [])
 
     def test_givesUp(self) -> None:
-        """After the hold timeout there is no leader."""
+        """A request without a leader fails with L{NoLeader} after the hold timeout of seven seconds."""
         served = Served(is_leader=False)
         answer = served.call("KVS.Get", get(b"a"))
         served.clock.advance(6.9)
@@ -185,7 +194,7 @@ class HoldTests(SynchronousTestCase):
         self.assertEqual(len(served.consensus.proposed), 1)
 
     def test_fateUnknown(self) -> None:
-        """A write whose fate is not known is never tried again."""
+        """A write that fails with L{LeadershipLost} is not tried again, since it may have been applied."""
         served = Served()
         served.consensus.refused = LeadershipLost()
         self.failureResultOf(served.call("KVS.Apply", put(b"a")), LeadershipLost)
@@ -213,12 +222,12 @@ class BlockingTests(SynchronousTestCase):
         return found
 
     def test_passedAlready(self) -> None:
-        """An index that the answer has passed is answered now."""
+        """A blocking query whose index is older than the key's is answered at once."""
         self.write(b"a", b"2")
         self.assertIsInstance(self.served.call("KVS.Get", get(b"a", min_query_index=1)), ReadResponse)
 
     def test_woken(self) -> None:
-        """A change of the key answers; one of another key does not."""
+        """A blocking query for a key is answered by a write of that key, and not by a write of another."""
         found = self.woken("KVS.Get", get(b"a", min_query_index=1), elsewhere=b"b", by=b"a")
         self.assertEqual((found.index, found.value.value), (3, b"2"))
         self.assertEqual(self.served.clock.getDelayedCalls(), [])
@@ -250,7 +259,7 @@ class BlockingTests(SynchronousTestCase):
         self.assertEqual(order, ["query", "other", "cancelled", "query", "query", "query"])
 
     def test_longest(self) -> None:
-        """The wait time has a configured maximum, and a default."""
+        """A blocking query waits 300 s by default and 600 s at most, each plus up to a sixteenth."""
         answer = self.served.call("KVS.Get", get(b"a", min_query_index=1, max_query_time=10_000 * SECOND))
         default = self.served.call("KVS.Get", get(b"a", min_query_index=1))
         self.served.clock.advance(300 * 17 / 16)
@@ -278,14 +287,17 @@ class BlockingTests(SynchronousTestCase):
         self.assertEqual(self.successResultOf(answer).value.value, b"now")
 
     def test_prefix(self) -> None:
-        """A list wakes by any key below it."""
+        """A blocking query for the keys below a prefix is answered by a new key there, and not by one elsewhere."""
         self.write(b"x/a", b"1")
         request = KeyListRequest(datacenter="dc1", prefix=b"x/", options=QueryOptions(min_query_index=2))
         found = self.woken("KVS.ListKeys", request, elsewhere=b"y", by=b"x/y")
         self.assertEqual(list(found.value), [b"x/a", b"x/y"])
 
     def test_missingPrefix(self) -> None:
-        """A list without any key is answered after a write near it, empty as it is, and sleeps on after others."""
+        """
+        A blocking query for a prefix without keys is answered, still empty, after a write of a key that shares the
+        prefix's beginning, but not after an unrelated write.
+        """
         self.write(b"config/app/a", b"1")
         self.write(b"jobs/a", b"1")
         request = get(b"config/app,dev/", min_query_index=3)
@@ -353,7 +365,10 @@ class KVTests(SynchronousTestCase):
         self.assertEqual(served.consensus.proposed, [])
 
     def test_dotSegments(self) -> None:
-        """Keys that could be taken for others are only read and deleted, unless the configuration allows them."""
+        """
+        A key with a C{.} or C{..} segment can be read and deleted but not written, unless key validation is disabled.
+        Other dots in keys are allowed.
+        """
         served = Served()
         for key in (b"a/../b", b"..", b"./a", b"a/."):
             self.assertRaises(BadRequest, served.call, "KVS.Apply", put(key))
@@ -374,7 +389,9 @@ class KVTests(SynchronousTestCase):
         self.assertIs(self.successResultOf(served.call("KVS.Apply", put(b"a", op="lock", session=session))), True)
 
     def test_manyLockDelays(self) -> None:
-        """Delays that are over are swept out."""
+        """
+        Of 10,000 lock delays that end one after the other, the last still holds, and fewer than 1,000 stay in memory.
+        """
         delays = Served().leader.lock_delays
         for number in range(10_000):
             delays.add(b"%d" % number, 1.0, float(number))
@@ -440,7 +457,10 @@ class CatalogTests(SynchronousTestCase):
         return str(self.assertRaises(InvalidRequest, Served().call, "Catalog.Register", request))
 
     def test_refused(self) -> None:
-        """Nodes without name or address, ids that are no UUIDs, checks of others."""
+        """
+        A registration is refused without a node or an address, with an invalid node ID, or with a check of another node
+        or an unknown service.
+        """
         self.assertEqual(self.refusal(RegisterRequest(address="10.0.0.1")), "Must provide node")
         self.assertEqual(self.refusal(RegisterRequest(node="n")), "Must provide address if SkipNodeUpdate is not set")
         self.assertIn("Bad node ID", self.refusal(RegisterRequest(node="n", address="1.1.1.1", id="short")))
@@ -450,7 +470,7 @@ class CatalogTests(SynchronousTestCase):
         self.assertIn("Unknown service ID", self.refusal(RegisterRequest(node="n", address="1.1.1.1", check=check)))
 
     def test_serviceOfACheck(self) -> None:
-        """A check has the service name in the letter case of the registered service."""
+        """A check is refused if its service ID differs from the registered one in letter case."""
         served = Served()
         request = RegisterRequest(node="n", address="10.0.0.1", service=NodeService(service="web"))
         self.successResultOf(served.call("Catalog.Register", request))
@@ -460,7 +480,10 @@ class CatalogTests(SynchronousTestCase):
         self.assertEqual(str(error), "Unknown service ID 'Web' for check ID 'c'")
 
     def test_servicesOfNodesWithMetadata(self) -> None:
-        """Which services nodes with certain metadata have is another answer when a node is."""
+        """
+        A change of a node's metadata raises the index of service lists that filter by node metadata, but not of the
+        plain list.
+        """
         served = Served()
         request = RegisterRequest(node="n", address="10.0.0.1", service=NodeService(service="web"))
         self.successResultOf(served.call("Catalog.Register", request))
@@ -472,7 +495,7 @@ class CatalogTests(SynchronousTestCase):
         self.assertLess(served.call("Catalog.ListServices", DCSpecificRequest()).index, served.store.index)
 
     def test_completed(self) -> None:
-        """A check gets its node and, from its name, its id."""
+        """A check that is registered with only a name gets the request's node, and its name as its ID."""
         served = Served()
         request = RegisterRequest(node="n", address="10.0.0.1", check=HealthCheck(name="alive"))
         self.successResultOf(served.call("Catalog.Register", request))
@@ -491,7 +514,9 @@ class StatusTests(SynchronousTestCase):
     """The leader and the peers."""
 
     def test_leader(self) -> None:
-        """The leader's address, and those of all."""
+        """
+        A lone server reports its own address as the leader and the only peer, and is a voter in the Raft configuration.
+        """
         served = Served()
         self.assertEqual(served.call("Status.Leader", DCSpecificRequest()), "127.0.0.1:8300")
         self.assertEqual(served.call("Status.Peers", DCSpecificRequest()), ["127.0.0.1:8300"])

@@ -47,7 +47,10 @@ class CountingTests(_LimitTestCase):
         return AddressLimits(RateLimitIPConfigEntry(**fields), self.limits, self.sources.has_sent, self.seconds)
 
     def test_servers(self):
-        """A server is known by the address of its own connection, or by a mesh gateway. Its HTTP clients are not."""
+        """
+        A request counts as a server's if it was relayed from a server's address or through a mesh gateway. A request of
+        a client on a server's host does not.
+        """
         for context, expected in (
             (SERVER, True),
             (AGENT, False),
@@ -58,7 +61,10 @@ class CountingTests(_LimitTestCase):
             self.assertEqual(self.sources.has_sent(context), expected, context)
 
     def test_addresses(self):
-        """Each address has its own count for a category. Servers, the agent itself and other methods have none."""
+        """
+        With a per-address limit for KV reads, the second read from a client or an agent exceeds it. Reads from servers
+        and from the agent itself, and writes, do not.
+        """
         limits = self.addresses(mode="enforcing", kv=ReadWriteRatesConfig(read_rate=0.1))
         for method, context, second in (
             ("KVS.Get", CLIENT, "ip.category/read"),
@@ -70,7 +76,10 @@ class CountingTests(_LimitTestCase):
             self.assertEqual([limits.exceeded(method, None, ORDINARY, context) for _ in range(2)], ["", second])
 
     def test_modes(self):
-        """A limit is on with a mode and a rate. Only one that is enforced has refused anything."""
+        """
+        A limit is on only with a rate and a mode other than C{disabled}. The time of a refusal is recorded only when
+        enforcing.
+        """
         self.assertFalse(self.addresses(mode="enforcing").on)
         for mode, state in (("disabled", (False, False)), ("permissive", (True, False)), ("enforcing", (True, True))):
             self.limits.change(mode, 1, 1)
@@ -79,7 +88,10 @@ class CountingTests(_LimitTestCase):
                 self.assertEqual((limit.on, limit.refused_at > 0), state)
 
     def test_methods(self):
-        """Servers skip excluded methods, and those of agents and operators. Agents count theirs for unknown tokens."""
+        """
+        The server's limit skips excluded, agent and operator methods. An agent's own limit counts C{Agent.Self} only if
+        the token is unknown.
+        """
         self.limits.change("enforcing", 0, 0, excluded=frozenset({"KVS.List"}))
         methods = ("KVS.Get", "KVS.List", "Agent.Self", "Operator.ServerHealth")
         self.assertEqual([one for one in methods if self.limits.exceeded(one, "", ORDINARY, CLIENT)], ["KVS.Get"])
@@ -103,7 +115,10 @@ class ExemptionTests(_LimitTestCase):
         return self.exemptions.is_exempt(method, METHODS[method].request(**fields), context, may_wait)
 
     def test_tokens(self):
-        """Only operators pass, and only with the requests that find or remove a limit, or that replicate."""
+        """
+        Only operator tokens are exempt from rate limits, and only for requests that inspect or delete a limit or that
+        an agent makes about ACLs. An agent's lookup of a token by its secret is exempt too.
+        """
         writers, operators = ["writer"], ["writer", "reader"]
         for method, context, fields, passing in (
             ("ConfigEntry.Delete", CLIENT, {"entry": GlobalRateLimitConfigEntry()}, writers),
@@ -125,18 +140,27 @@ class ExemptionTests(_LimitTestCase):
         self.assertTrue(self.is_exempt("ACL.TokenRead", AGENT, token_id="writer", token_id_type=BY_SECRET))
 
     def test_servers(self):
-        """Servers pass only with what they replicate."""
+        """
+        Another server's C{KVS.List} and C{ACL.TokenList}, which replication needs, are exempt from limits, but its
+        C{KVS.Get} is not.
+        """
         methods = ("KVS.List", "ACL.TokenList", "KVS.Get")
         self.assertEqual([self.is_exempt(method, SERVER) for method in methods], [True, True, False])
 
     def test_smallRates(self):
-        """Logins and readers pass only at small rates."""
+        """
+        The first login, or the first request of a token with C{operator:read}, is exempt from limits, but not the 30th
+        in a row.
+        """
         for method, token in (("ACL.Login", ""), ("ACL.Authorize", "reader")):
             results = [self.is_exempt(method, Context(token=token)) for _ in range(30)]
             self.assertEqual((results[0], results[-1]), (True, False))
 
     def test_unknownTokens(self):
-        """A token that only another server knows is looked up, if the request may wait."""
+        """
+        The exemption of an unknown token is decided after a lookup, but only if the method can be exempt and the
+        request may wait.
+        """
         self.assertIs(self.is_exempt("ACL.Authorize", Context(token="writer"), True), True)
         self.server.token_resolver.accessor_of = lambda token: None
         self.served.token(ANONYMOUS_SECRET, 4, policies=(2,))
@@ -177,7 +201,10 @@ class GateTests(_LimitTestCase):
         self.assertRaises(TooManyRequests, self.ask, Context(token="new"))
 
     def test_importance(self):
-        """Only the registrations of agents count as maintenance."""
+        """
+        A catalog registration has the priority of maintenance only if an agent sends it for an agent's node. Other
+        requests are ordinary.
+        """
         check = HealthCheck(node="agent", check_id=SERF_HEALTH)
         self.served.write(Command.REGISTER, RegisterRequest(node="agent", address="a", check=check))
         own = Context(source=ANTI_ENTROPY)

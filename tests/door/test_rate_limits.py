@@ -42,7 +42,9 @@ class GateTests(SynchronousTestCase):
         self.gate.update()
 
     def test_refusingAll(self) -> None:
-        """A limit into which no request fits is described, but only while it is enforced."""
+        """
+        C{refusing_all} reports a limit that is too small for even one request, but only while that limit is enforced.
+        """
         for rate, burst, count in ((0.0, 0, 0), (1.0, 1, 0), (1.0, 0, 1)):
             self.calls.change(rate, burst)
             self.assertEqual(len(self.calls.refusing_all()), count)
@@ -68,7 +70,7 @@ class GateTests(SynchronousTestCase):
         return [(row["Count"], row["Labels"]) for row in rows if row["Name"].endswith(name)]
 
     def test_withoutLimits(self) -> None:
-        """Without limits, the gate is the door's own function, so that it costs nothing."""
+        """While no limit is on, the rate limiter's C{call} is the dispatcher's own, so requests pay nothing for it."""
         self.assertEqual(self.gate.call, self.served.door.call)
         self.change("enforcing", 1.0)
         self.assertNotEqual(self.gate.call, self.served.door.call)
@@ -118,7 +120,7 @@ class GateTests(SynchronousTestCase):
         self.assertEqual(self.counted("rpc.rate_limit.exceeded"), [(5, labels)])
 
     def test_logIsBounded(self) -> None:
-        """Endless requests do not fill the log. Messages that are not logged are counted."""
+        """Of eight refusals in a row, seven are not logged, and are counted in the metric C{log_dropped}."""
         self.change("enforcing", read_rate=0.0)
         self.refused(READ, 1 + 7)
         self.assertEqual(self.counted("log_dropped"), [(7, {})])

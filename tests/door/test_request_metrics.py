@@ -69,7 +69,7 @@ class DoorTests(SynchronousTestCase):
         self.assertEqual((samples["catalog.register"]["Count"], samples["kvs.apply"]["Count"]), (1, 1))
 
     def test_otherMethods(self) -> None:
-        """Some methods that do not write are measured, too. The others work without it."""
+        """C{Session.Renew} is timed although it writes nothing, and C{Status.Peers} can be called beside it."""
         self.served.call("Session.Renew", SessionSpecificRequest(session="00000000-0000-0000-0000-0000000000ff"))
         self.served.call("Status.Peers", DCSpecificRequest())
         samples = self.rows("Samples")
@@ -92,13 +92,16 @@ class DoorTests(SynchronousTestCase):
         self.assertEqual(self.rows("Samples")["acl.logout"]["Sum"], 250)
 
     def test_notCounted(self) -> None:
-        """A call that stays in the agent is no RPC, and a write of the catalog is none of ACLs."""
+        """
+        A call that stays in the agent is not counted in C{client.rpc}, and a catalog write is not timed as
+        C{acl.apply}.
+        """
         self.served.call("Operator.UsageHere", METHODS["Operator.UsageHere"].request())
         self.assertEqual(self.rows("Counters")["client.rpc"]["Count"], 1)
         self.assertNotIn("acl.apply", self.rows("Samples"))
 
     def test_blocking(self) -> None:
-        """Reads that wait are known by number, however their waiting ends."""
+        """The count of blocking queries rises with each waiting read, and falls when one is cancelled or times out."""
         server = self.served.context
         request = KeyRequest(key=b"a", options=QueryOptions(min_query_index=99, max_query_time=10**9))
         first, *_ = [self.served.call("KVS.Get", request) for _ in range(3)]

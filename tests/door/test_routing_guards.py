@@ -45,7 +45,10 @@ class RetryTests(EndpointTestCase):
     """Which requests may be sent again."""
 
     def test_errors(self):
-        """A request is repeated if it was not carried out, or if it is a read. Another datacenter was tried already."""
+        """
+        C{may_repeat} allows a retry after L{NoLeader}, after a rate limit, and after a lost read, but never after a
+        lost write or an invalid request, and never towards another datacenter.
+        """
         for error, reads, places in (
             (NoLeader(), False, [LEADER, SERVER]),
             (RetryLater(), True, [LEADER]),
@@ -71,7 +74,7 @@ class RetryTests(EndpointTestCase):
             self.assertEqual(is_read(METHODS[name], METHODS[name].request()), name in reads, name)
 
     def test_blocking(self):
-        """Only a query with an index waits."""
+        """C{blocking_seconds} is zero unless the query has a minimum index."""
         seconds = [
             blocking_seconds(options, 5, 9) for options in (None, QueryOptions(), QueryOptions(min_query_index=1))
         ]
@@ -120,7 +123,7 @@ class HeldQueryTests(_RoutingTestCase):
         self.assertEqual(self.successResultOf(self.response).value, "forwarded")
 
     def test_deadline(self):
-        """Further failures do not extend that time."""
+        """A forwarded blocking query that keeps failing ends with its error once its own wait time is over."""
         self.served.clock.pump([1] * 45)
         self.failureResultOf(self.response, CallLost)
 
@@ -129,13 +132,15 @@ class TokenTests(_RoutingTestCase):
     """The token of a request."""
 
     def test_checked(self):
-        """A token is resolved unless the agent itself asks, or the method needs none."""
+        """
+        An unknown token is refused for a key read, but not for C{Status.Leader}. The agent's own reads need no token.
+        """
         self.failureResultOf(self.ask(context=Context(token="invented")), PermissionDenied)
         self.successResultOf(self.ask(context=ITSELF))
         self.successResultOf(self.ask("Status.Leader", Context(token="invented")))
 
     def test_readForEndpoints(self):
-        """A read that only other endpoints use gets the state like any other."""
+        """The internal method C{Operator.UsageHere} returns a L{ReadResponse} like any other read."""
         self.assertIsInstance(self.successResultOf(self.ask("Operator.UsageHere", ITSELF)), ReadResponse)
 
     def test_default(self):
@@ -147,12 +152,18 @@ class TokenTests(_RoutingTestCase):
             self.assertEqual(self.server.authorizer("").default, self.server.acl_default_allow)
 
     def test_renewed(self):
-        """A request that has waited gets the present permissions of its token, if it had one."""
+        """
+        C{renewed} returns the authorizer that allows everything unchanged, but resolves a token's again, and raises if
+        that token is unknown.
+        """
         self.assertIs(self.server.renewed(ALLOW_ALL), ALLOW_ALL)
         self.assertRaises(PermissionDenied, self.server.renewed, permitted())
 
     def test_otherDatacenter(self):
-        """A local token never leaves its datacenter. A secured one has a substitute, but not for methods of ACLs."""
+        """
+        A request to another datacenter is sent without its token if that is local. A secured cluster sends a global
+        token instead, except for ACL methods. Other tokens are sent unchanged.
+        """
         self.served.token("local", 2, local=True)
         secure = SimpleNamespace(global_token_for=lambda token: "global")
         for self.server.secure, method, token, sent in (
@@ -173,7 +184,10 @@ class TokenTests(_RoutingTestCase):
         self.assertEqual(self.sent, [(LEADER, "", "local")])
 
     def test_refusalOfLocalToken(self):
-        """A missing permission in another datacenter has the cause added if the token is local. No other error has."""
+        """
+        If another datacenter denies a permission for a request with a local token, the error adds that the token is
+        local. Other errors and other tokens get no such text.
+        """
         self.served.token("local", 2, local=True)
         cause = ". The request's token is local to dc1; other datacenters need a global token."
         for token, error, added in (
@@ -188,7 +202,10 @@ class TokenTests(_RoutingTestCase):
             self.assertEqual(str(failure.value), f"{error}{added}")
 
     def test_refusalOfSubstitute(self):
-        """The refusal of a local token's global substitute is unchanged."""
+        """
+        If a local token was replaced by a global one, another datacenter's denial is passed on without a hint about
+        local tokens.
+        """
         self.served.token("local", 2, local=True)
         self.server.secure, self.errors = SimpleNamespace(global_token_for=lambda token: "global"), [PermissionDenied()]
         failure = self.failureResultOf(self.ask(context=Context(token="local"), datacenter="dc2"))
@@ -206,7 +223,10 @@ class PlaceTests(_RoutingTestCase):
     """Which server runs a request."""
 
     def test_primary(self):
-        """A shared write goes to the primary datacenter, while the servers agree on that. Other writes stay."""
+        """
+        A policy write is forwarded to the primary datacenter, and its result passes through the hook for that method.
+        The write is refused if the servers disagree about the primary, and reads still work.
+        """
         self.server.primary, self.server.after_primary = (
             "dc0",
             {"ACL.PolicySet": lambda result, request, token: "after"},
@@ -220,7 +240,10 @@ class PlaceTests(_RoutingTestCase):
         self.successResultOf(self.ask())
 
     def test_clientAgent(self):
-        """A client agent addresses the primary only for methods whose server needs not see the named datacenter."""
+        """
+        A client agent addresses an intention write to the primary datacenter, but leaves the datacenter of a policy
+        write as it is.
+        """
         self.server.primary, self.server.check_shared_write = "dc0", self.fail
         self.set_status(is_server=False)
         for method, datacenter in (("Intention.Apply", "dc0"), ("ACL.PolicySet", "dc1")):
@@ -228,7 +251,10 @@ class PlaceTests(_RoutingTestCase):
             self.assertEqual(self.sent, [(SERVER, datacenter, "boss")])
 
     def test_maxStale(self):
-        """A response that is too old is read again at the leader, by the first agent only."""
+        """
+        A stale read at a follower whose state is older than C{max_stale_duration} is sent to the leader, unless another
+        agent has relayed it.
+        """
         self.set_status(is_leader=False)
         self.served.consensus.contact = 2.0
         for method, context, seconds, is_sent in (
@@ -305,7 +331,10 @@ class HoldTests(_RoutingTestCase):
         self.set_status(is_leader=False)
 
     def test_noLeader(self):
-        """A request waits for a leader, unless the agent stops, or its sender can ask a server that is better off."""
+        """
+        A request waits for a leader, but fails at once if the agent is stopping, or if it was relayed to a read replica
+        or to a server with a full disk.
+        """
         self.set_status(leader_known=False)
         for obstacle, is_replica, closing, context, waits in (
             ("", False, False, Relayed(), True),
@@ -336,11 +365,14 @@ class HoldTests(_RoutingTestCase):
         self.assertEqual(self.held_methods(is_running=False), [])
 
     def test_election(self):
-        """During an election, such calls wait for the new leader."""
+        """During an election, writes that another agent has relayed wait for the new leader."""
         self.assertLess({"ACL.TokenSet", "ConfigEntry.Apply", "KVS.Apply"}, set(self.held_methods(is_running=True)))
 
     def test_failures(self):
-        """Only an error that allows it leads to another attempt, and the lack of servers only during the search."""
+        """
+        A forwarded request is tried again after L{NoLeader}, and after L{NoKnownServers} while the agent still searches
+        for servers. Other errors are passed on.
+        """
         for error, searching, is_repeated in (
             (NoLeader(), 0, True),
             (InvalidRequest(), 9, False),
@@ -372,7 +404,10 @@ class PartTests(_RoutingTestCase):
     """Small refusals around the door."""
 
     def test_missing(self):
-        """A part, a feature or a release that is missing gives an error."""
+        """
+        A missing part of the agent raises L{Unavailable}, a disabled feature fails only its own methods, and a setting
+        that older servers lack raises L{NotYetUpgraded}.
+        """
         self.assertRaises(Unavailable, require_part, None, "why")
         self.door = Door(self.server, disable_feature(METHODS, "peering", InvalidRequest))
         self.failureResultOf(self.ask("Peering.List"), InvalidRequest)
@@ -383,12 +418,12 @@ class PartTests(_RoutingTestCase):
         self.assertRaises(NotYetUpgraded, self.leader.require_servers_with, "feature", "Setting")
 
     def test_watch(self):
-        """Only calls with watch keys can be watched."""
+        """The dispatcher can watch C{KVS.Get} for changes, but not C{Status.Leader}."""
         for method, can in (("KVS.Get", True), ("Status.Leader", False)):
             self.assertEqual(bool(self.door.watch([(method, METHODS[method].request())], self.fail)), can)
 
     def test_measured(self):
-        """A call is measured at its end. It has failed unless it was served or cancelled."""
+        """A call's metric has C{errored="true"} if it failed, and C{"false"} if it succeeded or was cancelled."""
         for errors, errored in (([], "false"), ([InvalidRequest()], "true"), ([CancelledError()], "false")):
             self.door, self.errors = MeasuredDoor(self.server, METHODS), errors
             patch = self.patch(self.server.metrics, "sample", sample := Mock())
@@ -410,7 +445,7 @@ class PartTests(_RoutingTestCase):
         self.assertTrue(self.leader.lock_delays.holds(b"0", 0))
 
     def test_refusal(self):
-        """The state's refusal of a write gets a prefix only if the method has one."""
+        """If the state refuses a write of system metadata, the caller gets the error's text without a prefix."""
         self.served.consensus.refused = InvalidRequest("why")
         failure = self.failureResultOf(
             self.ask("SystemMetadata.Apply", ITSELF, op="upsert", entry=SystemMetadataEntry(key="a"))
@@ -437,7 +472,10 @@ class WaitingTests(_RoutingTestCase):
         self.served.write(Command.KVS, KVSRequest(op="set", dir_ent=DirEntry(key=b"a", flags=len(self.reads))))
 
     def test_changes(self):
-        """A change during a read repeats it afterwards. Only a newer result ends the wait."""
+        """
+        A change during a blocking query's read starts another read after it. Only a result with a newer index ends the
+        wait.
+        """
         waiting = self.block()
         self.change()
         self.assertEqual(len(self.reads), 1)
@@ -488,7 +526,10 @@ class WaitingTests(_RoutingTestCase):
         self.assertEqual(len(self.reads), 1)
 
     def test_follower(self):
-        """A follower asks for a read index instead. It responds after a restore, although the index is not newer."""
+        """
+        A consistent blocking query at a follower asks for the leader's index, and never verifies leadership. After the
+        state is replaced, it responds even without a newer index.
+        """
         indexes = self.server.read_indexes = Mock(wait=lambda consistent: succeed(True))
         self.door, self.served.consensus.verify = Door(self.server, METHODS), self.fail
         self.set_status(is_leader=False)

@@ -29,7 +29,10 @@ class SelectionTests(EndpointTestCase):
     """The instances of a prepared query."""
 
     def test_select(self):
-        """Health, metadata and tags each leave out instances. One without its parts has no metadata."""
+        """
+        A prepared query selects instances by health, ignored checks, node and service metadata, and required or
+        excluded tags.
+        """
         rows = {
             status: CheckServiceNode(
                 node=Node(meta={"is": status}),
@@ -51,7 +54,10 @@ class SelectionTests(EndpointTestCase):
             self.assertEqual(select(ServiceQuery(**fields), rows.values()), [rows[name] for name in names.split()])
 
     def test_near(self):
-        """Distances need a source with a coordinate in this datacenter. Rows without one come last."""
+        """
+        Nodes are sorted by distance only if the source node has a coordinate in this datacenter. Those without one come
+        last.
+        """
         for name in "ab":
             self.served.write(Command.REGISTER, RegisterRequest(node=name, address="a"))
         self.served.write(
@@ -69,7 +75,7 @@ class StepTests(EndpointTestCase):
     """Work on rows pauses only if there are many."""
 
     def test_pauses(self):
-        """Each function gives the same result for few and for many rows."""
+        """Mapping, sorting and filtering rows pause between steps for many rows, but not for two."""
         self.patch(long_reads, "_SORTED_ROWS", long_reads.STEP_ROWS)
         token = permitted()
         for count in (2, 3 * long_reads.STEP_ROWS):
@@ -96,7 +102,7 @@ class StepTests(EndpointTestCase):
         )
 
     def test_unreadable(self):
-        """A hidden row is noticed also after the first step."""
+        """C{note_unreadable} marks the response as filtered even if the only hidden row comes after the first step."""
         token = permitted()
         finish(long_reads.note_unreadable(token, [*[True] * long_reads.STEP_ROWS, False], lambda _, row: row))
         self.assertTrue(token.filtered)
@@ -145,7 +151,10 @@ class SharingTests(EndpointTestCase):
         return self.served.door.views.read(endpoint, request, token)[1]
 
     def test_needs(self):
-        """Each way to ask is recorded. A token gets the shared result only if it has the same permissions."""
+        """
+        A token that lacks the permission that a read has checked never gets the cached result, whichever way it was
+        checked. Tokens that have the permission share one read.
+        """
         for check, enough, too_little in (
             (lambda token: token.may("write", "node", "n"), "node:write:n", "node_prefix:read:"),
             (lambda token: token.reads_every("node"), "node_prefix:read:", "node:read:n"),
@@ -164,7 +173,10 @@ class SharingTests(EndpointTestCase):
                 self.assertEqual(self.runs - before, 0 if is_cached else 1)
 
     def test_readWithoutToken(self):
-        """What the agent has read with all permissions has no record of needs, so no token shares it."""
+        """
+        A result that was cached for the agent itself, with all permissions, is not given to a token that may not read
+        it.
+        """
         for default in (False, True):
             self.setUp()
             self.runs, token = 0, permitted("node_prefix:read: service_prefix:read: key:deny:k", default)
