@@ -255,8 +255,8 @@ class Subscription:
         """
         Send a waiting request also as a blocking query without instances.
 
-        Only a server knows whether a restore has undone its index, and then responds early. If the subscription is only
-        behind, the next change still comes as an event.
+        The request's index is ahead of the subscription's. If a restored snapshot has lowered the servers' index, only
+        a server knows, and responds early. If the subscription is only behind, the next change still comes as an event.
         """
 
         def on_result(result: Response | Failure) -> None:

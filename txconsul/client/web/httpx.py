@@ -109,7 +109,7 @@ def _next_address(attempts: Attempts, error: httpx.TransportError) -> Address:
 
 def _for_instance(request: httpx.Request, attempts: Attempts, address: Address) -> tuple[httpx.Request, PoolName]:
     """Return the request for an instance, and the name of its pool."""
-    name = attempts.tls_name and (request.extensions.get("sni_hostname") or attempts.tls_name)
+    server_name = attempts.tls_name and (request.extensions.get("sni_hostname") or attempts.tls_name)
     with _raising(httpx.ConnectError, request, instead_of=ValueError):
         check_address(address)
     with _raising(httpx.ConnectError, request, instead_of=httpx.InvalidURL):
@@ -119,10 +119,10 @@ def _for_instance(request: httpx.Request, attempts: Attempts, address: Address) 
         url,
         headers=request.headers,  # with the Host of the original URL
         stream=request.stream,
-        extensions={**request.extensions, "sni_hostname": name} if name else request.extensions,
+        extensions={**request.extensions, "sni_hostname": server_name} if server_name else request.extensions,
     )
     attempts.add_headers(attempt.headers)
-    return attempt, attempts.destination or name
+    return attempt, attempts.destination or server_name
 
 
 def _connect_timeout(request: httpx.Request) -> float | None:

@@ -272,7 +272,7 @@ def _is_exported(change: EntriesAfterChange, service: str) -> bool:
     if "*" not in change.exported:
         return False
     if service == change.name:
-        # for any kind, Consul treats the entry's name as a service with (or without) a discovery chain
+        # as in Consul, the wildcard covers the name of any entry that is written, and of none that is deleted
         return change.after is not None
     entries = [change.read_before(kind, service) for kind in CHAIN_KINDS]
     return any(entry is not None and entry.entry_name == service for entry in entries)
