@@ -34,13 +34,19 @@ class ProgramTests(SynchronousTestCase):
         return process.communicate()[0].decode().strip()
 
     def test_fileLimit(self) -> None:
-        """Programs get the limit that is kept for them, their words and all variables."""
+        """
+        A started program gets the saved limit of open files, its arguments without shell expansion, and all environment
+        variables, even one with a dot in its name.
+        """
         self.patch(child_processes, "_file_limit", 77)
         self.assertEqual(self.said("sh", "-c", 'ulimit -S -n; echo "$@"', "x", "a b", "$HOME"), "77\na b $HOME")
         self.assertEqual(self.said("printenv", "a.b", "c", **{"a.b": "1 2", "c": "3"}), "1 2\n3")
 
     def test_unusualNames(self) -> None:
-        """No name of a program or variable is taken for an assignment or option, and the path needs no other tools."""
+        """
+        A program runs and gets its variable even if either name looks like an option or an assignment, and if C{PATH}
+        has no other programs.
+        """
         self.patch(child_processes, "_file_limit", 77)
         directory = Path(self.mktemp()).resolve()
         directory.mkdir()
@@ -63,7 +69,10 @@ class ProgramTests(SynchronousTestCase):
         self.assertEqual(self.said("sh", "-c", 'echo "$TXCONSUL_INVITATION$b"', TXCONSUL_INVITATION="a", b="b"), "b")
 
     def test_missing(self) -> None:
-        """Why a program cannot be run, whether or not a shell comes first."""
+        """
+        A program that is missing or not executable raises C{CannotStartProgram} with the reason, with or without a
+        saved limit of open files.
+        """
         plain = Path(self.mktemp())
         plain.write_text("no program")
         for limit in (None, 77):
@@ -78,7 +87,9 @@ class ProgramTests(SynchronousTestCase):
 
     @skipUnless(IS_LINUX, "needs descriptors of processes")
     def test_oldSystems(self) -> None:
-        """Builds of Python for old systems lack some functions of Linux, without a difference for the programs."""
+        """
+        A program gets its input, and its end can be awaited, even if Python lacks C{memfd_create} or C{pidfd_open}.
+        """
         for name in ("", "memfd_create", "pidfd_open"):
             with patch.dict(os.__dict__):
                 os.__dict__.pop(name, None)
@@ -90,7 +101,7 @@ class ProgramTests(SynchronousTestCase):
             os.close(descriptor)
 
     def test_group(self) -> None:
-        """What a program has started is signalled with it."""
+        """Killing a program's process group also ends the child that it has started, and a later signal is harmless."""
         process = start_program(["sh", "-c", "sleep 600 & echo begun; wait"], stdout=subprocess.PIPE)
         self.addCleanup(lambda: process.returncode is None and signal_group(process, signal.SIGKILL))
         assert process.stdout is not None

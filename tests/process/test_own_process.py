@@ -55,7 +55,10 @@ class LogTests(SynchronousTestCase):
     """Lines as Consul writes them."""
 
     def test_text(self) -> None:
-        """Time, level, module and message, a line each."""
+        """
+        Each event is one text line with its time, level, module and message. At the level C{info}, a debug event is
+        left out.
+        """
         lines = written("info", False).splitlines()
         self.assertRegex(lines[0], r"^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z \[INFO\]  agent\.http: said 2$")
         self.assertIn("[WARN]  agent.http: caf\\udcff", lines[1])
@@ -63,12 +66,12 @@ class LogTests(SynchronousTestCase):
         self.assertEqual(len(lines), 3)
 
     def test_json(self) -> None:
-        """One object a line, with hclog's names."""
+        """Each event is one JSON line with the fields C{@level}, C{@message} and C{@module}."""
         first, *_ = [json.loads(line) for line in written("debug", True).splitlines()]
         self.assertEqual((first["@level"], first["@message"], first["@module"]), ("debug", "finely 1", "agent.http"))
 
     def test_levels(self) -> None:
-        """A level shows itself and what is graver; every name of Consul's is known."""
+        """A log level shows events of that level and of more severe ones, and all of Consul's level names are known."""
         self.assertEqual(len(written("debug", False).splitlines()), 4)
         self.assertEqual(len(written("ERR", False).splitlines()), 1)
         self.assertEqual(set(LEVELS), {"trace", "debug", "info", "warn", "err", "error"})
@@ -85,7 +88,7 @@ class LogTests(SynchronousTestCase):
         self.assertEqual([line for line in rest if not line.startswith("  ")], [])
 
     def test_escaped(self) -> None:
-        """Text of clients cannot begin a line, nor reach the terminal."""
+        """Line breaks and control characters in a logged value are escaped, so that the event stays one line."""
         out = io.StringIO()
         log = Logger("txconsul.x", observer=observer(out, level="info", json=False))
         log.info("Synced service: service={id}", id="a\r\nforged\x1b[31m\u2028\u202e\x85é")
@@ -113,19 +116,22 @@ class RotationTests(SynchronousTestCase):
         self.assertEqual(self.lines(), ["0\n1\n2\n"])
 
     def test_bySize(self) -> None:
-        """By its size, and not more files than wanted."""
+        """
+        A log file is rotated when it reaches C{rotate_bytes}. C{archives} limits the old files that are kept, and -1
+        keeps none.
+        """
         self.assertEqual(self.lines(rotate_bytes=2), ["0\n", "1\n", "2\n"])
         self.assertEqual(self.lines(rotate_bytes=2, archives=1), ["1\n", "2\n"])
         self.assertEqual(self.lines(rotate_bytes=2, archives=-1), ["2\n"])
 
     def test_byAge(self) -> None:
-        """By its age."""
+        """A log file is rotated after C{rotate_seconds}, and the old file's name has the time of the rotation."""
         self.assertEqual(self.lines(rotate_seconds=60), ["0\n1\n", "2\n"])
         names = {one.name for one in self.directory.iterdir()}
         self.assertEqual(names, {"consul.log", "consul-1000000060000000000.log"})
 
     def test_similarNames(self) -> None:
-        """Another log with a number in its name is no rotated file, and neither are its own rotated files."""
+        """Deleting old log files spares another log named C{consul-1.log} and its rotated files."""
         directory = Path(self.mktemp())
         directory.mkdir(parents=True)
         others = {"consul-1.log", "consul-1-1000000060000000000.log"}
@@ -143,7 +149,7 @@ class RotationTests(SynchronousTestCase):
         self.assertEqual(str(error), f"log_file {path / 'log'}: No such file or directory")
 
     def test_goesOn(self) -> None:
-        """What is in the file stays, and counts."""
+        """The existing content of a log file counts towards the size at which it is rotated."""
         path = Path(self.mktemp())
         path.write_text("before\n")
         file = LogFile(str(path), rotate_bytes=10)
@@ -197,7 +203,7 @@ class RotationTests(SynchronousTestCase):
                 file.write("one\n")
 
     def test_mode(self) -> None:
-        """The permissions, whatever the umask is."""
+        """A log file gets exactly the given permissions, whatever the umask is."""
         path = Path(self.mktemp())
         file = LogFile(str(path), mode=0o622)
         file.open()
@@ -214,7 +220,9 @@ class NotifyTests(SynchronousTestCase):
         self.assertFalse(notify("READY=1", {"NOTIFY_SOCKET": "/nowhere/at/all"}))
 
     def test_told(self) -> None:
-        """A path, and a name in the abstract namespace."""
+        """
+        C{notify} sends its message to C{NOTIFY_SOCKET}, whether that is a path or a name in the abstract namespace.
+        """
         path = self.mktemp()
         for address, name in ((path, path), (f"@txconsul-{os.getpid()}", f"\0txconsul-{os.getpid()}")):
             with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as listener:
@@ -298,7 +306,10 @@ class FactsTests(SynchronousTestCase):
         self.introspection = Introspection(info, lambda: {"a": 1}, lambda: ORIGIN, dict, self.telemetry, ClosedPools())
 
     def test_document(self) -> None:
-        """Configuration, member and metadata."""
+        """
+        The agent's description of itself has its configuration, node metadata and coordinate, but no C{xDS}. Before the
+        gossip pools are open, it lists no members.
+        """
         document = self.introspection.document()
         self.assertEqual((document["Config"]["NodeName"], document["Meta"]), ("a", {"rack": "1"}))
         self.assertEqual(document["DebugConfig"], {"a": 1})
@@ -307,14 +318,17 @@ class FactsTests(SynchronousTestCase):
         self.assertEqual(list(self.introspection.members() or ()), [])
 
     def test_host(self) -> None:
-        """The machine, without errors on this one."""
+        """The description of the host has its total memory and disk space, and no errors."""
         host = self.successResultOf(self.introspection.host())
         self.assertIsNone(host["Errors"])
         self.assertGreater(host["Memory"]["total"], 0)
         self.assertGreater(host["Disk"]["total"], 0)
 
     def test_metrics(self) -> None:
-        """In both forms, and as they come, until the agent stops."""
+        """
+        A counter appears both in the JSON metrics and in those for Prometheus. Streams of metrics and logs end when the
+        agent stops.
+        """
         self.telemetry.metrics.counter("asked").add()
         self.assertEqual([one["Name"] for one in self.introspection.metrics()["Counters"]], ["consul.asked"])
         self.assertIn("consul.asked", [one.name for one in self.introspection.exposed_metrics()])
@@ -354,7 +368,7 @@ class SignalTests(SynchronousTestCase):
         self.reactor = Reactor()
 
     def test_signals(self) -> None:
-        """An interrupt stops the reactor, once; a hang-up does not."""
+        """SIGHUP does not stop the reactor. SIGTERM followed by SIGINT stops it once."""
         handle_signals(self.reactor, lambda: None)
         os.kill(os.getpid(), signal.SIGHUP)
         self.assertEqual(self.reactor.stops, 0)
@@ -363,7 +377,9 @@ class SignalTests(SynchronousTestCase):
         self.assertEqual(self.reactor.stops, 1)
 
     def test_leaves(self) -> None:
-        """Where the agent is to leave, the reactor is stopped when it has, whether it could or not."""
+        """
+        If a signal makes the agent leave the cluster, the reactor stops only after the leave has succeeded or failed.
+        """
         lefts: list[Deferred[None]] = []
 
         def leave(number: int) -> Deferred[None]:
@@ -380,7 +396,7 @@ class SignalTests(SynchronousTestCase):
             self.assertEqual(self.reactor.stops, 1)
 
     def test_impatience(self) -> None:
-        """A second signal does not wait for that."""
+        """A second signal stops the reactor without waiting for the agent to leave the cluster."""
         handle_signals(self.reactor, lambda: None, lambda number: Deferred())
         os.kill(os.getpid(), signal.SIGTERM)
         self.assertEqual(self.reactor.stops, 0)

@@ -106,7 +106,10 @@ class JWTTests(SynchronousTestCase):
         )
 
     def test_refused(self) -> None:
-        """Other signatures, times, audiences and issuers are refused."""
+        """
+        A JWT is refused with the reason for a wrong signature, time, audience or issuer, or if it is empty or
+        malformed.
+        """
         method = self.method(BoundIssuer="i", BoundAudiences=["us"])
         other = ec.generate_private_key(ec.SECP256R1())
         good = {"iss": "i", "aud": "us"}
@@ -121,7 +124,9 @@ class JWTTests(SynchronousTestCase):
         self.refused(self.methods.identify(method, "a.b.c"), "error parsing token")
 
     def test_noConfusion(self) -> None:
-        """A token that is signed with the public key as a secret, or not at all, is worth nothing."""
+        """
+        A method with a public key refuses a token that is signed with a shared secret (HS256) or not signed at all.
+        """
         claims = {"exp": NOW + 100}
         for token in (jwt.encode(claims, "x" * 64, "HS256"), jwt.encode(claims, None, "none")):
             self.refused(self.methods.identify(self.method(), token), "no known key")
@@ -138,7 +143,10 @@ class JWTTests(SynchronousTestCase):
             self.refused(self.methods.check(ACLAuthMethod(name="m", type="jwt", config=config)), words)
 
     def test_published(self) -> None:
-        """Keys are fetched from the issuer's address, and again after a change."""
+        """
+        Keys found by OIDC discovery are cached, and fetched again for a token with a new key. A token with the replaced
+        key is then refused. The method's check fails while discovery does.
+        """
         there = Publishing(self)
         base = "https://issuer"
         method = ACLAuthMethod(name="m", type="jwt", config={"OIDCDiscoveryURL": base})
@@ -208,7 +216,10 @@ class KubernetesTests(SynchronousTestCase):
         self.assertEqual(who.variables, {**variables, "serviceaccount.name": "shop"})
 
     def test_refused(self) -> None:
-        """Other users and unknown tokens."""
+        """
+        A login is refused if Kubernetes names a user that is no service account or does not authenticate the token, or
+        if the token is no JWT.
+        """
         self.review["user"] = {"username": "a-user"}
         self.assertEqual(self.refused(), "lookup failed: unexpected username format")
         self.review["authenticated"] = False

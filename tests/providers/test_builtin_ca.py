@@ -82,7 +82,10 @@ class BuiltinTests(SynchronousTestCase):
         self.assertEqual(len(set(numbers)), 4)
 
     def test_vouches(self) -> None:
-        """For a server itself, without a change of the state."""
+        """
+        C{vouch} issues certificates for a given key under the root, with different serial numbers and without changing
+        the state.
+        """
         provider = self.make()
         root = read_certificate(self.got(provider.root()))
         before = list(self.changes)
@@ -94,7 +97,10 @@ class BuiltinTests(SynchronousTestCase):
             one.verify_directly_issued_by(root)
 
     def test_otherKeys(self) -> None:
-        """Another kind of key is another authority, which the old one can vouch for."""
+        """
+        A CA with another key size has another root, which the old CA can cross-sign. After C{forget}, the old CA's
+        state is deleted and it can no longer cross-sign.
+        """
         old, new = self.make(), self.make(PrivateKeyBits=384)
         before, after = (read_certificate(self.got(one.root())) for one in (old, new))
         self.assertNotEqual(before, after)
@@ -104,7 +110,10 @@ class BuiltinTests(SynchronousTestCase):
         self.failureResultOf(Deferred.fromCoroutine(old.cross_sign(after)), InvalidRequest)
 
     def test_givenKey(self) -> None:
-        """Operators can bring a key, and a certificate of that key."""
+        """
+        The CA uses a configured private key and root certificate, and refuses a key that is malformed or does not match
+        the certificate.
+        """
         signer, certificate = authority(3)
         pem = signer.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()).decode()
         own = self.make(PrivateKey=pem)

@@ -60,7 +60,7 @@ class StorageTests(SynchronousTestCase):
         self.assertEqual(self.storage().get("key"), "second")
 
     def test_invalidValues(self) -> None:
-        """Nothing is proposed that is not a short string."""
+        """Storing bytes, C{None} or a string that is too long fails with C{ValueError}."""
         for value in (b"bytes", None, "x" * STORED_CHARACTERS_MAX):
             self.failureResultOf(self.storage().put("key", value), ValueError)
 
@@ -72,7 +72,10 @@ class ThreadTests(SynchronousTestCase):
         self.cluster, self.worker = MemoryCluster(0), HeldWorker()
 
     def test_boundedQueue(self) -> None:
-        """Calls that have timed out still count, until their tasks end."""
+        """
+        A call of a CA plugin is refused while C{WAITING_TASKS_MAX} tasks wait for its thread, even if their calls have
+        timed out. A new call is accepted once one task has ended.
+        """
         providers = CAProviders(
             CAPlugins(self.cluster.client, self.worker, (LabelledCAFactory(),)),
             datacenter="dc1",
@@ -94,7 +97,10 @@ class ThreadTests(SynchronousTestCase):
         self.assertNoResult(Deferred.fromCoroutine(provider.root()))
 
     def test_search(self) -> None:
-        """Requests share one search, which outlasts them. Built-in plugins do not wait for it."""
+        """
+        Lookups of a plugin share one search, which goes on after the first lookup has timed out. A built-in plugin is
+        found without waiting for it.
+        """
         plugin = PasswordFactory()
         self.patch(PluginKind, "installed", lambda kind: iter([("password", plugin)]))
         lookup = PluginLookup(AUTH_METHODS, self.worker, self.cluster.clock)

@@ -147,7 +147,10 @@ class ContractTests(SynchronousTestCase):
     """The contracts find faults."""
 
     def test_faults(self) -> None:
-        """An authority that signs nothing, and an auth method that accepts every token."""
+        """
+        The contract tests fail for a CA plugin that returns no certificate, and for an auth method that accepts every
+        token.
+        """
         authority, passwords = LabelledCAFactory(), PasswordFactory()
         authority.faults = {"sign": returning("")}
         passwords.faults = {"identify": returning({})}
@@ -187,23 +190,34 @@ class SecondaryContractTests(SynchronousTestCase):
         return "".join(repr(failure.value) for _, failure in result.errors + result.failures)
 
     def test_onlyForPrimaries(self) -> None:
+        """
+        The contract accepts a CA plugin that refuses to run in a secondary datacenter, if the test gives no
+        C{secondary_config}.
+        """
         self.assertEqual(self.complaint(_OnlyForPrimaries()), "")
 
     def test_refusedSecondaryConfiguration(self) -> None:
+        """The contract fails if the CA plugin refuses the C{secondary_config} that the test gives."""
         self.assertIn("only for primaries", self.complaint(_OnlyForPrimaries(), secondary_config={"Label": "b"}))
 
     def test_signsNoIntermediate(self) -> None:
+        """The contract fails if the CA plugin raises an error when it signs an intermediate certificate."""
         factory = _OnlyForPrimaries()
         factory.faults = {"sign_intermediate": crash}
         self.assertIn("KeyError", self.complaint(factory))
 
     def test_missingMethod(self) -> None:
-        """A provider is refused as a whole, even if the operation does not need that method."""
+        """
+        The contract's test of secondary datacenters fails for a provider without C{cross_sign}, and names that method.
+        """
         factory = LabelledCAFactory()
         factory.faults = {"cross_sign": None}
         self.assertIn("cross_sign", self.complaint(factory))
 
     def test_keepsFirstKey(self) -> None:
+        """
+        The contract fails for a CA plugin that still signs with its first intermediate certificate after a renewal.
+        """
         factory = LabelledCAFactory()
         factory.provider = lambda config, context: _KeepsFirstKey(config["Label"], context)
         self.assertRegex(self.complaint(factory), "InvalidSignature|does not match")

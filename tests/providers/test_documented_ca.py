@@ -36,7 +36,10 @@ class FileCATests(CAProviderContract, TestCase):
         return names["file_ca"]
 
     def test_secondaryInCluster(self) -> None:
-        """A secondary datacenter cannot use it. Its built-in CA issues certificates under the file's root."""
+        """
+        The manual's file CA refuses to run in a secondary datacenter. A secondary's built-in CA issues certificates
+        under the root that the primary reads from the file.
+        """
         self.assertRaises(ValueError, self.make_factory().validate, self.config, False)
         cluster = MemoryCluster(
             datacenters=("dc1", "dc2"), configuration={"primary_datacenter": "dc1"}, plugins=[self.make_factory()]

@@ -60,7 +60,10 @@ class FetcherTests(PeerCase):
             await self.settled()
 
     async def test_redirects(self) -> None:
-        """Redirects are followed, also to another host, which does not get headers meant for the first one."""
+        """
+        A 302 is followed with GET, and a 308 with the same method and body. C{Authorization} is not sent to another
+        host, and a loop of redirects ends with an error.
+        """
         first = await self.publish(a=moved("/b"), b=moved("/c", 307), c=page(b'{"d": 1}'))
         found = await self.fetched(f"http://{first}/a", method="POST", headers={"Authorization": "me"}, body=b"x")
         self.assertEqual(found, {"d": 1})
@@ -76,7 +79,10 @@ class FetcherTests(PeerCase):
         self.assertEqual(await self.fetched(f"http://{first}/round"), "302 Moved: ")
 
     async def test_anyType(self) -> None:
-        """Documents of any type are accepted: keys are application/json or application/jwk-set+json."""
+        """
+        A request has no C{Accept} header, since keys may be served as C{application/json} or
+        C{application/jwk-set+json}.
+        """
         address = await self.publish(keys=page(b"{}"))
         self.assertEqual(await self.fetched(f"http://{address}/keys"), {})
         self.assertEqual([line for line in Publisher.asked[0] if line.lower().startswith("accept:")], [])
@@ -88,7 +94,10 @@ class FetcherTests(PeerCase):
         self.assertEqual([lines.count("User-Agent: txconsul") for lines in Publisher.asked], [1, 1])
 
     async def test_proxy(self) -> None:
-        """A server of keys is reached through the proxy of the environment, unless it is excepted."""
+        """
+        A document is fetched through C{HTTPS_PROXY} unless C{NO_PROXY} exempts its host. A redirect from HTTPS to HTTP
+        is not followed.
+        """
         await self.publish(keys=page(b"[]"), clear=moved("http://keys.example/keys"))
         options = server_options(pair(certificate_pem(KEYS[0]), key_pem(KEYS[1])), verify_incoming=False)
         factory: Any = Factory.forProtocol(Publisher)
@@ -108,7 +117,10 @@ class FetcherTests(PeerCase):
             await fetcher.document("https://keys.example/keys")
 
     async def test_unusable(self) -> None:
-        """The error for an unreachable address, or an invalid document, names the URL."""
+        """
+        Invalid JSON and an unsupported scheme give errors that name the URL, and a closed port gives "connection
+        refused".
+        """
         address = await self.publish(a=page(b"{"))
         self.assertIn(f'Get "http://{address}/a": ', await self.fetched(f"http://{address}/a"))
         self.assertEqual(await self.fetched("ftp://x/"), 'Get "ftp://x/": unsupported protocol scheme "ftp"')

@@ -66,7 +66,10 @@ class JWTTests(_ProviderTestCase):
     """Claims, keys and settings."""
 
     def test_times(self):
-        """A token needs one time that is a number, and must not be issued in the future."""
+        """
+        A JWT needs at least one of C{iat}, C{exp} and C{nbf}. Times that are not finite numbers, and an issue time in
+        the future, are refused.
+        """
         leeways = {"expiration": 0, "not_before": 0, "skew": 0}
         for cause, claims in (
             ("no issue time", {}),
@@ -82,7 +85,10 @@ class JWTTests(_ProviderTestCase):
             jwt_claims.check_times({name: 1000}, 1000, **leeways)
 
     def test_audience(self):
-        """A bound audience must be in the token."""
+        """
+        A token without an audience is refused if audiences are bound. If none is bound, a check that is not strict
+        accepts any.
+        """
         self.assertRefused("does not match", jwt_claims.check_audience, {}, ("us",), strict=False)
         jwt_claims.check_audience({"aud": "them"}, (), strict=False)
 
@@ -118,7 +124,10 @@ class JWTTests(_ProviderTestCase):
             self.assertRefused("is no readable public key or certificate", jwt_keys.read_public_key, pem)
 
     def test_keys(self):
-        """Only keys and algorithms for signatures count, and a provider must name its keys."""
+        """
+        A PEM text without a signing key is refused, as is provider metadata without a URL for keys. The algorithm
+        C{none} is never supported, and HS256 only with a client secret.
+        """
         key = x25519.X25519PrivateKey.generate().public_key()
         for pem in ("", key.public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo).decode()):
             self.assertRefused("does not contain any valid", jwt_keys.read_public_key, pem)
@@ -132,7 +141,10 @@ class JWTTests(_ProviderTestCase):
             self.assertRefused("names no keys", jwt_keys.discover, fetcher, "i")
 
     def test_authorities(self):
-        """A CA belongs to its own URL."""
+        """
+        C{JWKSCACert} is accepted only together with C{JWKSURL}, and C{OIDCDiscoveryCACert} only with
+        C{OIDCDiscoveryURL}.
+        """
         pem = certificate_pem(authority("ca", ca=True)[0]).decode()
         for own, other in (("JWKS", "OIDCDiscovery"), ("OIDCDiscovery", "JWKS")):
             JWTMethod({f"{own}URL": "https://a", f"{own}CACert": pem}, self.context)
@@ -160,7 +172,9 @@ class KubernetesTests(_ProviderTestCase):
             self.assertRefused("not a valid JWT", self.method, ServiceAccountJWT=token)
 
     def test_review(self):
-        """Only a service account without an error is accepted."""
+        """
+        A Kubernetes login is refused if the token's review has an error, or names a user that is no service account.
+        """
         for cause, status in (
             ("lookup failed: why", {"error": "why", "user": {"username": "system:serviceaccount:a:b"}}),
             ("not a service account", {"user": {"username": "system:node:a:b"}}),
@@ -216,7 +230,10 @@ class OIDCTests(_ProviderTestCase):
         self.assertRefused("must be an RSA key", read_private_key, OIDCClientAssertion(private_key=key))
 
     def test_clientSecret(self):
-        """The secret is sent in the other way if the provider refuses the client. That way is remembered."""
+        """
+        If the provider refuses the client secret in the header, it is sent in the body, and the other way round. The
+        next exchange starts with the way that worked.
+        """
         provider = self.provider()
         for refusal, in_header in (
             (self.error(401), [True, False]),
@@ -228,7 +245,10 @@ class OIDCTests(_ProviderTestCase):
             self.assertEqual(["Authorization" in one["headers"] for one in self.requests], [*in_header, in_header[1]])
 
     def test_responses(self):
-        """A response must be an object. An error never has the secret."""
+        """
+        The exchange of a code fails with the cause for a refusal, a timeout and a response without an ID token. The
+        client secret is hidden in the error.
+        """
         for cause, document in (
             ('refuses the code: status 400, "<hidden>"', self.error(400, error="secret")),
             ("failed: timeout", InvalidRequest("timeout")),
@@ -238,7 +258,7 @@ class OIDCTests(_ProviderTestCase):
             self.assertRefused(cause, self.provider().exchange, METADATA, {}, "")
 
     def test_queue(self):
-        """An exchange that waits gets the turn of one that ends."""
+        """When C{RUNNING_MAX} exchanges of codes are running, the next one waits and starts when one of them ends."""
         self.patch(exchange_queue, "RUNNING_MAX", 1)
         queue, running = exchange_queue.ExchangeQueue(Clock()), Deferred()
         Deferred.fromCoroutine(queue.run("a", lambda: running))
@@ -248,7 +268,7 @@ class OIDCTests(_ProviderTestCase):
         self.assertEqual(self.successResultOf(waiting), "b")
 
     def test_keySize(self):
-        """An RSA key must have one of the allowed sizes."""
+        """A client assertion's RSA key of 1024 bits is refused, and the error names the allowed sizes."""
         pem = rsa.generate_private_key(65537, 1024).private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
         assertion = OIDCClientAssertion(private_key=OIDCClientAssertionKey(pem_key=pem.decode()))
         self.assertRefused("2048 to 4096 bits", read_private_key, assertion)
@@ -266,7 +286,10 @@ class LooseSettingsTests(SynchronousTestCase):
     """No form of a secret is shown, and no spelling hides another."""
 
     def test_hidden(self) -> None:
-        """Each form that is read as a secret is hidden."""
+        """
+        A client secret or private key is hidden from readers in each spelling that the settings accept, including other
+        letter cases, Unicode look-alikes and numbers.
+        """
         others = {name: value for name, value in OIDC.items() if name != "OIDCClientSecret"}
         for secret in (
             {"oidcclientsecret": "4711"},
@@ -278,14 +301,19 @@ class LooseSettingsTests(SynchronousTestCase):
             self.assertNotIn("4711", str(hide_client_secrets(ACLAuthMethod(type="oidc", config=others | secret))))
 
     def test_errors(self) -> None:
-        """Other forms are refused, and the error does not have the value."""
+        """
+        A client secret under an unknown name, or given as a list or a map, is refused with an error that does not show
+        it.
+        """
         for secret in ({"client_secret": "4711"}, {"OIDCClientSecret": ["4711"]}, {"OIDCClientSecret": {"a": "4711"}}):
             error = self.assertRaises(InvalidRequest, read_settings, OIDC | secret)
             self.assertIn("error decoding config", str(error))
             self.assertNotIn("4711", str(error))
 
     def test_twoSpellings(self) -> None:
-        """A restriction is not dropped for an empty one in another spelling."""
+        """
+        Settings are refused if they have both an empty C{BoundAudiences} and the same setting in another letter case.
+        """
         for empty in ([], None):
             error = self.assertRaises(
                 InvalidRequest, read_settings, OIDC | {"BoundAudiences": empty, "boundaudiences": "a"}

@@ -100,7 +100,10 @@ class OIDCTestCase(SynchronousTestCase):
 class LoginTests(OIDCTestCase):
     @slow
     def test_securedCluster(self):
-        """A login through a client agent outlasts a leader. Its state is refused after the logout, by any leader."""
+        """
+        An OIDC login through a client agent succeeds although the leader changes in the middle of it. Its callback
+        cannot be used again after a logout and another change of leader.
+        """
         self.start(3, 1, secure=True)
         self.create(fields={"MaxTokenTTL": "1h", "DisplayName": "Example"})
         listed = self.done("GET", "internal/ui/oidc-auth-methods", token="unknown")
@@ -119,7 +122,10 @@ class LoginTests(OIDCTestCase):
         self.log_in()
 
     def test_datacenters(self):
-        """A secondary has methods of its own, and knows the primary's global token when the callback returns."""
+        """
+        A login at a secondary datacenter's own method gives a local token, and its state is refused at the primary. The
+        global token from a login at the primary is stored in the secondary when the callback returns.
+        """
         self.start(1, 1, datacenters=("dc1", "dc2"))
         self.create()
         self.create(query="?dc=dc1", fields={"TokenLocality": "global"})
@@ -139,6 +145,10 @@ class LoginTests(OIDCTestCase):
         self.refused(self.ask("GET", "acl/token/self?dc=dc1", token=secret), "ACL not found")
 
     def test_authURL(self):
+        """
+        An auth URL has the method's settings, and a new state, nonce and code challenge each time. A redirect URI must
+        be allowed, apart from the port of C{localhost}. Oversized metadata and an unknown method are refused.
+        """
         self.start()
         self.create(OIDCScopes=["groups", "openid"], OIDCACRValues=["a", "b"])
         query = query_of(self.auth_url())
@@ -170,7 +180,10 @@ class LoginTests(OIDCTestCase):
         self.assertEqual([method["Name"] for method in self.done("GET", "internal/ui/oidc-auth-methods")], ["sso"])
 
     def test_variants(self):
-        """An assertion, a secret in the body, no PKCE, another algorithm, and the logout's settings."""
+        """
+        A login works with a client assertion, and with the secret in the body, no PKCE and ES256. The logout URL
+        follows the method's settings, and a provider's logout URL without TLS is left out.
+        """
         self.start()
         assertion = {"PrivateKey": {"PemKey": key_pem(rsa_key("client")).decode()}, "Audience": None}
         self.create(OIDCClientSecret="", OIDCClientAssertion=assertion, JWKSURL="", ClockSkewLeeway=0)
@@ -189,7 +202,10 @@ class LoginTests(OIDCTestCase):
         self.assertNotIn("IDPLogoutURL", self.log_in())
 
     def test_restoredMethod(self):
-        """Without a key, as in a snapshot of Consul Enterprise, the first requests write a single one."""
+        """
+        If the state lacks the key for OIDC logins, as in a snapshot of Consul Enterprise, three logins that begin at
+        the same time all succeed.
+        """
         self.start()
         self.create()
         del self.store.tables.metadata.rows[OIDC_KEY]
@@ -205,7 +221,10 @@ class RefusalTests(OIDCTestCase):
         self.create(BoundAudiences=[CLIENT_ID, "also"])
 
     def test_table(self):
-        """Each fault is refused with its cause, and writes nothing."""
+        """
+        Each wrong field of a callback and each fault of the provider's tokens is refused with its cause, and writes
+        nothing.
+        """
         self.create("other")
         self.create("bound", BoundAudiences=["api"])
         state = query_of(self.auth_url())["state"]
@@ -263,7 +282,10 @@ class RefusalTests(OIDCTestCase):
         self.assertEqual(self.provider.paths, [])
 
     def test_oldStates(self):
-        """A state ends after ten minutes, or with a change of its method. Later logins delete the used ones."""
+        """
+        A login's state is refused after ten minutes, or after its auth method has changed. A later login deletes the
+        record of an old used state.
+        """
         server, first, second, third = self.cluster.leader(), self.auth_url(), self.auth_url(), self.auth_url()
         self.provider.claims = {"exp": 1 << 40}
         server.wall_offset = 595
@@ -278,7 +300,10 @@ class RefusalTests(OIDCTestCase):
         self.assertEqual(sum(key.startswith(USED_STATES) for key in self.store.tables.metadata.rows), 1)
 
     def test_secrets(self):
-        """No error and no log has the secret or a token, and no redirect gets them. Reading it needs acl:write."""
+        """
+        Neither errors nor the log show the client secret or a token, and the token endpoint's redirect is not followed.
+        A read-only token gets the method with hidden secrets, and that form cannot be written back.
+        """
         self.create(VerboseOIDCLogging=True)
         token = self.log_in()
         for response, status, words in (
@@ -303,6 +328,10 @@ class RefusalTests(OIDCTestCase):
             self.assertEqual(self.ask("PUT", f"acl/auth-method/{name}", hidden).status, 500)
 
     def test_settings(self):
+        """
+        Writing an OIDC auth method is refused with the reason for each invalid setting, and for invalid provider
+        metadata.
+        """
         signs = {"OIDCClientSecret": "", "OIDCClientAssertion": {"PrivateKey": {"PemKey": key_pem(KEY).decode()}}}
         for config, words in (
             ({"OIDCClientID": ""}, "'OIDCClientID' must be set"),
@@ -328,6 +357,10 @@ class RefusalTests(OIDCTestCase):
         self.refused(self.write(), "authorization_endpoint is not", 500)
 
     def test_olderServer(self):
+        """
+        Writing an OIDC auth method is refused while a server runs a release without OIDC, and the error names that
+        server.
+        """
         self.patch(tags, "FEATURES", tuple([name for name in tags.FEATURES if name != OIDC_LOGIN]))
         self.cluster.add().start()
         self.cluster.advance(5)
@@ -359,7 +392,10 @@ class FloodTests(OIDCTestCase):
             self.cluster.advance(11)
 
     def test_inventedCodes(self):
-        """The provider gets a limited number, and a user at another address waits for one turn."""
+        """
+        Of 100 callbacks with invented codes from one address, only C{RUNNING_MAX} reach the provider at once, and those
+        beyond the queue get 429. A user at another address still logs in within a second.
+        """
         body = {**BOTH, "State": query_of(self.auth_url())["state"], "Code": "invented"}
         host, target = self.cluster.wire.host("flood", "10.201.0.1"), f"tcp:{self.agent.address}:8500"
         flood = [request(host, target, "POST", "/v1/acl/oidc/callback", body) for _ in range(100)]
@@ -372,7 +408,10 @@ class FloodTests(OIDCTestCase):
         self.assertEqual(statuses, {403: RUNNING_MAX + WAITING_MAX, 429: 100 - RUNNING_MAX - WAITING_MAX})
 
     def test_silentProvider(self):
-        """Callbacks end in time, also those that wait, and leave their places free."""
+        """
+        While the provider does not respond, running and waiting callbacks all fail with 500 within 46 seconds. A login
+        works again afterwards.
+        """
         body = {**BOTH, **self.provider.authorize(self.auth_url())}
         self.provider.delay = 100
         flood = [self.agent.request("POST", "/v1/acl/oidc/callback", body) for _ in range(RUNNING_MAX + 8)]
@@ -384,7 +423,10 @@ class FloodTests(OIDCTestCase):
 
 class ExchangeQueueTests(SynchronousTestCase):
     def test_disconnected(self):
-        """The addresses that wait are limited. Cancelled exchanges leave all places free."""
+        """
+        The queue refuses an exchange when C{SOURCES_MAX} addresses are waiting. After all exchanges are cancelled, it
+        takes the same number again.
+        """
         clock, started = Clock(), []
         queue = ExchangeQueue(clock)
 
@@ -403,6 +445,9 @@ class ExchangeQueueTests(SynchronousTestCase):
 
 class DoctorTests(OIDCTestCase):
     def test_unreachableProvider(self):
+        """
+        The doctor warns while an auth method's provider is unreachable, and calls the cluster healthy again afterwards.
+        """
         self.start(1, 1)
         self.create()
         self.assertEqual(self.done("GET", "txconsul/diagnosis")["Verdict"], "healthy")

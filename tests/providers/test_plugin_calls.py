@@ -83,17 +83,22 @@ class CallerTests(CallerCase):
         self.assertFalse(is_built_in(type("Network", (), {"__module__": "twisted.plugins.own"})()))
 
     def test_errorForClients(self) -> None:
-        """Where the secrets are not known, the error has neither the exception's text nor a file."""
+        """The error for a plugin's exception names only its type, not its text or a file."""
         error = self.assertRaises(DiskFailed, self.caller.call, Own(run=crash), "run")
         self.assertEqual(str(error), "the plugin failed with KeyError")
 
     def test_onceAMinute(self) -> None:
+        """A plugin method that fails every second for 61 seconds is logged only twice."""
         for _ in range(61):
             self.caller.attempt(Own(), "plain")
             self.clock.advance(1)
         self.assertEqual(len(self.events), 2)
 
     def test_formsOfResults(self) -> None:
+        """
+        A plugin may return a plain value, a coroutine, another awaitable or a Deferred, even the same Deferred twice.
+        """
+
         class Awaited:
             def __await__(self) -> Any:
                 return succeed(1).__await__()
@@ -103,12 +108,16 @@ class CallerTests(CallerCase):
             self.assertEqual(self.successResultOf(self.caller.wait(self.clock, 1, Own(run=run), "run")), 1)
 
     def test_cancelled(self) -> None:
-        """A cancellation is no fault of the plugin."""
+        """A cancelled call of a plugin fails with C{CancelledError}, not with the error for a plugin's fault."""
         started = self.caller.start(Own(run=Deferred), "run")
         started.cancel()
         self.failureResultOf(started, CancelledError)
 
     def test_cancellerRaises(self) -> None:
+        """
+        A call that times out fails with C{PluginTimedOut}, even if the canceller of the plugin's Deferred raises an
+        error.
+        """
         waiting = self.caller.wait(self.clock, 1, Own(run=lambda: Deferred(crash)), "run")
         self.clock.advance(1)
         self.failureResultOf(waiting, PluginTimedOut)
@@ -144,7 +153,7 @@ class UnhandledErrorTests(CallerCase):
         self.assertEqual(self.flushLoggedErrors(), [])
 
     def test_errorsThatAreHandledLater(self) -> None:
-        """Any error may wait for one interval, and one of Twisted for longer."""
+        """An error that is handled after 40 seconds is not logged as unhandled."""
         for failed in fail(ZeroDivisionError()), fail(ConnectError()):
             self.clock.pump([1] * 40)
             self.failureResultOf(failed)
@@ -153,10 +162,14 @@ class UnhandledErrorTests(CallerCase):
 
 class NetworkTests(CallerCase):
     def test_markers(self) -> None:
+        """The proxy of a plugin's network provides the marker interface that the network has, and not another one."""
         proxy = network_proxy(Own(ISinglePortNetwork), self.caller)
         self.assertEqual((ISinglePortNetwork.providedBy(proxy), ISecureNetwork.providedBy(proxy)), (True, False))
 
     def test_errorsOfInterface(self) -> None:
+        """
+        A network plugin's exception becomes C{ConnectError} when connecting, and C{DNSLookupError} when resolving.
+        """
         proxy = network_proxy(Own(connect_to_server=crash, resolve=crash), self.caller)
         self.failureResultOf(proxy.connect_to_server(), ConnectError)
         self.failureResultOf(proxy.resolve(), DNSLookupError)
@@ -200,18 +213,26 @@ class StoreTests(CallerCase):
         return snapshots_proxy(Own(create=lambda: Own(**methods)), self.caller).create()
 
     def test_coroutineStoresNoVote(self) -> None:
-        """Nothing would run it, so the vote must not count as stored."""
+        """
+        A store plugin that returns a coroutine for a Raft vote raises C{DiskFailed}, since nothing would run the
+        coroutine.
+        """
         self.assertRaises(DiskFailed, stable_proxy(Own(store=returning(None)), self.caller).store, 1, "a")
 
     def test_property(self) -> None:
+        """An exception in a property of a plugin's log store is raised as C{DiskFailed}."""
         self.assertRaises(DiskFailed, getattr, log_proxy(Own(), self.caller), "last")
 
     def test_reserve(self) -> None:
+        """An exception in a plugin's C{append_reserved} is raised as C{DiskFailed} through C{MarkingLog}."""
         log = MarkingLog(log_proxy(Own(IReservingLogStore, append_reserved=crash), self.caller), None, Inline())
         self.assertRaises(DiskFailed, IReservingLogStore(log).append_reserved, [])
 
     def test_lateErrorOfWrite(self) -> None:
-        """A snapshot that lacks a part is aborted, and not finished."""
+        """
+        If a snapshot's write fails after C{finish} was called, finishing fails with C{DiskFailed} and the sink is
+        aborted.
+        """
         written, calls = Deferred[None](), list[str]()
         sink = self.sink(write=lambda data: written, finish=lambda: None, abort=lambda: calls.append("abort"))
         sink.write(b"a")
@@ -231,5 +252,6 @@ class StoreTests(CallerCase):
         self.assertEqual(parts, [b"a"])
 
     def test_abortRaises(self) -> None:
+        """An exception in a plugin's C{abort} of a snapshot is logged and not raised."""
         self.sink(abort=crash).abort()
         self.assertIn("KeyError in abort", formatEvent(self.events[0]))

@@ -278,7 +278,7 @@ def methods_of(*names: str) -> dict[str, Any]:
 
 class CompletenessTests(SynchronousTestCase):
     def test_everyInterface(self) -> None:
-        """An interface with methods has a use, unless no plugin provides it."""
+        """Each public interface with methods is covered by a scenario in C{USES} or listed in C{NOT_OF_PLUGINS}."""
         listed = " ".join([*USES.values(), NOT_OF_PLUGINS]).split()
         self.assertEqual(set(methods_of(*i.__all__)), set(methods_of(*listed)))
 

@@ -100,7 +100,9 @@ class AuthorityTests(ClusterCase):
             self.verify(pem, root)
 
     def test_leaderChanges(self) -> None:
-        """Followers get their own certificates, and the next leader signs under the same root."""
+        """
+        With a CA plugin, each server gets a certificate under the root, and the next leader signs under the same root.
+        """
         self.start(3, [self.factory], LABELLED)
         (root,) = self.roots()
         self.assertEqual(root["Name"], "labelled CA Primary Cert")
@@ -113,7 +115,10 @@ class AuthorityTests(ClusterCase):
         self.assertEqual(self.roots(), [root])
 
     def test_rotations(self) -> None:
-        """To a plugin, within it, and back. Each new root is cross-signed, and each old key is deleted."""
+        """
+        When the CA changes to a plugin, to other settings of it, and back to the built-in one, new certificates are
+        valid under both the old and the new root, and the old key is deleted.
+        """
         self.start(3, [self.factory], {})
         for provider, config, stored in (
             ("labelled", {"Label": "a"}, "plugin/labelled/a"),
@@ -128,7 +133,10 @@ class AuthorityTests(ClusterCase):
 
     @slow
     def test_secondaryDatacenter(self) -> None:
-        """A plugin works on both sides, also together with the built-in authority."""
+        """
+        A secondary datacenter issues certificates under the primary's root, whichever of the two uses the CA plugin or
+        the built-in CA.
+        """
         self.start(1, [self.factory], {**LABELLED, "primary_datacenter": "dc1"}, datacenters=("dc1", "dc2"))
         secondary = self.cluster["dc2-server1"]
         for agent, provider, stored in (
@@ -145,7 +153,10 @@ class AuthorityTests(ClusterCase):
 
     @slow
     def test_missingAtNewLeader(self) -> None:
-        """The leader serves, says what is wrong, and keeps the root until an operator forces another one."""
+        """
+        A leader without the configured CA plugin still accepts writes, and reports why it cannot sign. The root stays
+        until an operator changes the provider with C{ForceWithoutCrossSigning}.
+        """
         self.start(3, [self.factory], {})
         self.done("PUT", CONFIGURATION, {"Provider": "labelled", "Config": {"Label": "a"}})
         roots, self.cluster.plugins = self.roots(), ()
@@ -165,7 +176,10 @@ class AuthorityTests(ClusterCase):
         self.assert_signs(self.roots()[0])
 
     def test_failedChange(self) -> None:
-        """A change of settings that fails leaves the root and its key."""
+        """
+        When the CA plugin fails during a change of settings, the error names the cause without the exception's text,
+        and the old root keeps its key and still signs.
+        """
         self.start(1, [self.factory], LABELLED)
         roots = self.roots()
         for faults, label, words in (
@@ -187,7 +201,10 @@ class AuthorityTests(ClusterCase):
         self.assert_signs(roots[0])
 
     def test_wrongLeaves(self) -> None:
-        """A certificate is not passed on unless it is the one that was asked for."""
+        """
+        A request for a certificate fails with the reason if the plugin raises, hangs, or returns one with another key,
+        other names, another issuer or the rights of a CA.
+        """
         self.start(1, [self.factory], LABELLED)
         other = self.done("GET", next(self.services))["CertPEM"]
 
@@ -216,7 +233,10 @@ class AuthorityTests(ClusterCase):
         self.assertEqual(self.roots()[0]["RootCert"], FOREIGN_ROOT)
 
     def test_firstConfigurationFails(self) -> None:
-        """No root is made until the plugin works, or an operator chooses another one."""
+        """
+        While the first CA plugin hangs, the cluster accepts writes but has no root. Changing to the built-in CA makes
+        it sign.
+        """
         self.factory.faults = {"root": hang}
         self.start(1, [self.factory], LABELLED)
         self.done("PUT", "/v1/kv/a", b"1")
@@ -226,7 +246,7 @@ class AuthorityTests(ClusterCase):
         self.assert_signs(*self.roots())
 
     def test_firstProviderUnavailable(self) -> None:
-        """A plugin whose service is down can be replaced, too."""
+        """A cluster whose first CA plugin reports its service as down can change to the built-in CA, and then signs."""
         self.factory.faults = {"root": lambda *_: fail(Unavailable("the service is down"))}
         self.start(1, [self.factory], LABELLED)
         self.done("PUT", CONFIGURATION, {"Provider": "consul"})
@@ -250,7 +270,10 @@ class AuthorityTests(ClusterCase):
         self.assertIn('the CA provider "labelled" is broken', error)
 
     def test_settingsOfFiles(self) -> None:
-        """The plugin validates its settings at the start. The agent does not show them."""
+        """
+        An agent does not start with invalid settings for its CA plugin, or with an unknown or unsupported provider.
+        C{/v1/agent/self} hides the values of a plugin's own settings.
+        """
         for connect, words in (
             ({"ca_provider": "labelled"}, "Label is missing"),
             ({"ca_provider": "labeled"}, "labeled is not a valid CA provider; installed: consul, labelled"),
@@ -298,7 +321,10 @@ class AuthMethodTests(ClusterCase):
         self.assertEqual([self.cluster.result(self.login(token)).status for token in ("bob:2", "ada:2")], [403, 403])
 
     def test_nobodyLogsIn(self) -> None:
-        """A rule without a selector does not match if the plugin fails, hangs, or returns something else."""
+        """
+        A login fails with 500 and creates no token if the plugin raises, hangs or returns an invalid identity, even
+        with a binding rule that matches everybody. The exception's text is neither returned nor logged.
+        """
         self.done("PUT", "/v1/acl/binding-rule", self.rule("anyone"))
         valid = {"user.name": "ada", "user.groups": [], "extra": {}}
         nonsense = (None, True, {}, ValueError(), {**valid, "more": ""}, {**valid, "user.name": None})
@@ -315,7 +341,7 @@ class AuthMethodTests(ClusterCase):
         self.assertNotIn("hunter2", "".join(self.log))
 
     def test_replacedDuringLogin(self) -> None:
-        """An identity does not get the rules of another method with the same name."""
+        """A login is denied if its auth method is deleted and created again while the plugin identifies the user."""
         identified: Deferred[object] = Deferred()
         self.factory.faults = {"identify": lambda token: identified}
         login = self.login("ada:1")
@@ -341,7 +367,10 @@ class AuthMethodTests(ClusterCase):
             self.assertIn(words, self.refused("PUT", "/v1/acl/auth-method/m", self.METHOD))
 
     def test_unknownType(self) -> None:
-        """Unknown types cause one search, and the next one after a pause. That finds a new plugin."""
+        """
+        Several writes with unknown auth method types cause only one search for plugins. A plugin that is installed
+        later is found after C{SEARCH_INTERVAL_SECONDS}.
+        """
         searches: list[str] = []
         installed: list[tuple[str, object]] = []
         self.patch(PluginKind, "installed", lambda kind: searches.append(kind.noun) or iter(installed))
@@ -358,7 +387,10 @@ class MetricSinkTests(ClusterCase):
     """C{telemetry.sinks}."""
 
     def test_independent(self) -> None:
-        """Sinks that raise or hang are logged once, and stop neither the others nor the agent's end."""
+        """
+        Metric sinks that raise or hang are logged once and shown as failing jobs, without their secrets. Another sink
+        still gets every interval.
+        """
         calls: list[object] = []
         good = ListFactory()
         slow = ListFactory("slow", send=lambda metrics: calls.append(metrics) or ignore_cancellation())
@@ -377,7 +409,7 @@ class MetricSinkTests(ClusterCase):
         self.assertNotIn("hunter2", repr(jobs))
 
     def test_hangsAtStart(self) -> None:
-        """Without C{retry_failed_connection}, a sink that does not respond ends the start."""
+        """With C{retry_failed_connection} off, an agent fails to start if a metric sink does not respond."""
         telemetry = {"sinks": ["list"], "retry_failed_connection": False}
         cluster = MemoryCluster(configuration={"telemetry": telemetry}, plugins=[ListFactory(connect=hang)])
         cluster["server1"].start()
@@ -385,7 +417,10 @@ class MetricSinkTests(ClusterCase):
         self.assertIn("sink=list entry=1 error=no response within", cluster["server1"].failure.getErrorMessage())
 
     def test_refused(self) -> None:
-        """The validation names the entry and the reason, and no value."""
+        """
+        An invalid entry of C{telemetry.sinks} is refused with the reason, and the error does not show a secret option's
+        value.
+        """
         for entry, words in (
             ("nosuch", "unknown metric sink 'nosuch'; installed: broken, dogstatsd, list, statsd, statsite"),
             ("list token=hunter2", "entry 2 (list): the only option is url"),

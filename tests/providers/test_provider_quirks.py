@@ -105,7 +105,7 @@ class QuirkTestCase(SynchronousTestCase):
 
 class HTTPTests(QuirkTestCase):
     def test_responses(self):
-        """Every type passes a firewall, and reads compressed and chunked responses."""
+        """Each type of login works behind a web firewall, and with compressed and chunked responses."""
         self.works(
             (self.key_set, self.discovery, self.kubernetes, self.browser),
             {"has_firewall": True},
@@ -132,7 +132,9 @@ class HTTPTests(QuirkTestCase):
                 self.discovery()
 
     def test_errorPage(self):
-        """An error has the beginning of the decompressed response."""
+        """
+        The error for a long compressed error page has the beginning of its decompressed text, and is limited in length.
+        """
         self.switch(coding="gzip", responses={"/keys": (503, b"later" * 1000)})
         self.assertLess(len(self.refused(self.key_set, "503 X: later")), 1100)
 
@@ -259,7 +261,9 @@ class TokenTests(QuirkTestCase):
         self.browser(OIDCClientSecret="", OIDCClientAssertion=assertion)
 
     def test_claims(self):
-        """An ID token may have several audiences, and times with a fraction or as text."""
+        """
+        An ID token may have several audiences, and times with a fraction or as text. Times as text are still checked.
+        """
         later = BEGAN_UTC + self.cluster.clock.now + 1000.5
         claims = ({"aud": ["other", CLIENT_ID], "azp": CLIENT_ID}, {"exp": later}, {"exp": str(later), "nbf": "1"})
         self.works((self.discovery, self.browser), *({"claims": one} for one in claims))
@@ -344,7 +348,10 @@ class PublishedKeysTests(QuirkTestCase):
         self.assertEqual(self.provider.paths, ["/keys", "/keys"])
 
     def test_failing(self):
-        """The known keys stay after any error, which is not followed by a request for each login."""
+        """
+        When refreshing the keys fails, logins still succeed at once with the known keys, and two logins cause only one
+        request.
+        """
         self.outdate()
         for response in ((503, b"later"), (404, {"keys": []}), (200, b"<html>"), (200, {})):
             self.provider.responses["/keys"], self.provider.paths = response, []
@@ -367,7 +374,9 @@ class PublishedKeysTests(QuirkTestCase):
         self.assertRegex("".join(map(formatEvent, events)), f"stay valid: url={ISSUER}/keys .* there are none")
 
     def test_recovered(self):
-        """The first login after an error and its pause gets the present keys."""
+        """
+        After a failed refresh and its pause, the next login fetches the keys again, and a withdrawn key is refused.
+        """
         self.outdate()
         self.provider.responses["/keys"] = (503, b"later")
         self.login()
@@ -395,7 +404,10 @@ class PublishedKeysTests(QuirkTestCase):
         self.refused(self.login, "signature")
 
     def test_slow(self):
-        """A response counts that comes when no login waits for it any more."""
+        """
+        Keys that arrive after the login has stopped waiting for them are still used, so a withdrawn key is then
+        refused.
+        """
         self.outdate()
         self.provider.delay = WAIT_SECONDS + 1
         self.publish(cache_control="max-age=60")
@@ -417,7 +429,10 @@ class ClientSecretTests(QuirkTestCase):
             self.assertEqual(len(self.provider.forms), 1)
 
     def test_otherWay(self):
-        """A client may be registered for the other way, with whatever error the provider says so."""
+        """
+        A login succeeds when the provider wants the client secret in the other place, header or body, whatever error it
+        refuses the first attempt with.
+        """
         for refusal in ((401, b""), (400, {"error": "invalid_request"}), (403, b"<html>"), (500, [])):
             self.works(
                 [self.browser],
@@ -426,7 +441,10 @@ class ClientSecretTests(QuirkTestCase):
             )
 
     def test_errors(self):
-        """A wrong secret is not the user's fault. A code that is refused is not sent again."""
+        """
+        A refused client secret gives C{InvalidRequest} about the method's credentials, and two refusals report the
+        first status. A refused code gives C{PermissionDenied} and causes no further attempt.
+        """
         for error in ("invalid_client", "unauthorized_client"):
             self.switch(client_refusal=(400, {"error": error}))
             self.refused(self.browser, "refuses the auth method's credentials", InvalidRequest, OIDCClientSecret="x")
@@ -447,7 +465,7 @@ class UserinfoTests(QuirkTestCase):
         return list(to_builtins(self.identity().fields)["list"]["groups"])
 
     def test_precedence(self):
-        """Userinfo wins, except with null."""
+        """A claim from the userinfo endpoint replaces that of the ID token, unless it is null."""
         for value, groups in ((["staff"], ["staff"]), ([], []), (None, ["token"])):
             self.assertEqual(self.groups(userinfo={"groups": value}), groups)
 
@@ -465,7 +483,10 @@ class UserinfoTests(QuirkTestCase):
                 self.assertEqual(self.groups(userinfo_signer=signer, userinfo=claims), ["staff"])
 
     def test_invalid(self):
-        """The login continues without userinfo that is not valid."""
+        """
+        If the userinfo response is invalid or its endpoint is missing, the login succeeds with the ID token's own
+        claims.
+        """
         wrong = ({"iss": "other"}, {"aud": "other"}, {"sub": "other"}, {"sub": None}, {"exp": 1}, {"nbf": 1 << 40})
         signers = ((rsa_key("client"), "RS256"), ("k" * 32, "HS256"), (None, "none"))
         signed = "Content-Type: application/jwt"

@@ -73,7 +73,10 @@ class CheckTests(SimulatedHosts, SynchronousTestCase):
         self.assertEqual(self.open_paths(), [*others])
 
     def test_waysToRead(self):
-        """The connection is closed, however the plugin has requested and read the response."""
+        """
+        Cancelling a plugin's call closes the connection of its stalled response, however the plugin has requested and
+        read it.
+        """
 
         async def ignore_cancellation():
             await self.read("whole")
@@ -94,7 +97,7 @@ class CheckTests(SimulatedHosts, SynchronousTestCase):
         self.flushWarnings()  # readBody warns about Twisted's own transport
 
     def test_ownTimeout(self):
-        """A call may cancel itself."""
+        """A stalled response's connection is closed when the plugin's own timeout cancels the read."""
         self.start(lambda: self.read("a").addTimeout(1.5, self.clock))
         self.assertEqual([self.open_paths(), self.open_paths()], [["a"], []])
 
@@ -104,7 +107,10 @@ class CheckTests(SimulatedHosts, SynchronousTestCase):
         self.assertEqual(self.open_paths(), [])
 
     def test_otherCalls(self):
-        """The responses of a running call, of a finished call and of no call stay open."""
+        """
+        Cancelling one call leaves open the responses of a running call, of a finished call, and of a request outside
+        any call.
+        """
         call = self.start(self.read, "a")
         self.start(self.read, "b")
         self.start(self.http.get, URL + "c")
@@ -112,7 +118,7 @@ class CheckTests(SimulatedHosts, SynchronousTestCase):
         self.assert_closes(call, "bcd")
 
     def test_reusedConnection(self):
-        """The connection of a finished response stays open for the call that uses it now."""
+        """Cancelling a call does not close the connection of its finished response, which another call now uses."""
         call = self.start(lambda: self.read("whole").addCallback(lambda _: Deferred()))
         self.assertEqual(self.open_paths(), ["whole"])
         other = self.start(self.read, "a")
@@ -120,7 +126,10 @@ class CheckTests(SimulatedHosts, SynchronousTestCase):
         self.assert_closes(other)
 
     def test_queuedRequest(self):
-        """A response belongs to its reader, even if a callback of another call has sent the request."""
+        """
+        Cancelling a call does not close another call's response, even if its own callback sent that request by
+        releasing a lock.
+        """
         lock = DeferredLock()
 
         async def run(path):
@@ -137,7 +146,7 @@ class LoginTests(CheckTests):
         return CALLER.wait(self.clock, 45, plugin, "run")
 
     def test_timeLimit(self):
-        """The time limit closes the connection."""
+        """A stalled response's connection is closed when the call reaches its time limit of 45 seconds."""
         self.start(self.read, "a")
         self.assertEqual(self.open_paths(), ["a"])
         self.clock.advance(44)

@@ -45,7 +45,10 @@ class PreparedQueryTests(MeshTestCase):
 
     @long_search
     def test_ownTokens(self):
-        """Each proxy reaches the last known instance, also if the agent polls with another token or not at all."""
+        """
+        Three proxies with their own tokens follow a prepared query's instance when it moves, and still reach the last
+        known instance after the server is killed.
+        """
         self.start(acl=ACL)
         self.db = self.cluster.wire.host("db", "10.1.0.1")
         self.ask("POST", "query", {"Name": "near", "Service": {"Service": "db"}})

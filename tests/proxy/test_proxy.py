@@ -116,7 +116,7 @@ class ProxyTests(SynchronousTestCase):
         self.assertTrue(customer.lost)
 
     def test_intentions(self) -> None:
-        """Connections without permission are refused."""
+        """A connection that an intention denies is closed without a response, and the log names the caller."""
         self.both()
         rule = {"Kind": "service-intentions", "Name": "db", "Sources": [{"Name": "web", "Action": "deny"}]}
         self.assertEqual(self.agent.ask("PUT", "/v1/config", rule).status, 200)
@@ -165,7 +165,10 @@ class ProxyTests(SynchronousTestCase):
             self.cluster.advance(1)
 
     def test_registeredProtocols(self) -> None:
-        """A script for requests counts if the registration says that the service, or the upstream, has HTTP."""
+        """
+        A proxy refuses connections because of a Lua extension only if its registration gives the service, or the
+        upstream, the protocol HTTP. The log names the extension.
+        """
 
         def register(name: str, port: int, **proxy: Any) -> None:
             proxy |= {"DestinationServiceName": name, "LocalServicePort": 80}
@@ -198,7 +201,10 @@ class ProxyTests(SynchronousTestCase):
         self.cluster.advance(1)
 
     def test_limits(self) -> None:
-        """The TLS settings of the mesh entry apply in both directions."""
+        """
+        Two proxies connect only if the TLS versions, cipher suites and curves of the C{mesh} entry's two directions
+        overlap.
+        """
         self.both()
         suite = "TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384"
         old, new = {"TLSMaxVersion": "TLSv1_2", "CipherSuites": [suite]}, {"TLSMinVersion": "TLSv1_3"}
@@ -225,7 +231,10 @@ class ProxyTests(SynchronousTestCase):
         self.assertEqual(sum("RateLimits have no effect" in line for line in self.logged), 1)
 
     def test_fullHouse(self) -> None:
-        """The number of connections is limited; when one ends, the next is accepted."""
+        """
+        A proxy with a limit of two connections refuses the third and logs why. After one has ended, it accepts the
+        next.
+        """
         db = BuiltinProxySettings("db", Public("10.9.0.1", 8443, ("127.0.0.1", 80), connections_max=2))
         self.run_proxy(self.db, db)
         self.run_proxy(self.web, BuiltinProxySettings("web", None, (UpstreamPort("db", 8181),)))
@@ -246,7 +255,10 @@ class ProxyTests(SynchronousTestCase):
         self.assertEqual([self.visit(b"a").heard for _ in range(3)], [b"A", b"A", b""])
 
     def test_strangers(self) -> None:
-        """A client without a certificate of the mesh, or without TLS, is refused by the proxy."""
+        """
+        A proxy closes the connection of a client that sends plain text or nothing, and the client gets no reply from
+        the service.
+        """
         self.both()
         for data in (b"hello", b""):
             customer = Customer()
@@ -281,7 +293,7 @@ class ProxyTests(SynchronousTestCase):
         self.assertTrue(any("10.9.0.1:81" in line or "127.0.0.1:81" in line for line in self.logged), self.logged)
 
     def test_registration(self) -> None:
-        """A proxy follows its registration, also after changes."""
+        """A proxy opens and closes its upstream ports as its registration changes, and an open port carries traffic."""
         self.run_proxy(self.db, BuiltinProxySettings("db", Public("10.9.0.1", 8443, ("127.0.0.1", 80))))
         proxy: dict[str, Any] = {"DestinationServiceName": "web"}
         sidecar = {"Kind": "connect-proxy", "Name": "web-proxy", "Port": 8443, "Proxy": proxy}
@@ -297,8 +309,8 @@ class ProxyTests(SynchronousTestCase):
 
     def test_defaults(self) -> None:
         """
-        Without C{proxy-defaults} only upstreams listen. When it arrives, its address applies, although the agent has
-        not merged it into the registration.
+        Until a proxy has received C{proxy-defaults}, only its upstreams listen. Its public listener then opens at that
+        entry's address, although the agent has not merged the entry into the registration.
         """
         self.patch(ServiceEntries, "_start_query", lambda entries, registration: None)
         entry = {"Kind": "proxy-defaults", "Name": "global", "Config": {"bind_address": "127.0.0.1"}}
@@ -335,7 +347,10 @@ class ProxyTests(SynchronousTestCase):
         self.patch(SubscriptionReader, "read", read_late)
 
     def test_withoutIntentions(self) -> None:
-        """Without intentions only upstreams listen, although the default is to allow."""
+        """
+        Until a proxy has received its intentions, only its upstreams listen, although the default is to allow. Its
+        public listener opens when they arrive.
+        """
         proxy = {"DestinationServiceName": "web", "Upstreams": [{"DestinationName": "db", "LocalBindPort": 8181}]}
         sidecar = {"Kind": "connect-proxy", "Name": "web-proxy", "Address": "10.9.0.2", "Port": 8443, "Proxy": proxy}
         self.assertEqual(self.agent.ask("PUT", "/v1/agent/service/register", sidecar).status, 200)
@@ -410,10 +425,7 @@ class ProxyTests(SynchronousTestCase):
         self.assertEqual(self.visit(b"a").heard, b"A")
 
     def test_agentAway(self) -> None:
-        """
-        A proxy that starts before its agent retries; one whose registration was removed continues with its
-        configuration.
-        """
+        """Proxies that start while their agent is down carry traffic after the agent has started."""
         self.cluster.result(self.agent.stop())
         self.both()
         self.agent.start()
@@ -421,7 +433,10 @@ class ProxyTests(SynchronousTestCase):
         self.assertEqual(self.visit(b"a").heard, b"A")
 
     def test_found(self) -> None:
-        """While it runs, the proxy is registered, also after a restart of the agent; after its end, it is not."""
+        """
+        A running proxy is registered with a passing check, and registers again after it was deregistered. When it
+        stops, its registration is removed.
+        """
         db, _ = self.both()
         for _ in range(2):
             (found,) = self.agent.ask("GET", "/v1/health/connect/db?passing").json()

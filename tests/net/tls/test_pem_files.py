@@ -53,7 +53,7 @@ class ReaderTests(SynchronousTestCase):
             yield form, *(str(folder / name) for name in contents)
 
     def test_agent(self):
-        """The agent, the built-in proxy, and the client on Twisted's network."""
+        """C{identity} reads the whole chain and all trusted authorities from PEM files in each saved form."""
         for form, chain, key, ca in self.saved():
             read = identity(chain, key, ca, "")
             found = [certificate.to_cryptography() for certificate in read.chain + read.trusted]
@@ -77,11 +77,13 @@ class ReaderTests(SynchronousTestCase):
             self.assertEqual([end.getpeercert()["subjectAltName"] for end in ends], [(("DNS", "leaf"),)] * 2, form)
 
     def test_connectEnvoy(self):
+        """C{connect envoy} turns a CA file in each saved form into plain PEM with both authorities."""
         for form, _, _, ca in self.saved():
             expected = certificate_pem(OTHER[0]) + certificate_pem(ROOT[0])
             self.assertEqual(_read_authority("-ca", ca, "").encode(), expected, form)
 
     def test_certCreate(self):
+        """C{read_authority} reads the first certificate of the chain, with its key, from files in each saved form."""
         for form, chain, key, _ in self.saved():
             self.assertEqual(read_authority(chain, key)._certificate, LEAF[0], form)
 

@@ -88,7 +88,10 @@ class SessionTests(SynchronousTestCase):
         self.assertEqual(self.resumes(2), [False, False])
 
     def test_reload(self) -> None:
-        """New options of either side end the sessions."""
+        """
+        After the server's or the client's TLS settings are rebuilt, the next connection is not resumed, and the one
+        after it is.
+        """
         self.resumes()
         self.options.options = self.make_options()
         self.assertEqual(self.resumes(2), [False, True])
@@ -104,7 +107,10 @@ class SessionTests(SynchronousTestCase):
         self.assertTrue(handshake.transport.disconnecting)
 
     def test_notExtended(self) -> None:
-        """Resuming a session does not extend it."""
+        """
+        A session can no longer be resumed C{SESSION_SECONDS_MAX} after its first handshake, even if it was resumed in
+        between.
+        """
         self.resumes()
         self.now += sessions.SESSION_SECONDS_MAX * 0.6
         self.assertEqual(self.resumes(), [True])
@@ -121,12 +127,16 @@ class SessionTests(SynchronousTestCase):
         self.assertEqual(self.resumes(), [False])
 
     def test_clientCertificateExpires(self) -> None:
-        """The server ends the session, even if the client still offers it."""
+        """
+        The server resumes no session after the client's certificate has expired, even if the client still offers it.
+        """
         self.patch(sessions.ClientSessions, "keep", _keep_for_ever(sessions.ClientSessions.keep))
         self.assert_ends_at_expiry()
 
     def test_serverCertificateExpires(self) -> None:
-        """The client ends the session, even if the server would resume it."""
+        """
+        The client resumes no session after the server's certificate has expired, even if the server would accept it.
+        """
         make_options = self.make_options
         self.patch(self, "make_options", lambda: make_options()._current)
         self.assert_ends_at_expiry()
@@ -140,7 +150,7 @@ class SessionTests(SynchronousTestCase):
             self.assertFalse(is_resumed(handshake.transport.getHandle()))  # type: ignore[attr-defined]
 
     def test_bounded(self) -> None:
-        """A client keeps the sessions of the last servers only."""
+        """A client that keeps one session more than C{SESSIONS_MAX} drops the oldest."""
         kept, lifetime = sessions.ClientSessions(), sessions.SessionLifetime()
         connection = self.successResultOf(self.handshake().completed).transport.getHandle()
         for server in range(sessions.SESSIONS_MAX + 1):

@@ -94,7 +94,9 @@ class TransportTests(SynchronousTestCase):
         self.assertEqual(self.client.records(), [b"abc"])
 
     def test_errorOfOthers(self) -> None:
-        """An incomplete record is no failure after others have left an error in the queue, which OpenSSL 3 reads."""
+        """
+        A record that arrives in two pieces is delivered, even if other code has left an error in OpenSSL's error queue.
+        """
         self.establish()
         store = current_store(identity(SERVER, INTERMEDIATE).trusted)
         careless = crypto.X509StoreContext(store, crypto.X509.from_cryptography(with_wrong_signature(SERVER[0])))
@@ -142,7 +144,9 @@ class TransportTests(SynchronousTestCase):
         self.assertEqual(self.stream.fileno(), -1)
 
     def test_slowPeerMayClose(self) -> None:
-        """The time for the peer's close counts from when it last took data."""
+        """
+        The two minutes that a peer has for closing start when it last took data, here 500 seconds after the close.
+        """
         self.establish()
         self.patch(Stream, "stalled_seconds", lambda _: max(self.clock.seconds() - 500, 0))
         self.tls.loseConnection()
@@ -161,7 +165,7 @@ class TransportTests(SynchronousTestCase):
         self.assertNotEqual(self.stream.fileno(), -1)
 
     def test_closeLeavesNoTimer(self) -> None:
-        """The time limit ends with the connection."""
+        """Aborting a connection that waits for the peer's close leaves no timer."""
         self.establish()
         self.tls.loseConnection()
         self.tls.abortConnection()
@@ -183,7 +187,7 @@ class TransportTests(SynchronousTestCase):
         self.assertIs(self.protocol.reason, ConnectionDone)
 
     def test_closeWithUnsentData(self) -> None:
-        """A producer that has left is not paused by close_notify, which waits behind much data."""
+        """A large write and then close_notify both arrive when the producer is unregistered before the close."""
         self.establish()
         producer: Any = Producer()
         self.tls.registerProducer(producer, True)
@@ -223,7 +227,10 @@ class TransportTests(SynchronousTestCase):
         self.handshakes.run(step)
 
     def test_handshakeWaits(self) -> None:
-        """Each step waits for a turn with time left. Data that follows the last step waits with it."""
+        """
+        When a turn's time for handshakes is used up, each handshake step waits for the next turn. Data that comes with
+        the last step is delivered then, and the socket is not read meanwhile.
+        """
         for _ in range(3):
             data = self.client.step()
             if self.client.tls.version() is not None:

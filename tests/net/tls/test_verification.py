@@ -44,7 +44,10 @@ class HandshakeTests(SynchronousTestCase):
         return untrusted_reason(client)
 
     def test_authorities(self):
-        """The system's authorities count only for a client without its own. A name is checked only if there is one."""
+        """
+        A client trusts the extra authorities file only if it has no authorities of its own, and checks the server's
+        name only if it is given one. With C{verify=False}, it accepts any server.
+        """
         self.patch(client_module, "extra_authorities_file", lambda: "")
         self.assertIn("unknown authority", self.problem(ClientTLS()))
         self.assertFalse(self.problem(ClientTLS(verify=False), "other"))
@@ -56,12 +59,18 @@ class HandshakeTests(SynchronousTestCase):
         )
 
     def test_clients(self):
-        """A server that verifies its clients needs an authority for that. It speaks only a protocol that both know."""
+        """
+        C{verify_incoming} without an authority is refused, and C{select_protocol} chooses the protocol that both sides
+        know.
+        """
         self.assertRaises(TLSUnusable, server_options, shown(SERVER), verify_incoming=True, protocols=())
         self.assertEqual(select_protocol((b"a", b"b"), None, [b"c", b"b"]), b"b")
 
     def test_files(self):
-        """A key alone is no identity, a directory needs a certificate, and a key of another kind is refused."""
+        """
+        A key file without a certificate gives the anonymous identity. An empty CA directory, a key that does not match
+        the certificate and an empty key are each refused.
+        """
         self.assertEqual(identity("", self.write(key_pem(SERVER[1])), "", ""), ANONYMOUS)
         Path(empty := self.mktemp()).mkdir()
         self.assertRaises(TLSUnusable, identity, "", "", "", empty)
@@ -73,7 +82,10 @@ class HandshakeTests(SynchronousTestCase):
         )
 
     def test_messages(self):
-        """Each form of an error gives a reason."""
+        """
+        C{_openssl_message} gives a readable reason for an error with a list of entries, with plain text or without
+        arguments.
+        """
         for error, message in (
             (SSL.Error([("library", "", "first"), (), ("library", "", "second")]), "first; second"),
             (SSL.Error("text"), "text"),
@@ -83,5 +95,5 @@ class HandshakeTests(SynchronousTestCase):
             self.assertEqual(_openssl_message(error), message)
 
     def test_addresses(self):
-        """Both kinds of IP addresses are no host names."""
+        """C{is_address} is true for an IPv4 and an IPv6 address, and false for a host name."""
         self.assertEqual([*map(is_address, ("::1", "127.0.0.1", "a"))], [True, True, False])

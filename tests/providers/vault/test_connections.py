@@ -47,7 +47,7 @@ class ConnectionTests(SynchronousTestCase):
             self.assertTrue(self.has_new_connection(), status)
 
     def test_overlapping(self) -> None:
-        """A connection that was in use during the error is not used again either."""
+        """A connection that was in use while another request got a server error is not used again."""
         self.vault.before = refusing("fails", 503, "Vault is sealed")
         self.vault.delay = lambda request: 0 if request.path == "fails" else 1
         self.cluster.result(DeferredList([self.request(), self.request("fails")]))

@@ -103,7 +103,10 @@ class CertificateTests(VaultCase):
     """Roots and intermediate certificates."""
 
     def test_newCluster(self) -> None:
-        """The root has its intermediate certificate as in Consul. Clients, followers and the next leader use it."""
+        """
+        A new cluster's root lists Vault's intermediate certificate, and no private key is in the replicated state. Each
+        server gets a certificate under that root, as does a client agent after a change of leader.
+        """
         self.start(3, 1, {})
         root, engine = self.root(), self.vault.engines["dc1"]
         self.assertEqual(root["Name"], "Vault CA Primary Cert")
@@ -119,7 +122,10 @@ class CertificateTests(VaultCase):
         self.assertEqual((self.root(), len(x509.load_pem_x509_certificates(pem.encode()))), (root, 2))
 
     def test_switches(self) -> None:
-        """Each root is signed by the one before it. An intermediate engine is removed once it is not used any more."""
+        """
+        After each change to Vault, between its engines and back, new certificates are also valid under the previous
+        root. An intermediate engine that is no longer used is removed.
+        """
         self.start()
         for body, engines in (
             (settings(), {"root", "dc1"}),
@@ -134,7 +140,10 @@ class CertificateTests(VaultCase):
             self.assertEqual(set(self.vault.engines), engines)
 
     def test_operatorsEngine(self) -> None:
-        """An engine that an operator has mounted stays, and so does a foreign issuer in it. Its limit is raised."""
+        """
+        An intermediate engine that txconsul did not mount gets a higher maximum lease. When the CA leaves Vault, the
+        engine stays, with the issuer that it had before.
+        """
         self.start(vault={"RootPKIPath": "dc1", "IntermediatePKIPath": "first"})
         engine = self.vault.engines["dc1"]
         engine.description, engine.max_lease_ttl, foreign = "", 60, engine.default
@@ -145,7 +154,10 @@ class CertificateTests(VaultCase):
         self.assertIn(foreign, self.vault.engines["dc1"].issuers)
 
     def test_sameRoot(self) -> None:
-        """Other settings keep the certificates. Another engine or type of key replaces only the intermediate one."""
+        """
+        Changing C{LeafCertTTL} keeps the root and its intermediate certificate. Another key size or intermediate engine
+        adds a new intermediate certificate under the same root.
+        """
         self.start(vault={})
         first = self.root()
         self.configure(LeafCertTTL="2h")
@@ -161,7 +173,10 @@ class CertificateTests(VaultCase):
             self.assertEqual(read_certificate(self.root()["IntermediateCerts"][-1]).public_key().key_size, 384)
 
     def test_storedNames(self) -> None:
-        """The spelling of files is stored as Consul's servers read it. The log names what has no effect."""
+        """
+        Vault's settings in the spelling of configuration files are stored under the names that Consul's servers read.
+        The log names a setting without effect.
+        """
         self.start()
         config = {"address": VAULT["Address"], "root_pki_path": "root", "intermediate_pki_path": "dc1", "colour": "x"}
         login = {"auth_method": APPROLE["AuthMethod"]}
@@ -173,7 +188,10 @@ class CertificateTests(VaultCase):
         self.assert_logged("Settings of the CA provider vault without effect: colour")
 
     def test_renewal(self) -> None:
-        """At half of its lifetime, also after a failure. Vault keeps one issuer, the state the unexpired ones."""
+        """
+        The intermediate certificate is renewed after half of its lifetime, and a failed renewal is repeated. Vault
+        keeps only the current issuer, and the root drops expired intermediate certificates.
+        """
         self.patch(ca, "CHECK_SECONDS", 20)
         self.start(vault={"LeafCertTTL": "1h", "IntermediateCertTTL": "10h"})
         first, engine = self.root(), self.vault.engines["dc1"]
@@ -195,7 +213,10 @@ class CertificateTests(VaultCase):
             self.skip_hours(5.1)
 
     def test_raisedLifetimes(self) -> None:
-        """A leaf certificate ends shortly before the intermediate one. The next of those allows the whole lifetime."""
+        """
+        After the lifetimes are raised, a leaf certificate ends shortly before the existing intermediate certificate.
+        Once that is renewed, a leaf gets its whole lifetime.
+        """
         self.patch(ca, "CHECK_SECONDS", 20)
         self.start(vault={"LeafCertTTL": "1h", "IntermediateCertTTL": "10h"})
         self.configure(LeafCertTTL="20h", IntermediateCertTTL="100h")
@@ -208,7 +229,10 @@ class CertificateTests(VaultCase):
         self.assertEqual(leaf.not_valid_after_utc - leaf.not_valid_before_utc, timedelta(hours=20))
 
     def test_shortenedCertificateStays(self) -> None:
-        """An agent does not renew a shortened certificate at once."""
+        """
+        An agent still serves the same certificate four hours after it was issued with a lifetime that the intermediate
+        certificate has shortened.
+        """
         self.start(vault={"LeafCertTTL": "1h", "IntermediateCertTTL": "10h"})
         self.configure(LeafCertTTL="20h", IntermediateCertTTL="100h")
         issued = self.done("GET", target := next(self.services))
@@ -217,7 +241,10 @@ class CertificateTests(VaultCase):
         self.assertEqual(self.done("GET", target), issued)
 
     def test_leaderDiesInRenewal(self) -> None:
-        """The next leader stores the certificate with which Vault signs already."""
+        """
+        If the leader dies after Vault has got a new intermediate certificate, the next leader stores that one instead
+        of making another.
+        """
         self.patch(ca, "CHECK_SECONDS", 20)
         self.start(3, vault={})
         before, engine = self.root(), self.vault.engines["dc1"]
@@ -241,7 +268,10 @@ class CertificateTests(VaultCase):
         self.assert_logged("The root was replaced at the CA provider")
 
     def test_signingDuringRotation(self) -> None:
-        """A request succeeds that comes when Vault has the issuer under the next root, and the state has not."""
+        """
+        A request for a certificate succeeds in the middle of a root rotation, when Vault has the new issuer and the
+        state does not have it yet.
+        """
         self.start(vault={})
         old = self.root()
         self.vault.delay = lambda request: 2.0 * request.path.endswith("auto-tidy")
@@ -252,7 +282,10 @@ class CertificateTests(VaultCase):
         self.assertEqual(self.cluster.result(rotation).status, 200)
 
     def test_failedChange(self) -> None:
-        """The present authority goes on, and nothing of it is deleted."""
+        """
+        A change of the CA's settings that Vault refuses or that cannot reach Vault fails with the cause. The present
+        root keeps its key and still signs.
+        """
         self.start(vault={})
         before = self.root()
         for suffix, body, words in (
@@ -305,7 +338,9 @@ class CertificateTests(VaultCase):
         self.assertEqual(used, {("auth", "a"), ("root", "b"), ("dc1", "c")})
 
     def test_unsupportedLogin(self) -> None:
-        """A server does not start with it. A client agent, which never uses it, does."""
+        """
+        A server does not start with an unsupported Vault auth method, while a client agent with the same settings does.
+        """
         config = {**VAULT, "Token": "", "auth_method": {"type": "aws"}}
         cluster = MemoryCluster(1, 1, configuration={"connect": {"ca_provider": "vault", "ca_config": config}})
         error = self.assertRaises(ConfigurationError, cluster["server1"].start)
@@ -318,7 +353,10 @@ class TokenTests(VaultCase):
     """Tokens live for 60 seconds, and can be renewed until they are 300 seconds old."""
 
     def test_fixedToken(self) -> None:
-        """An idle leader renews it. The log and the errors say when it ends, and another one can be set."""
+        """
+        An idle leader renews a fixed Vault token. When the token reaches its maximum age, the log, the errors and the
+        job's status say so, and setting a new token restores signing.
+        """
         self.start()
         self.configure(Token=self.vault.new_token())
         self.cluster.advance(200)
@@ -337,7 +375,7 @@ class TokenTests(VaultCase):
         self.assertEqual(statuses(self.leader)["ca_provider", ""].state, "ok")
 
     def test_tokenOfProxy(self) -> None:
-        """A token whose lookup has no ID is that of a proxy. It is not renewed, and its end causes no warning."""
+        """A Vault token whose lookup has no ID, as that of a proxy, is not renewed, and its end causes no warning."""
         self.start()
         body = json.dumps({"data": {"ttl": 10, "creation_ttl": 60, "renewable": True}}).encode()
         response = b"HTTP/1.1 200 X\r\nContent-Length: %d\r\n\r\n%b" % (len(body), body)
@@ -348,7 +386,10 @@ class TokenTests(VaultCase):
         self.assertNotIn("token for Vault", "\n".join(self.log))
 
     def test_logsInAgain(self) -> None:
-        """After the token's end or revocation, once for all requests; not because a permission is missing."""
+        """
+        The leader logs in to Vault again when its token expires or is revoked, once for all waiting requests. A missing
+        permission causes no new login.
+        """
         self.start(vault=APPROLE)
         self.cluster.advance(290)
         self.assertEqual(len(self.vault.requests("login")), 1)
@@ -363,7 +404,10 @@ class TokenTests(VaultCase):
         self.assertEqual(len(self.vault.requests("login")), 3)
 
     def test_files(self) -> None:
-        """Each login reads the file again. One with other content is not sent."""
+        """
+        Each login to Vault reads the token file again. A file that is missing or has no JWT gives an error, and nothing
+        is sent.
+        """
         path = Path(self.mktemp())
         path.write_text("a.b.c\n")
         login = {"Type": "kubernetes", "Params": {"role": "ca", "token_path": str(path)}}
@@ -380,7 +424,10 @@ class TokenTests(VaultCase):
         self.assertEqual(sent, [{"role": "ca", "jwt": "a.b.c"}, {"role": "ca", "jwt": "d.e.f"}])
 
     def test_secretsOfTheCluster(self) -> None:
-        """The settings cannot send a secured cluster's management token or an invitation, also through a link."""
+        """
+        A login to Vault is refused, and sends nothing, if its credentials file links to the cluster's management token
+        or to an invitation.
+        """
         folder = Path(self.mktemp()).absolute()
         folder.mkdir()
         path = folder / "role"
@@ -395,7 +442,10 @@ class TokenTests(VaultCase):
         self.assertEqual([request.document for request in self.vault.requests("login")], [{"role_id": "a"}])
 
     def test_tokenDirs(self) -> None:
-        """With C{token_dirs}, no file is read from elsewhere: not through a link, or from a longer name."""
+        """
+        A login to Vault is refused if its credentials file links to a place outside C{token_dirs}, even to a directory
+        whose name begins with an allowed one.
+        """
         folder = Path(self.mktemp()).absolute()
         path, other = folder / "allowed" / "role", folder / "allowed-not" / "role"
         for file in (path, other):
@@ -432,7 +482,10 @@ class OutageTests(VaultCase):
     """Vault does not work."""
 
     def test_sealed(self) -> None:
-        """A new leader serves, agents keep their certificates, and errors name the cause."""
+        """
+        While Vault is sealed, a new leader's errors and log say so, and a client agent keeps its certificate. Leaving
+        Vault needs C{ForceWithoutCrossSigning}, and signing resumes when Vault is unsealed.
+        """
         self.start(3, 1, {})
         client, target = self.cluster["client1"], next(self.services)
         issued = self.done("GET", target, agent=client)
@@ -457,7 +510,10 @@ class OutageTests(VaultCase):
         self.assert_signs()
 
     def test_hangs(self) -> None:
-        """Other requests are served meanwhile. Waiting requests for certificates fail together. Vault can be left."""
+        """
+        While Vault hangs, a key is still written at once, and 40 waiting requests for certificates end after one
+        timeout. The CA can be changed to the built-in one with C{ForceWithoutCrossSigning}.
+        """
         self.start(vault={"CSRMaxPerSecond": 0})
         self.vault.delay = lambda request: 1000
         began = self.cluster.clock.now

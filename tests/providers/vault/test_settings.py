@@ -47,7 +47,10 @@ class SettingsTests(SynchronousTestCase):
         self.assertEqual((api.connection.verify, read().connection.verify), (False, True))
 
     def test_logins(self) -> None:
-        """Credentials are in the settings or in files."""
+        """
+        Each Vault auth method gives a login with its path, the credentials from the settings, and the files for the
+        others.
+        """
         for kind, params, values, files in (
             ("approle", {"role_id": "a", "secret_id": "b"}, {"role_id": "a", "secret_id": "b"}, {}),
             ("approle", {"role_id_file_path": "a"}, {}, {"role_id": "a"}),
@@ -58,7 +61,7 @@ class SettingsTests(SynchronousTestCase):
             self.assertEqual(read(**method(kind, **params)).connection.login, (f"auth/{kind}/login", values, files))
 
     def test_environment(self) -> None:
-        """Vault's variables are defaults."""
+        """C{VAULT_CACERT} and C{VAULT_NAMESPACE} supply defaults, and the setting C{CAFile} wins over its variable."""
         environment = {"VAULT_CACERT": "variable", "VAULT_NAMESPACE": "n"}
         self.assertEqual((read(environment).connection.ca_file, read(environment).root.namespace), ("variable", "n"))
         self.assertEqual(read(environment, CAFile="setting").connection.ca_file, "setting")

@@ -47,7 +47,10 @@ class SigningTests(SynchronousTestCase):
         return Deferred.fromCoroutine(vault.VaultCA(VAULT, context).sign(read_request(request(WEB, *requested)), names))
 
     def test_namesOfRequest(self):
-        """Vault takes the names from a request only for an underscore, and if the request has no others."""
+        """
+        The Vault role that takes names from the request signs only if a DNS name has an underscore and the request has
+        no names beyond the allowed ones. Otherwise the usual role signs.
+        """
         for allowed, requested, role in (
             (["a_b"], ["a_b"], vault.CSR_ROLE),
             (["a_b"], ["a_b", "server.dc1.consul"], vault.ROLE),
@@ -65,11 +68,17 @@ class SigningTests(SynchronousTestCase):
         self.assert_not_repeated("permission denied")
 
     def test_issuerAlmostExpired(self):
-        """No certificate is requested that would have no time left."""
+        """
+        When Vault refuses a lifetime beyond that of its issuer, no shorter certificate is requested if the issuer has
+        almost expired.
+        """
         self.now = NOW + 3600 - vault.ISSUER_MARGIN_SECONDS
         self.assert_not_repeated(TOO_LONG)
 
     def test_noIssuer(self):
-        """Vault's refusal is passed on if it has no certificate any more."""
+        """
+        When Vault refuses a lifetime as too long and has no issuer any more, the refusal is passed on without a second
+        attempt.
+        """
         self.issuer = b""
         self.assert_not_repeated(TOO_LONG)
