@@ -144,7 +144,10 @@ class SubscribingTests(SynchronousTestCase):
 
     @given(st.lists(st.dictionaries(st.integers(0, 11), st.integers(1, 2), max_size=3), max_size=8))
     def test_anyChanges(self, steps: list[dict[int, int]]) -> None:
-        """The events lead to the current instances, wherever these differ. 1 is a change, 2 a removal or addition."""
+        """
+        After each random change of a service's instances, a subscriber that applies its events has exactly the current
+        instances. In a step, 1 changes a node's port, and 2 removes or adds the node.
+        """
         self.setUp()
         self.patch(service_versions, "STEP_ROWS", 2)
         ports = dict.fromkeys(range(8), 80)
@@ -184,7 +187,10 @@ class SubscribingTests(SynchronousTestCase):
         self.assertEqual((bool(self.store.watches), len(self.subscribing)), (False, 0))
 
     def test_slowReader(self) -> None:
-        """A slow subscriber gets the differences from its last message."""
+        """
+        A subscriber that reads slowly gets its whole snapshot, and then a single batch with the net result of the
+        changes that it missed.
+        """
         self.client.taking = False
         self.store.change(6, *(instance(f"n{number}") for number in range(2000)))
         number = self.subscribe()
@@ -210,7 +216,10 @@ class SubscribingTests(SynchronousTestCase):
         self.assertEqual(self.news(current), ["-b"])
 
     def test_replaced(self) -> None:
-        """After a restored snapshot, all clients must subscribe again."""
+        """
+        If the store's index goes back, as after a restore, subscriptions end with a reset error, and a new one gets the
+        restored instances.
+        """
         number = self.subscribe()
         self.store.change(2, instance("z"))
         self.news(number)
@@ -250,7 +259,10 @@ class SubscribingTests(SynchronousTestCase):
         self.store.catalog.mesh_instances.assert_called_once()
 
     def test_noLeader(self) -> None:
-        """Without a leader, clients get an error and use another server."""
+        """
+        If the query behind a subscription fails with L{NoLeader}, the stream ends with gRPC status 14 (unavailable),
+        and the watch is dropped.
+        """
         number = self.subscribe(Datacenter="dc2")
         self.assertEqual(self.news(number), [])
         self.door.waiting.pop().errback(NoLeader())
@@ -287,7 +299,10 @@ class SubscribingTests(SynchronousTestCase):
         self.assertEqual(flat, ["-b", *(f"n{count}:80" for count in range(20))])
 
     def test_whatIsAsked(self) -> None:
-        """Each kind of subscription has its own read, also in the format of older clients."""
+        """
+        A mesh subscription for another datacenter queries the proxies there, and a request in the older format with
+        C{Key} reads that service from the local store.
+        """
         self.subscribe(Topic=2, Datacenter="dc2")
         request: Any = MESSAGES["SubscribeRequest"]
         self.client.ask(PATH, framed(request(Topic=1, Key="old").SerializeToString()))
@@ -297,7 +312,10 @@ class SubscribingTests(SynchronousTestCase):
         self.store.catalog.check_service_nodes.assert_called_once_with("old", ())
 
     def test_otherDatacenter(self) -> None:
-        """One blocking query follows another, until the last subscriber leaves."""
+        """
+        A subscription for another datacenter is fed by blocking queries, each with the previous result's index. The
+        pending query is cancelled when the subscriber leaves.
+        """
         number = self.subscribe(Datacenter="dc2")
         for index, expected in ((5, ["a:5", ("EndOfSnapshot", 5)]), (6, ["a:6"])):
             self.door.waiting.pop().callback(ReadResponse(index, [instance("a", index)]))

@@ -43,31 +43,45 @@ class LongReplyTests(SynchronousTestCase):
 
     @slow
     def test_values(self) -> None:
-        """Lists and maps, at the top of a reply or deeper."""
+        """
+        Each long reply in C{VALUES} is encoded in pieces, and gives the original value whether it is decoded in steps
+        or at once.
+        """
         for method, value in VALUES.items():
             form = SERVED[method].reply
             body = self.encoded(form, value)
             self.assertTrue(self.decoded(form, body) == value == form.decode(body, None).value, method)
 
     def test_uiNodes(self) -> None:
-        """One long row is split too."""
+        """
+        A node dump in which one node is very large is still encoded in small pieces, and decoded to the same nodes.
+        """
         infos = [NodeInfo(node="first"), CROWDED, NodeInfo(node="third")]
         rows = self.decoded(replies.NODE_DUMP, self.encoded(replies.NODE_DUMP, node_rows(infos)))
         self.assertEqual([row.record for row in rows], infos)
 
     def test_uiServices(self) -> None:
-        """Instances are summarized."""
+        """
+        A long service dump, decoded in steps as the UI's list, gives one row for each service with its number of
+        instances.
+        """
         rows = self.decoded(replies.UI_SERVICES, self.encoded(replies.SERVICE_DUMP, InstanceDump(nodes=INSTANCES)))
         self.assertEqual([(row.name, row.record.instance_count) for row in rows], [(name, 1) for name in SERVICES])
 
     def test_shortEntries(self) -> None:
-        """Entries that are encoded in steps may still be a short string."""
+        """
+        A list of 30 config entries that is encoded in steps uses msgpack's 16-bit string type, and is decoded to the
+        same entries.
+        """
         form = config_entry_bodies.ENTRIES
         body = b"".join(form.encode(ReadResponse(7, ENTRIES[:30]), None))  # type: ignore[arg-type]
         self.assertEqual((body[0], form.decode(body, None).value), (0xDA, ENTRIES[:30]))
 
     def test_everyMethod(self) -> None:
-        """Only replies without a list, or with one that grows with the servers or the request, have no steps."""
+        """
+        Every RPC method has a reply form that is empty, a single value, or works in steps, except the two named methods
+        for config entries.
+        """
         at_once = {
             name for name, row in CALLED.items() if not isinstance(row.reply, LongReplyForm | EmptyReply | ValueReply)
         }

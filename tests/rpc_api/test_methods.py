@@ -174,12 +174,12 @@ class TableTests(SynchronousTestCase):
             self.assertIn(token, ("secret", ""), row.name)
 
     def test_namesAreOnce(self) -> None:
-        """Names are unique."""
+        """No two served RPC methods have the same name on the wire."""
         served = [row.wire_name for row in METHODS if row.served]
         self.assertEqual(len(served), len(set(served)))
 
     def test_nobodyAsksTheLeadersOwn(self) -> None:
-        """Internal methods of the leader are not available to others."""
+        """No C{Tombstone} or C{SystemMetadata} method is served over RPC."""
         self.assertEqual({name for name in SERVED if name.startswith(("Tombstone.", "SystemMetadata."))}, set())
 
 
@@ -209,7 +209,10 @@ class FormTests(SynchronousTestCase):
         self.assertEqual(form.decode(b"\x80"), (KeyRequest(), ""))
 
     def test_tags(self) -> None:
-        """Tags count only with TagFilter; servers before 1.3 had a single one."""
+        """
+        A health request's service tags are decoded only if C{TagFilter} is set. The older field C{ServiceTag} gives a
+        single tag.
+        """
         form = SERVED["Health.ServiceNodes"].request
         read = lambda **fields: form.decode(pack(dict(sorted(fields.items()))))[0].service_tags  # noqa: E731
         self.assertEqual(read(ServiceTags=["a"]), ())
@@ -217,7 +220,10 @@ class FormTests(SynchronousTestCase):
         self.assertEqual(read(ServiceTag="old", TagFilter=True), ("old",))
 
     def test_healthFilter(self) -> None:
-        """The three filters by health have three numbers."""
+        """
+        C{HealthFilterType} is 0 without a filter, 1 for C{exclude_critical} and 2 for C{must_be_passing}, and each is
+        decoded to the same request.
+        """
         form = SERVED["Health.ServiceNodes"].request
         for number, flags in ((0, {}), (1, {"exclude_critical": True}), (2, {"must_be_passing": True})):
             request = ServiceSpecificRequest(service_name="web", **flags)
@@ -226,7 +232,10 @@ class FormTests(SynchronousTestCase):
             self.assertEqual(form.decode(body)[0], request)
 
     def test_changes(self) -> None:
-        """An unconditional change returns false although it was executed; this is decoded as a success."""
+        """
+        The reply to an unconditional KV change is C{false} on the wire and is decoded as C{None}. Replies to cas, lock
+        and unlock keep their boolean.
+        """
         reply = SERVED["KVS.Apply"].reply
         for op, value, said, read in (
             ("set", None, b"\xc2", None),
@@ -241,7 +250,10 @@ class FormTests(SynchronousTestCase):
             self.assertIs(reply.decode(said, request), read, op)
 
     def test_settings(self) -> None:
-        """An unconditional change of settings is a success, whatever its reply is."""
+        """
+        The reply to an unconditional autopilot change is C{false} on the wire, but decoded as a success. With C{cas},
+        the reply's boolean is the result.
+        """
         reply = SERVED["Operator.AutopilotSetConfiguration"].reply
         plain, compared = AutopilotSetConfigRequest(), AutopilotSetConfigRequest(cas=True)
         self.assertEqual(reply.encode(True, plain), b"\xc2")
@@ -283,13 +295,15 @@ class FormTests(SynchronousTestCase):
             self.assertEqual(reply.decode(reply.encode(ReadResponse(3, None), None), None), ReadResponse(3, None))
 
     def test_names(self) -> None:
-        """Names of services are sorted."""
+        """The reply of C{Catalog.ServiceList} lists the names of the services in sorted order."""
         reply = SERVED["Catalog.ServiceList"].reply
         body = reply.encode(ReadResponse(3, {"web": ["a"], "db": []}), None)
         self.assertEqual(unpack(body)[b"Services"], [{b"Name": b"db"}, {b"Name": b"web"}])
 
     def test_transactions(self) -> None:
-        """Refused transactions have no index."""
+        """
+        A C{Txn.Read} reply is the same after encoding and decoding, whether the transaction was carried out or refused.
+        """
         reply = SERVED["Txn.Read"].reply
         request = TxnReadRequest()
         for carried_out in (True, False):
@@ -297,7 +311,7 @@ class FormTests(SynchronousTestCase):
             self.assertEqual(reply.decode(reply.encode(answer, request), request), answer)
 
     def test_usage(self) -> None:
-        """The usage is by datacenter."""
+        """An C{Operator.Usage} reply is a map by datacenter on the wire, and is decoded to the same value."""
         reply = SERVED["Operator.Usage"].reply
         request = OperatorUsageRequest(datacenter="dc1")
         answer = ReadResponse(9, {"dc1": ServiceUsage(services=1, connect_service_instances={"a": 1})})
@@ -306,7 +320,9 @@ class FormTests(SynchronousTestCase):
         self.assertEqual(reply.decode(body, request), answer)
 
     def test_notOurs(self) -> None:
-        """A reply with another form is refused."""
+        """
+        Decoding a reply of the wrong shape raises nothing but L{BadMessage} or C{AttributeError}, for every method.
+        """
         for row in METHODS:
             for body in (pack(7), pack([{"a": 1}, 3]), b""):
                 try:
@@ -358,5 +374,5 @@ class UnknownMethodTests(SynchronousTestCase):
                 self.assertTrue(is_unknown_method(f"rpc error making call: {kind('KVS.Get')}", name))
 
     def test_otherMethod(self):
-        """An error about a method with a longer name does not count."""
+        """L{is_unknown_method} is false for C{KVS.List} if the error is about C{KVS.ListKeys}."""
         self.assertFalse(is_unknown_method(UnknownMethod("KVS.ListKeys"), "KVS.List"))

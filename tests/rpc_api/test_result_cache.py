@@ -76,7 +76,10 @@ class ResultCacheTests(SynchronousTestCase):
         return received
 
     def test_unchanged(self) -> None:
-        """Only metadata is sent, and the agent returns the same objects, with the new metadata."""
+        """
+        If a result has not changed, the server sends only a header, and the agent returns its cached objects with the
+        new metadata.
+        """
         for count in (0, 1, 500):
             first = self.call([instance(number) for number in range(count)])
             rows = [instance(number) for number in range(count)]
@@ -146,7 +149,10 @@ class ResultCacheTests(SynchronousTestCase):
         self.assertEqual(decoded(read, reply(ReadResponse(1, rows), read.validator)).value, rows)
 
     def test_sharedResult(self) -> None:
-        """A result counts once, for as long as any call waits with it."""
+        """
+        A cached result that several blocking queries wait with is counted once in C{waiting_bytes}, also after the
+        first of them has ended.
+        """
         self.call([instance(1)])
         waiting = [self.start(BLOCKING)]
         size = self.cache.waiting_bytes
@@ -155,7 +161,10 @@ class ResultCacheTests(SynchronousTestCase):
         self.assertEqual(self.cache.waiting_bytes, size)
 
     def test_blockingQueries(self) -> None:
-        """The results that waiting calls refer to are limited too."""
+        """
+        When the results held by blocking queries reach their memory limit, a further query is sent without a cached
+        result. The memory is released when the queries end.
+        """
         self.call([instance(1)])
         self.cache = ResultCache(Budget(4 * self.cache._results.size))
         waiting = []
@@ -237,7 +246,7 @@ class ClusterTests(SynchronousTestCase):
         self.assertEqual((self.ports(ROOT), self.ports(secret)), ([1], 403))
 
     def test_sameObjects(self) -> None:
-        """The agent's door returns the cached result, which the leader has confirmed."""
+        """Two equal reads through a client agent return the same cached view object."""
         self.register(1)
         door, request = self.client.agent.door, replace(WEB, datacenter="dc1")
         first, second = [self.cluster.result(door.call(HEALTH, request, Context(token=ROOT))) for _ in range(2)]

@@ -60,7 +60,7 @@ class PermissionTests(SynchronousTestCase):
         return nodes, self.client.ended.get(self.stream, {}).get("grpc-status")
 
     def test_instances(self):
-        """An instance needs its node and its own name."""
+        """A subscriber gets an instance only if its token may read both the instance's node and its service name."""
         for token, nodes in (
             (ALLOW_ALL, ["first", "second"]),
             (permitted("node_prefix:read: service_prefix:read:"), ["first", "second"]),
@@ -72,7 +72,10 @@ class PermissionTests(SynchronousTestCase):
             self.assertEqual(self.news(), (nodes, None))
 
     def test_mesh(self):
-        """The proxies of a service are refused to our agents without that service."""
+        """
+        A txconsul agent's subscription to the proxies of C{web} ends with status 7 (permission denied) unless its token
+        may read C{web}.
+        """
         for service, expected in (("web", (["first"], None)), ("proxy", ([], "7"))):
             self.subscribe(permitted(f"node_prefix:read: service:read:{service}"), MESH, Digest=0)
             self.assertEqual(self.news(), expected)
@@ -109,7 +112,10 @@ class PermissionTests(SynchronousTestCase):
         self.assertEqual(self.news(), ([], "7"))
 
     def test_otherDatacenterPermitsLater(self):
-        """A query that is refused again is repeated after a pause."""
+        """
+        If another datacenter refuses the query behind a Consul agent's subscription twice, it is repeated after
+        C{REFUSED_SECONDS}, and the instances then arrive.
+        """
         responses = [PermissionDenied(), PermissionDenied(), ReadResponse(5, INSTANCES)]
         self.subscribe(ALLOW_ALL, MESH, responses, Datacenter="dc2")
         self.assertEqual(self.news(), ([], None))

@@ -53,14 +53,17 @@ class BodyTests(SynchronousTestCase):
                 self.assertEqual(form.decode_typed(body), (*expected, b"validator"), row.name)
 
     def test_ownToken(self) -> None:
-        """The token in a request counts if there is no other."""
+        """A typed body carries the request's own token if the caller gives none, and the caller's token otherwise."""
         form = CALLED["KVS.Apply"].request
         for token, expected in (("", "own"), ("other", "other")):
             decoded = form.decode_typed(form.encode_typed(put(token="own"), token))
             self.assertEqual(decoded, (put(token=expected), expected, b""))
 
     def test_neverTyped(self) -> None:
-        """Requests with undeclared values are refused in this form, and replies with hidden fields do not have it."""
+        """
+        C{Catalog.Register} and C{ConfigEntry.Apply} refuse typed request bodies, and the reply of C{ACL.AuthMethodList}
+        has no typed form.
+        """
         body = CALLED["KVS.Apply"].request.encode_typed(put(), "")
         for method in ("Catalog.Register", "ConfigEntry.Apply"):
             self.assertRaises(BadMessage, SERVED[method].request.decode_typed, body)
@@ -81,7 +84,10 @@ class BodyTests(SynchronousTestCase):
         self.assertEqual(typed_msgpack.decoder(shape)(data), {"a": (0, 1)})
 
     def test_replies(self) -> None:
-        """Short and long ones are decoded with their metadata, at once and in steps."""
+        """
+        Typed replies, short or long, are decoded with their metadata, and are refused if truncated. Long ones are
+        encoded in pieces and can be decoded in steps.
+        """
         short: dict[str, Any] = {"KVS.Get": None, "KVS.List": [], "Catalog.ListNodes": [Node(node=NOT_UTF8)]}
         for method, value in (*VALUES.items(), *short.items()):
             form = SERVED[method].reply
@@ -133,7 +139,7 @@ class BodyTests(SynchronousTestCase):
         self.assertEqual(form.decode(form.encode_typed(response), KeyRequest()).value, [ACLPolicyListStub(name="a")])
 
     def test_noHiddenFields(self) -> None:
-        """A typed record would contain them."""
+        """No record reply has a field that must be hidden on the wire, because the typed encoding would include it."""
         for form in RECORD_REPLIES:
             self.assertFalse([field for field in typed_msgpack.nested_fields(form._shape) if field.hide_wire])
 

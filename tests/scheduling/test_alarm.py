@@ -24,7 +24,10 @@ class AlarmTests(SynchronousTestCase):
         self.assertEqual(self.rung, [9.0])
 
     def test_lateAlarmWaits(self) -> None:
-        """If the process was suspended, pending input is handled before a late alarm."""
+        """
+        If the clock jumps past an alarm's deadline, other due calls run first. When one of them moves the deadline, the
+        alarm rings only at the new time.
+        """
         self.alarm.set(2.0)
         self.clock.callLater(9.0, self.alarm.set, 12.0)
         self.clock.advance(9.0)
@@ -44,7 +47,10 @@ class AlarmTests(SynchronousTestCase):
         self.assertEqual(self.rung, [3.0])
 
     def test_noneSilences(self) -> None:
-        """Without a deadline nothing rings, and an earlier call passes by."""
+        """
+        An alarm whose deadline is set to C{None} does not ring, and leaves no delayed call once its earlier deadline
+        has passed.
+        """
         self.alarm.set(1.0)
         self.alarm.set(None)
         self.clock.advance(5.0)

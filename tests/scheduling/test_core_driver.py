@@ -56,7 +56,10 @@ class DriverTests(SynchronousTestCase):
             self.driver.schedule_drain()
 
     def test_oneDrainATurn(self) -> None:
-        """Three feeds in one turn are one drain, in order, and nothing happens before the turn ends."""
+        """
+        Three calls of C{schedule_drain} in one turn cause a single drain in the next turn, which carries out the
+        outputs in order.
+        """
         for word in "abc":
             self.core.output.append(word)
             self.driver.schedule_drain()
@@ -102,7 +105,10 @@ class DriverTests(SynchronousTestCase):
         self.assertEqual((self.done, self.clock.getDelayedCalls()), ([], []))
 
     def test_held(self) -> None:
-        """An output that cannot be carried out yet holds all that follows, in order, until it can."""
+        """
+        If a handler returns C{HOLD}, its output and all later ones wait. They are carried out in order when C{resume}
+        is called and the handler accepts the output.
+        """
         may: list[bool] = []
 
         def carry(word: str) -> object:

@@ -51,7 +51,10 @@ class LoadTests(SynchronousTestCase):
         self.assertFalse(self.is_busy_after(2))
 
     def test_shortage(self):
-        """Only work that keeps waiting while the process hardly runs is a lack of CPU time."""
+        """
+        A CPU shortage is reported only if work keeps waiting for seconds while the process gets little CPU time, and it
+        has the percentage of CPU time received.
+        """
         for turn, lateness, share, seconds, percent in (
             (0.01, 0.05, 0.1, 3, 10),
             (0.01, 0.05, 0.1, 1, None),  # a burst
@@ -83,7 +86,10 @@ class LoadTests(SynchronousTestCase):
         self.assertFalse(any(self.is_busy_after(0.1) for _ in range(40)))
 
     def test_onDemand(self):
-        """There is no timer before a question, long after it, or after the stop."""
+        """
+        The load meter has no timer before it is first asked, some time after it was last asked, or after it is stopped.
+        Measurements give false once it is stopped.
+        """
         self.assertEqual(self.clock.getDelayedCalls(), [])
         for self.reactor.turn, seconds in ((0.0, 1.1), (0.005, INTEREST_SECONDS + 1)):
             self.is_busy_after(1)
@@ -97,7 +103,10 @@ class LoadTests(SynchronousTestCase):
         self.assertEqual(self.clock.getDelayedCalls(), [])
 
     def test_servers(self):
-        """One busy server is enough, only for its datacenter. It is asked once a second."""
+        """
+        A datacenter is busy if one of its servers says so, even if others fail or are silent. Its servers are asked
+        once per C{ASK_SECONDS}, and the local datacenter is not affected.
+        """
         asked = []
 
         def ask(datacenter):
@@ -110,7 +119,7 @@ class LoadTests(SynchronousTestCase):
         self.assertFalse(self.is_busy_after(5))
 
     def test_silentServer(self):
-        """A busy server that stops responding is no load."""
+        """A server that has reported being busy stops counting as busy once it no longer responds."""
         replies = iter([succeed(True)])
         self.load.ask_servers = lambda datacenter: [next(replies, Deferred())]
         self.assertTrue(self.load.is_busy())

@@ -39,7 +39,10 @@ class FollowTests(SynchronousTestCase):
         return round(self.clock.seconds() - began, 6)
 
     def test_indexes(self):
-        """A new index is waited for at once, also a lower one. Zero counts as one."""
+        """
+        After each result with a new index, also a lower one, the next query starts at once with that index. An index of
+        0 is passed on as 1.
+        """
         self.start()
         self.assertEqual([self.pause_after(index) for index in (7, 9, 3, 0)], [0, 0, 0, 0])
         self.assertEqual(self.indexes, [0, 7, 9, 3, 1])
@@ -55,7 +58,10 @@ class FollowTests(SynchronousTestCase):
             self.assertEqual([self.pause_after(index), self.pause_after(index)], [0, 0.1])
 
     def test_interval(self):
-        """The interval follows each success, but no error."""
+        """
+        With an C{interval} of 3 seconds, the loop pauses that long after each successful query, and uses the backoff
+        instead after an error.
+        """
         self.start(interval=lambda: 3)
         self.assertEqual([self.pause_after(result) for result in (7, 8, 8, NoLeader())], [3, 3, 3, 1])
 
@@ -78,7 +84,7 @@ class FollowTests(SynchronousTestCase):
         self.assertEqual(self.job.status(0).last_error, "KeyError('a')")
 
     def test_cancelledByOthers(self):
-        """A query that something else cancels is an error like others."""
+        """If something else cancels the pending query, the loop logs the error and retries after a pause."""
         self.start()
         self.assertEqual(self.pause_after(CancelledError()), 1)
         self.assertEqual(len(self.flushLoggedErrors(CancelledError)), 1)
@@ -108,7 +114,10 @@ class FollowTests(SynchronousTestCase):
         self.assertFalse(self.job.status(0).is_failing)
 
     def test_cancel(self):
-        """Nothing follows the cancellation, however the query ends."""
+        """
+        Cancelling the loop leaves no further query, error or timer, whether the pending query ends as cancelled, with
+        an error or with a result.
+        """
         for on_cancel in (None, lambda query: query.errback(Cancelled()), lambda query: query.callback(7)):
             self.start()
             self.on_cancel = on_cancel

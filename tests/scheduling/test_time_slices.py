@@ -61,7 +61,7 @@ class SlicesTests(SynchronousTestCase):
         self.assertEqual((self.steps, self.closed, self.clock.getDelayedCalls()), ([0], True, []))
 
     def test_resultAtOnce(self) -> None:
-        """Work that ends within its first slice is no Deferred."""
+        """C{result} returns a plain value, not a Deferred, if the work ends within its first slice."""
 
         def short() -> Generator[None, None, str]:
             yield
@@ -72,7 +72,10 @@ class SlicesTests(SynchronousTestCase):
         self.assertEqual(finish(short()), "done")
 
     def test_inTurn(self) -> None:
-        """However much work there is, there is one slice a turn, and each work has one after the other."""
+        """
+        Two long pieces of work share one delayed call and take their slices alternately, and each returns its own
+        result.
+        """
         order: list[str] = []
 
         def long(name: str) -> Generator[None, None, str]:

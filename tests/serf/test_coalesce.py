@@ -40,7 +40,7 @@ class MemberTests(SynchronousTestCase):
         return self.coalesced()
 
     def test_quiescent(self) -> None:
-        """The result is delivered one second after the last event."""
+        """Member events are delivered together one second after the last of them."""
         self.assertIsNone(self.core.next_deadline())
         self.core.receive(event(JOIN, "a"), 10.0)
         self.core.receive(event(JOIN, "b"), 10.5)
@@ -52,7 +52,7 @@ class MemberTests(SynchronousTestCase):
         self.assertIsNone(self.core.next_deadline())
 
     def test_period(self) -> None:
-        """With continuous events, it is delivered three seconds after the first one."""
+        """If member events keep arriving, they are delivered together three seconds after the first."""
         for tenth in range(30):
             self.core.receive(event(JOIN, str(tenth)), tenth / 10)
         self.assertEqual(self.core.next_deadline(), 3.0)
@@ -105,8 +105,8 @@ class UserEventTests(SynchronousTestCase):
 
     def test_latest(self) -> None:
         """
-        Of the same name, only the latest events are delivered. Other names, and events without coalescing, are
-        separate.
+        Of user events with one name, only those with the latest Lamport time are delivered. Other names are coalesced
+        separately, and events without the coalesce flag are not taken.
         """
         core = UserEventCoalescer(3.0, 1.0)
 

@@ -48,7 +48,7 @@ class DistanceTests(SynchronousTestCase):
         self.assertEqual(distance(nearer, nearer), 2_000_000)
 
     def test_farAway(self) -> None:
-        """A distance above the maximum is reduced to it."""
+        """The distance between extremely distant coordinates is capped at C{FARTHEST}."""
         for seconds in (1e10, 1e200, 1.7e308):
             far = Position(vec=(seconds, *[-seconds] * 7))
             self.assertEqual(distance(far, ORIGIN), FARTHEST)

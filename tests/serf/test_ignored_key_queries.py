@@ -21,9 +21,11 @@ class IgnoredKeyQueryTests(SynchronousTestCase):
         self.pool.run(1)
 
     def test_keysStay(self):
+        """A node that does not serve key queries keeps its keyring when another member asks it to install a key."""
         self.ask(INSTALL, request(INSTALL, b"n" * 16))
         self.assertEqual([*self.ring.keys], [KEY])
 
     def test_otherQueriesArrive(self):
+        """A node that does not serve key queries still receives other queries."""
         self.ask("uptime", b"")
         self.assertEqual([query.name for query in self.pool.outputs("n1", QueryReceived)], ["uptime"])

@@ -33,36 +33,51 @@ class LongQueueTests(SynchronousTestCase):
         self.assertGreaterEqual(sum(data in packet for packet in packets), 2)
 
     def test_leaveIntent(self):
+        """A node's leave intent is sent at least twice within a second, although its broadcast queues are full."""
         intent = LeaveIntent(l_time=self.node.l_times()[0], node="me")
         self.node.leave(self.lone.now)
         self.fill()
         self.assertSpreads(write(intent))
 
     def test_refutation(self):
-        """A node often finds the claim in the middle of a large state, so more messages follow at once."""
+        """
+        A suspected node sends its alive message at least twice within a second, although many more broadcasts are
+        queued after it.
+        """
         self.receive(Suspect(from_="app-1", incarnation=1, node="me"))
         self.fill()
         self.assertSpreads(write_message(self.node.swim.me.alive()))
 
     def test_event(self):
+        """A new user event is sent at least twice within a second, although the broadcast queues are full."""
         self.node.event("deploy", b"x" * 300, self.lone.now)
         self.assertSpreads(b"deploy")
 
     def test_query(self):
+        """A new query is sent at least twice within a second, although the broadcast queues are full."""
         self.node.query("uptime", b"x" * 300, self.lone.now)
         self.assertSpreads(b"uptime")
 
     def test_intentOfAnotherMember(self):
+        """
+        Another member's join intent is passed on at least twice within a second, although the broadcast queues are
+        full.
+        """
         self.receive(User(payload=(intent := write(JoinIntent(l_time=9, node="app-1")))))
         self.assertSpreads(intent)
 
     def test_failureOfAnotherMember(self):
+        """
+        The news of another member's failure is passed on at least twice within a second, although the broadcast queues
+        are full.
+        """
         self.receive(dead := Dead(from_="app-1", incarnation=1, node="app-2"))
         self.assertSpreads(write_message(dead))
 
 
 class OldMessageTests(SynchronousTestCase):
     def test_sentWhileNewOnesArrive(self):
+        """All 100 old broadcasts are sent within 20 packets, although a new one is queued before each packet."""
         queue, sent = Broadcasts(), set()
         old = {b"old %06d" % number for number in range(100)}
         for message in old:

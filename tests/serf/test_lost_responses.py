@@ -67,7 +67,9 @@ class LostResponseTests(SynchronousTestCase):
         self.assertEqual(self.pool.packets - packets, queries.REPEAT_STEP_MEMBERS)
 
     def test_changeIsRepeated(self) -> None:
-        """A change of keys is repeated once."""
+        """
+        If the responses to a key installation are lost, a member gets the query once more and handles it twice in all.
+        """
         self.ask(INSTALL)
         self.pool.run(5.0)
         self.assertEqual(len(self.pool.outputs("n1", RingChanged)), 2)
@@ -80,7 +82,9 @@ class LostResponseTests(SynchronousTestCase):
         self.assertEqual(len(self.pool.outputs("n1", RingChanged)), 1)
 
     def test_laterChange(self) -> None:
-        """A repetition does not undo a later change."""
+        """
+        If the responses to installing and then removing a key are lost, every member ends up with only the old key.
+        """
         self.ask(INSTALL)
         self.ask(REMOVE)
         self.assertEqual({tuple(ring.keys) for ring in self.rings}, {(OLD_KEY,)})

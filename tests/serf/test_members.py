@@ -43,14 +43,20 @@ class SameTimeTests(SynchronousTestCase):
         self.intents = Intents("me", Settings(timing=LAN), self.members, staying=lambda: True, emit=lambda _: None)
 
     def test_guessedLeave(self) -> None:
-        """A push/pull says that the member left, but it has come back. Its join applies, and is sent on once."""
+        """
+        A member that a state exchange listed as left becomes alive again by a later join intent, which counts as new
+        only the first time.
+        """
         self.intents.receive_times({"other": 7}, ["other"], 0)
         self.assertIs(self.members.get("other").status, MemberStatus.LEAVING)
         self.assertEqual([self.intents.receive_join("other", 8, 0) for _ in range(2)], [True, False])
         self.assertIs(self.members.get("other").status, MemberStatus.ALIVE)
 
     def test_forcedDuringOwnJoin(self) -> None:
-        """A forced leave can have the time of a join that was still on its way. This node refutes it, once."""
+        """
+        A node refutes a leave intent about itself that has the same Lamport time as its own join. It does so only once
+        if the intent arrives twice.
+        """
         self.members.mark_joined(Member("me", bytes(4), 8301, {}, MemberStatus.ALIVE, bytes(6)))
         self.intents.receive_join("me", 8, 0)
         for _ in range(2):
@@ -58,7 +64,9 @@ class SameTimeTests(SynchronousTestCase):
             self.assertEqual(self.intents.clock.time, 10)  # it has announced a join with the time 9
 
     def test_realLeave(self) -> None:
-        """A push/pull that has the time of a real leave intent does not undo it."""
+        """
+        A member stays C{LEAVING} after its leave intent when a state exchange lists it with the same Lamport time.
+        """
         self.intents.receive_leave(LeaveIntent(l_time=8, node="other"), 0)
         self.intents.receive_times({"other": 8}, [], 0)
         self.assertIs(self.members.get("other").status, MemberStatus.LEAVING)

@@ -93,7 +93,10 @@ class MemberTests(SerfCase):
         self.assertEqual(pool.status("n4"), {MemberStatus.LEFT})
 
     def test_lostLeaveIntent(self) -> None:
-        """A node has not failed if only its last message arrives. A server would keep its vote otherwise."""
+        """
+        A node that leaves at the SWIM level without Serf's leave intent is still reported as having left, not as
+        failed.
+        """
         pool = self.pool(3)
         node = pool.nodes["n1"]
         pool.do(node, lambda: node.swim.leave(pool.now, None))
@@ -133,7 +136,7 @@ class MemberTests(SerfCase):
         self.assertEqual(pool.outputs("n0", Left), [Left()])
 
     def test_leaveWhileJoining(self) -> None:
-        """A pending join does not cancel that its node leaves."""
+        """A node that leaves while its join is pending ends up as left for all members."""
         pool = self.pool(3)
         node = pool.nodes["n1"]
         pool.do(node, lambda: node.join(pool.address(0), pool.now))
@@ -179,7 +182,10 @@ class MemberTests(SerfCase):
         self.assertEqual(pool.status("n2"), {MemberStatus.FAILED})
 
     def test_prunedAsOnlyOther(self) -> None:
-        """The intent is sent even if only its subject can get it."""
+        """
+        In a pool of two, a running node that the other one prunes by a forced leave refutes that within a second, and
+        stays alive.
+        """
         pool = self.pool(2)
         pool.run(5.0)
         (_, node), (name, _) = pool.nodes.items()
@@ -188,7 +194,10 @@ class MemberTests(SerfCase):
         self.assertEqual(pool.status(name), {MemberStatus.ALIVE})
 
     def test_prunedWithoutHearingIt(self) -> None:
-        """A running node that has missed the intent refutes it after a push/pull."""
+        """
+        A running node that never gets the broadcast of its forced leave with prune is still alive for all members 90
+        seconds later.
+        """
         pool = self.pool(3)
         node = pool.nodes["n1"]
         node.force_leave("n2", pool.now, prune=True)
@@ -215,7 +224,10 @@ class MemberTests(SerfCase):
         self.assertEqual(pool.status("n4"), {MemberStatus.ALIVE})
 
     def test_rumour(self) -> None:
-        """A node that is leaving only for some others learns this, and refutes it. That is an event for them."""
+        """
+        If one member wrongly believes that a running node is leaving, the node becomes alive for all again, and that
+        member gets an update event.
+        """
         pool = self.pool()
         pool.nodes["n1"].members.receive_leave("n4", 50, pool.now, staying=True)
         self.assertEqual(pool.status("n4"), {MemberStatus.ALIVE, MemberStatus.LEAVING})
@@ -224,7 +236,10 @@ class MemberTests(SerfCase):
 
     @slow
     def test_comesBack(self) -> None:
-        """A failed node that returns is alive for all, by its own join or by the others' reconnects."""
+        """
+        After a long partition in which the two halves of a pool mark each other as failed, all members are alive again
+        within a minute of its end.
+        """
         pool = self.pool(8, reconnect_interval=5.0)
         half = {f"n{number}" for number in range(4)}
         cut = {(one, other) for one in pool.nodes for other in pool.nodes if (one in half) != (other in half)}
@@ -284,7 +299,10 @@ class MemberTests(SerfCase):
         self.assertTrue(any("another datacenter" in one for one in problems))
 
     def test_positions(self) -> None:
-        """Nodes compute their own coordinates, and know those of others."""
+        """
+        Nodes improve their own network coordinate and learn those of other members. With coordinates switched off, they
+        keep none.
+        """
         pool = self.pool()
         pool.run(60.0)
         node = pool.nodes["n1"]
@@ -296,7 +314,10 @@ class MemberTests(SerfCase):
         self.assertEqual((pool.nodes["n1"].vivaldi, pool.nodes["n1"].positions), (None, {}))
 
     def test_nameTaken(self) -> None:
-        """Of two nodes with the same name, the one that fewer members know has to stop."""
+        """
+        A second node that joins with a member's name gets L{NameLost} only if conflicts are resolved. The original
+        member never does.
+        """
         for resolves, lost in ((True, [NameLost()]), (False, [])):
             pool = self.pool(6, resolves_conflicts=resolves)
             twin = pool.add("n2", at=50, label="twin")
@@ -310,7 +331,7 @@ class EventTests(SerfCase):
     """User events."""
 
     def test_heardOnce(self) -> None:
-        """Every node gets each event exactly once, its sender first."""
+        """Each of 20 nodes gets each of five user events exactly once."""
         pool = self.pool(20)
         for number in range(5):
             node = pool.nodes[f"n{number}"]
@@ -361,7 +382,7 @@ class EventTests(SerfCase):
         self.assertEqual(node.l_times(), before)
 
     def test_queuesAreBounded(self) -> None:
-        """A node that receives more events than it can broadcast drops the oldest, and reports it."""
+        """A node that cannot gossip its 50 user events shortens their queue to C{queue_min} within 31 seconds."""
         pool = self.pool(2, queue_min=10)
         node = pool.nodes["n1"]
         pool.kill("n0")
@@ -436,7 +457,10 @@ class QueryTests(SerfCase):
         self.assertEqual(self.answers(pool, key), sorted(pool.nodes))
 
     def test_answered(self) -> None:
-        """A node can respond once, in time, and with a limited size."""
+        """
+        A node's response to a query is refused if it is too large, if the node has responded already, or if the query
+        has timed out.
+        """
         pool = self.pool(2)
         node = pool.nodes["n1"]
         pool.do(node, lambda: node.query("q", b"", pool.now))
@@ -583,7 +607,10 @@ class KeyTests(SerfCase):
         self.assertEqual(self.change(pool, LIST).messages, {"n1": "Keyring is empty (encryption not enabled)"})
 
     def test_unheard(self) -> None:
-        """A missing response counts as missing; a malformed one as an error."""
+        """
+        L{KeyResults} reports too few successes while responses are missing, and counts a malformed response as a
+        failure.
+        """
         results = KeyResults(3)
         results.add("a", b"\x08\x81\xa6Result\xc3")
         self.assertEqual(results.problem, "1/3 nodes reported success")

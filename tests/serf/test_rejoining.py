@@ -60,78 +60,125 @@ class RuleTestCase(SynchronousTestCase):
 
 class ClientAgentTests(RuleTestCase):
     def test_remembers(self):
+        """A client agent that has lost all servers of its cluster still inspects a pool before it joins it."""
         self.lose(1, 2)
         self.assertTrue(self.rule.looks_first(MemberStates("me", 1.0)))
 
     def test_clusterWithoutID(self):
+        """An agent whose servers have no cluster ID does not inspect a pool before it joins it."""
         rule = OwnCluster("me")
         rule.member_changed(server(1, ""), 0.0)
         self.assertFalse(rule.looks_first(MemberStates("me", 1.0)))
 
     def test_ownID(self):
+        """
+        A client agent that has lost its servers at once joins a pool with a server of its own cluster, even beside one
+        of another.
+        """
         self.lose(1, 2)
         self.assertEqual(self.wait_for(server(8, "green"), server(9, "blue")), 0)
 
     def test_ownServerLives(self):
+        """A client agent does not join another cluster while one of its own servers is alive."""
         self.lose(1)
         self.assertIsNone(self.wait_for(server(1, "green")))
 
     def test_rebuiltBeforeGossipNoticed(self):
+        """
+        A client agent at once joins a server with a new cluster ID if it has the name and address of a server that
+        still seems alive.
+        """
         self.assertEqual(self.wait_for(server(1, "green", name="blue1")), 0)
 
     def test_formerAddress(self):
+        """
+        A client agent that has lost its servers joins another cluster at a former server's address after
+        C{FOLLOW_REBUILT_SECONDS}.
+        """
         self.lose(1, 2)
         self.assertEqual(self.wait_for(server(1, "green")), FOLLOW_REBUILT_SECONDS)
 
     def test_addressOfOutlivedServer(self):
+        """
+        Another cluster at the address of a server that failed long before the last one is joined only after the full
+        C{FOLLOW_SECONDS}.
+        """
         self.lose(1)
         self.now += FOLLOW_SECONDS
         self.lose(2)
         self.assertEqual(self.wait_for(server(1, "green")), FOLLOW_SECONDS)
 
     def test_elsewhere(self):
+        """A client agent that has lost its servers joins another cluster at a new address after C{FOLLOW_SECONDS}."""
         self.lose(1, 2)
         self.assertEqual(self.wait_for(server(9, "green")), FOLLOW_SECONDS)
 
     def test_silenceDoesNotCount(self):
+        """The wait before joining another cluster starts again if that cluster was not seen for C{SILENCE_SECONDS}."""
         self.lose(1, 2)
         self.joins(server(9, "green"))
         self.now += SILENCE_SECONDS
         self.assertEqual(self.wait_for(server(9, "green")), FOLLOW_SECONDS)
 
     def test_responseOfOwnClusterEndsTheWait(self):
+        """
+        A client agent forgets the other cluster that it was waiting to join when it finds a server of its own cluster.
+        """
         self.lose(1, 2)
         self.joins(server(9, "green"))
         self.joins(server(1, "blue"))
         self.assertEqual(self.rule.other_clusters(self.now), [])
 
     def test_strangerWithoutID(self):
+        """
+        A client agent that has lost its servers joins an unknown server without a cluster ID after C{FOLLOW_SECONDS}.
+        """
         self.lose(1, 2)
         self.assertEqual(self.wait_for(server(9, "")), FOLLOW_SECONDS)
 
     def test_strangerWithoutServers(self):
+        """A client agent that has lost its servers does not join an unknown pool without servers."""
         self.lose(1, 2)
         self.assertIsNone(self.wait_for())
 
     def test_formerMemberWithoutID(self):
+        """
+        A client agent that has lost its servers at once joins a pool without servers at the address of a member that
+        had left.
+        """
         self.lose_at_address(has_left=True)
         self.lose(1, 2)
         self.assertTrue(self.joins())
 
     def test_formerAddressWithoutID(self):
+        """
+        A client agent that has lost its servers at once joins a server without a cluster ID at a former server's
+        address.
+        """
         self.lose(1, 2)
         self.assertTrue(self.joins(server(1, "")))
 
     def test_leftMemberWhileOwnServerLives(self):
+        """
+        While its own servers are alive, a client agent does not join a server without a cluster ID at the address of a
+        member that had left.
+        """
         self.lose_at_address(has_left=True)
         self.assertIsNone(self.wait_for(server(99, "")))
 
     def test_takesTheIDThatItFollows(self):
+        """
+        A client agent that has lost all its servers adopts the cluster ID of the next server that becomes a member.
+        """
         self.lose(1, 2)
         self.rule.member_changed(server(9, "green"), self.now)
         self.assertEqual(self.rule.id, "green")
 
     def test_keepsItsIDInMergedPools(self):
+        """
+        A client agent keeps its cluster ID while one of its servers is alive, although another cluster's server is a
+        member.
+        """
         self.rule.member_changed(server(9, "green"), self.now)
         self.lose(1)
         self.assertEqual(self.rule.id, "blue")
@@ -144,25 +191,34 @@ class ServerTests(RuleTestCase):
         self.lose(1, 2)
 
     def test_ownID(self):
+        """A server that has lost its peers at once joins a server with its own cluster ID."""
         self.assertEqual(self.wait_for(server(9, "blue")), 0)
 
     def test_neverAnotherID(self):
+        """
+        A server that has lost its peers does not join a server of another cluster, nor an unknown one without a cluster
+        ID.
+        """
         for other in (server(1, "green"), server(9, "green"), server(9, "")):
             self.assertIsNone(self.wait_for(other), other)
 
     def test_keepsItsID(self):
+        """A server that has lost its peers keeps its cluster ID when another cluster's server becomes a member."""
         self.rule.member_changed(server(9, "green"), self.now)
         self.assertEqual(self.rule.id, "blue")
 
     def test_failedMemberWithoutID(self):
+        """A server joins a server without a cluster ID at the address of a member that had failed."""
         self.lose_at_address(has_left=False)
         self.assertTrue(self.joins(server(99, "")))
 
     def test_leftMemberWithoutID(self):
+        """A server does not join a server without a cluster ID at the address of a member that had left."""
         self.lose_at_address(has_left=True)
         self.assertIsNone(self.wait_for(server(99, "")))
 
     def test_storedMemberWithoutID(self):
+        """A server joins a server without a cluster ID at the address of a stored member."""
         self.assertTrue(self.joins(server(99, ""), stored=["old"]))
 
     def test_unfinishedJoin(self):
@@ -181,23 +237,35 @@ class FederationTests(RuleTestCase):
         self.lose_at_address(has_left=False, dc="dc2")
 
     def test_names(self):
+        """
+        A server joins a WAN server of a lost, configured or stored datacenter, but neither one of an unknown datacenter
+        nor a stranger with its own datacenter's name.
+        """
         for dc, expected in {"dc2": True, "primary": True, "stored": True, "staging": False, "dc1": False}.items():
             for id in ("", "green"):
                 self.assertEqual(self.joins(server(99, id, dc=dc), stored=["a.b.stored"]), expected, (dc, id))
 
     def test_looksWithoutID(self):
+        """A server inspects a WAN pool before it joins it, even if it knows no members."""
         self.assertTrue(self.rule.looks_first(MemberStates("me", 1.0)))
 
     def test_ownCluster(self):
+        """A server joins a WAN server of its own datacenter that has its own cluster ID."""
         self.assertTrue(self.joins(server(99, "blue")))
 
     def test_ownServerWithoutID(self):
+        """A server joins a WAN server of its own datacenter without a cluster ID if that server's name is stored."""
         self.assertTrue(self.joins(server(99, "", name="peer.dc1"), stored=["peer.dc1"]))
 
     def test_strangerFederatedWithKnownName(self):
+        """
+        A server does not join a WAN server of an unknown datacenter, even if that pool also has a datacenter with a
+        known name.
+        """
         self.assertFalse(self.joins(server(99, "green", dc="staging"), server(9, "red", dc="dc2")))
 
     def test_nameOfLivingDatacenter(self):
+        """A server does not join another cluster named C{dc2} while a server of the known C{dc2} is alive."""
         self.know(server(5, "old", dc="dc2"))
         self.assertFalse(self.joins(server(99, "green", dc="dc2")))
 

@@ -143,7 +143,7 @@ class MessageTests(SynchronousTestCase):
             self.assertFalse(matches_filters((data,), "a", {}))
 
     def test_roleOfOld(self) -> None:
-        """In the format without tags, the bytes are the role."""
+        """L{read_tags} takes metadata in the old format without tags as the value of the tag C{role}."""
         self.assertEqual(read_tags(b"web"), {"role": "web"})
         self.assertEqual(read_tags(b""), {"role": ""})
 
@@ -197,7 +197,10 @@ class ClockTests(SynchronousTestCase):
         self.assertEqual(clock.time, LTIME_MAX)
 
     def test_recent(self) -> None:
-        """A message is new once; one that is older than the buffer, or than this node, never is."""
+        """
+        L{DedupBuffer} reports a message as new only the first time at its Lamport time. Messages that are too old for
+        the buffer, or below its minimum time, are never new.
+        """
         recent: DedupBuffer[str] = DedupBuffer()
         for l_time, what, new in (
             (5, "a", True),
@@ -215,12 +218,15 @@ class ClockTests(SynchronousTestCase):
         self.assertTrue(recent.is_new(1000, "z", 1))
 
     def test_recentIsBounded(self) -> None:
-        """The number of messages at one time is limited."""
+        """L{DedupBuffer} accepts only 512 different messages for one Lamport time."""
         recent: DedupBuffer[int] = DedupBuffer()
         self.assertEqual(sum(recent.is_new(5, number, 1) for number in range(2000)), 512)
 
     def test_state(self) -> None:
-        """A state exchange has the expected content, in Serf's bytes."""
+        """
+        An empty push/pull state is decoded to the value that was encoded, and one whose events are not a list is
+        refused.
+        """
         empty = PushPullState(event_l_time=1, events=(), l_time=1, left_members=(), query_l_time=1, status_l_times={})
         self.assertEqual(read(PushPullState, write(empty)), empty)
         self.assertRaises(BadSerfMessage, read, PushPullState, b"\x02" + gomsgpack.pack({"Events": 3}))

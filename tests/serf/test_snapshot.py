@@ -185,12 +185,15 @@ class SnapshotTests(SynchronousTestCase):
         self.assertEqual([replayed(one)[0].incarnation for one in (data, snapshot.contents())], [7, 7])
 
     def test_incarnationAfterOtherProgram(self) -> None:
-        """A program that has left without storing its incarnation may have raised it."""
+        """
+        If a snapshot file shows a later run that left without storing an incarnation, the stored one is raised by
+        C{UNSTORED_INCARNATIONS}.
+        """
         snapshot, _ = replayed(b"# incarnation: 7\nleave\nclock: 3\nleave\n")
         self.assertEqual(snapshot.incarnation, 7 + UNSTORED_INCARNATIONS)
 
     def test_largeIncarnation(self) -> None:
-        """An incarnation above the limit is not continued."""
+        """A stored incarnation is restored up to C{CONTINUED_INCARNATION_MAX}, and a larger one is read as 0."""
         most = CONTINUED_INCARNATION_MAX
         found = [replayed(b"# incarnation: %d\n" % one)[0].incarnation for one in (most, most + 1, 1 << 40)]
         self.assertEqual(found, [most, 0, 0])
@@ -238,7 +241,9 @@ class SnapshotTests(SynchronousTestCase):
         self.assertEqual((dict(snapshot.members), snapshot.clocks, len(problems)), ({}, (3, 0, 0), 1))
 
     def test_injected(self) -> None:
-        """A name with a newline adds no lines of its own."""
+        """
+        A member whose name has a newline, or whose address is empty, is neither written to the snapshot nor remembered.
+        """
         snapshot = Snapshot()
         self.assertEqual(snapshot.receive(event(EventKind.JOIN, "a 10.0.0.1:1\nleave")), b"")
         self.assertEqual(snapshot.receive(event(EventKind.JOIN, "a", (b"", 1))), b"")

@@ -85,7 +85,10 @@ class VivaldiTests(SynchronousTestCase):
         self.assertLess(sum(wrong) / len(wrong), 0.1)
 
     def test_samePlace(self) -> None:
-        """Two nodes at the same place move apart, in a random direction."""
+        """
+        A node that measures another at its own coordinate moves away from it, in a direction that its random seed
+        determines.
+        """
         one, other = Vivaldi(rng=Random(1)), Vivaldi(rng=Random(1))
         self.assertNotEqual(one.update("x", ORIGIN, 10 * MILLISECOND).vec, ORIGIN.vec)
         self.assertEqual(one.position, other.update("x", ORIGIN, 10 * MILLISECOND))

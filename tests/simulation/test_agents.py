@@ -42,7 +42,7 @@ class AgentsTests(SynchronousTestCase):
             self.assertGreater(hashes[0][1], 200)
 
     def test_seeds(self) -> None:
-        """Clusters with random faults."""
+        """Simulated clusters of whole agents violate no invariant under random faults."""
         for seed in new_seeds(10):
             report = simulate(seed, kind="agents")
             if report is not None:
@@ -62,7 +62,10 @@ class MistakeTests(PlantedErrorCase):
         raise self.failureException("nothing was found")
 
     def test_lostWrites(self) -> None:
-        """A disk that confirms a sync too early."""
+        """
+        The simulation reports a history that is not linearizable if a disk confirms a sync too early, and gives the
+        command to repeat the run.
+        """
 
         def sync(store: Any) -> Deferred[int]:
             return succeed(store.last)
@@ -74,7 +77,7 @@ class MistakeTests(PlantedErrorCase):
         self.assertIn("again:   python -m simulation agents --seed", report)
 
     def test_oldAnswers(self) -> None:
-        """Reads that return old data."""
+        """The simulation reports a violation for the registers if reads return their previous result."""
         kept: dict[str, Any] = {}
         honest = Registers.model_state
 
@@ -88,7 +91,10 @@ class MistakeTests(PlantedErrorCase):
 
     @planted_error
     def test_skippedReadIndex(self) -> None:
-        """Read replicas, and followers with C{follower_reads}, that read without a read index."""
+        """
+        The simulation reports a history that is not linearizable if read replicas, or followers with C{follower_reads},
+        read without a read index.
+        """
         for replicas, followers in ((1.0, 0.0), (0.0, 1.0)):
             with (
                 patch.multiple(agents, REPLICA_SHARE=replicas, FOLLOWER_READS_SHARE=followers),
@@ -105,7 +111,10 @@ class MistakeTests(PlantedErrorCase):
 
     @planted_error
     def test_untrueCatalog(self) -> None:
-        """Agents that send changes, but never compare the catalog."""
+        """
+        The simulation reports that a client never sees the right state if agents never compare their services with the
+        catalog.
+        """
 
         async def compare(syncing: AntiEntropy) -> None:
             """The catalog is assumed to be correct."""

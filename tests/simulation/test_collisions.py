@@ -25,7 +25,9 @@ NOT_COVERED = {
 @slow
 class CollisionTests(SynchronousTestCase):
     def test_seeds(self):
-        """Each run keeps the rules."""
+        """
+        Random writes with colliding names, followed by the deletion of everything, violate no rule of L{CollisionRun}.
+        """
         for seed in seeds("collisions", 50):
             with MemoryCluster(seed=seed, configuration=CONFIGURATION) as cluster:
                 run = CollisionRun(cluster, self.flushLoggedErrors)

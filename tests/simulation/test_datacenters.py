@@ -42,11 +42,11 @@ class DatacentersTests(SynchronousTestCase):
                 self.fail("\n" + report)
 
     def test_seeds(self) -> None:
-        """Federations with random faults."""
+        """Simulated federations violate no rule under random faults."""
         self.assertHolds(new_seeds(4))
 
     def test_absentPrimary(self) -> None:
-        """A small federation with ACLs, whose secondaries change while the primary is away."""
+        """No rule is violated in a small federation with ACLs whose primary datacenter is away for a while."""
         with (
             patch.multiple(world, CLIENTS=(), ABSENT_PRIMARY_SHARE=1.0),
             patch.multiple(faults, PROCEDURES={"nothing": 1}),
@@ -56,7 +56,7 @@ class DatacentersTests(SynchronousTestCase):
 
     @long_search
     def test_changingPrimaries(self) -> None:
-        """Small federations in which an operator promotes, undoes, rebuilds and replaces."""
+        """No rule is violated in small federations whose operator changes the primary datacenter."""
         with (
             patch.multiple(world, CLIENTS=(), ABSENT_PRIMARY_SHARE=0.0, CHANGING_PRIMARIES_SHARE=1.0),
             patch.multiple(faults, PROCEDURES={"nothing": 1}),
@@ -66,12 +66,15 @@ class DatacentersTests(SynchronousTestCase):
 
     @long_search
     def test_moreSeeds(self) -> None:
-        """Worlds that once failed in rare ways. Each starts a federation of its own, which takes seconds."""
+        """The federations whose seeds once failed in rare ways violate no rule. Each takes seconds to start."""
         self.assertHolds(failed_seeds("more-datacenters"))
 
     @long_search
     def test_layouts(self) -> None:
-        """A few worlds in each of several federations, since consecutive seeds have the same one."""
+        """
+        No rule is violated in five worlds of each of several federations. The seeds are far apart, because consecutive
+        ones share a federation.
+        """
         tried = [number * world.SEEDS_PER_FEDERATION + rest for number in seeds("federations", 2) for rest in range(5)]
         reports = [report for report, _ in simulate_all("datacenters", tried, None, 1) if report]
         if reports:

@@ -38,21 +38,21 @@ class SampleTests(SynchronousTestCase):
         self.assertEqual(set(world.rules.checked), {*rules, "findings_end", "states_are_equal"})
 
     def test_hangingDisks(self):
-        """No write succeeds, although all servers respond."""
+        """When the servers' disks hang, the doctor does not call the cluster healthy, and names the fault."""
         self.assertApplies("production/hanging_disks", "failures_are_not_healthy", "faults_are_named")
 
     def test_diskOfClient(self):
-        """A fault that only a client agent knows of."""
+        """The doctor names a full disk of a client agent, which only that agent knows of."""
         with pauses_after_every_step():
             self.assertApplies("outages/full", "faults_are_named")
 
     def test_harmless(self):
-        """Changes of intentions are no fault."""
+        """The doctor does not report a change of intentions as a fault."""
         self.assertApplies("outages/deny", "harmless_faults_are_ignored")
 
     @long_search
     def test_failedSeeds(self):
-        """Worlds that once failed."""
+        """The doctor keeps all its rules in the worlds whose seeds once failed."""
         for seed in failed_seeds("doctor"):
             self.assertIsNone(simulate(seed, kind="doctor"))
 
@@ -101,7 +101,10 @@ class MistakeTests(SynchronousTestCase):
         self.patch(diagnosis, "group_by_cause", lambda findings: tuple(change(group_by_cause(findings))))
 
     def test_noProbes(self):
-        """A doctor that has only rules for known causes calls a cluster healthy that commits nothing."""
+        """
+        The rule C{failures_are_not_healthy} is violated with hanging disks if the doctor ignores its probes, jobs and
+        members' findings.
+        """
         self.patch(diagnosis, "summarize_probes", lambda examination: [])
         self.patch(diagnosis, "check_probes", lambda examination, summary: [])
         self.patch(diagnosis, "check_jobs", lambda examination, jobs: [])
@@ -109,22 +112,28 @@ class MistakeTests(SynchronousTestCase):
         self.assertFinds("failures_are_not_healthy", "production/hanging_disks")
 
     def test_wrongMachine(self):
-        """A finding about a server names a client agent."""
+        """
+        The rule C{faults_are_named} is violated if the findings about a server's hanging disk name a client agent
+        instead.
+        """
         self.change_findings(lambda findings: [replace(one, nodes=("client1",), links=()) for one in findings])
         self.assertFinds("faults_are_named", "production/hanging_disk")
 
     def test_consequencesFirst(self):
-        """The cause is found, but stands below what follows from it."""
+        """The rule C{faults_are_named} is violated if the doctor lists a cause below its consequences."""
         self.patch(diagnosis, "group_by_cause", lambda findings: tuple(sorted(findings, key=lambda f: bool(f.nodes))))
         self.assertFinds("faults_are_named", "production/hanging_disks")
 
     def test_falseAlarm(self):
-        """The delay of a report counts as a difference between clocks."""
+        """
+        The rule C{harmless_faults_are_ignored} is violated if the doctor takes a small network delay for a difference
+        between clocks.
+        """
         self.patch(agents, "CLOCK_MAX", 10_000_000)
         self.assertFinds("harmless_faults_are_ignored", "production/little_delay")
 
     def test_findingStays(self):
-        """A finding outlasts its cause."""
+        """The rule C{findings_end} is violated if the doctor keeps a finding after its cause is gone."""
         seen = []
 
         def keep(findings):

@@ -52,7 +52,10 @@ class ExpiryTests(SynchronousTestCase):
 
     @planted_error
     def test_renewedMeanwhile(self) -> None:
-        """A leader that does not see that a key is just being renewed: about one cluster of fifty shows it."""
+        """
+        The simulation reports C{nothing_expires_early} if the leader overlooks that a key is just being renewed. About
+        one cluster in fifty shows it.
+        """
         self.patch(key_expiry, "_may_renew", lambda *write: False)
         self.assertFound("nothing_expires_early", range(61, 461))  # the first one did, unless the agents have changed
 

@@ -21,7 +21,7 @@ class LinksTests(SynchronousTestCase):
 
     @slow
     def test_seeds(self):
-        """Each fault is tried, also in the smallest sample."""
+        """The simulation of network links violates no rule, with enough seeds to try each of its faults."""
         reports = [simulate(seed, kind="links") for seed in new_seeds(10 * len(SCENARIOS) // 3)]
         self.assertEqual("\n".join(filter(None, reports)), "")
 

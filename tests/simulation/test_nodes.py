@@ -17,7 +17,7 @@ class NodesTests(SynchronousTestCase):
 
     @slow
     def test_seeds(self) -> None:
-        """Clusters with random faults."""
+        """Simulated clusters with rebuilt and renamed nodes violate no rule under random faults."""
         for seed in new_seeds(6):
             report = simulate(seed, kind="nodes")
             if report is not None:

@@ -87,28 +87,31 @@ class OrdinaryTests(SynchronousTestCase):
 
     @slow
     def test_single(self):
-        """A single server is replaced, restarted, moved and restored."""
+        """No rule is violated when a single server is replaced, restarted, moved and restored."""
         self.assertPasses("single")
 
     @slow
     def test_three(self):
-        """Three servers change their addresses, data and roles."""
+        """No rule is violated when three servers change their addresses, data and roles."""
         with pauses_after_every_step():
             self.assertPasses("three")
 
     @slow
     def test_neighbours(self):
-        """Other clusters come and go."""
+        """Clusters stay apart, and no other rule is violated, when neighbouring clusters come and go."""
         self.assertPasses("neighbours", "clusters_stay_apart")
 
     @slow
     def test_moving(self):
-        """Names and addresses lead elsewhere, while agents are cut off or restart."""
+        """Clusters stay apart when names and addresses come to lead elsewhere while agents are cut off or restart."""
         self.assertPasses("moving", "clusters_stay_apart")
 
     @slow
     def test_slow(self):
-        """Disks and links are slow, and clients give up."""
+        """
+        With slow disks and links, patient clients succeed, the leader stays, writes apply once, and no agent counts as
+        overloaded or frozen.
+        """
         self.assertPasses(
             "slow",
             "patient_clients_succeed",
@@ -120,22 +123,25 @@ class OrdinaryTests(SynchronousTestCase):
 
     @slow
     def test_reboots(self):
-        """Client agents reboot in a pool of more than thirty."""
+        """Running agents stay members when client agents reboot in a pool of more than thirty."""
         self.assertPasses("reboots", "running_agents_stay")
 
     @slow
     def test_federated(self):
-        """Two datacenters with ACLs are replaced, and change their roles."""
+        """
+        Patient clients succeed, and no rule is violated, when two datacenters with ACLs are replaced and change their
+        roles.
+        """
         self.assertPasses("federated", "patient_clients_succeed")
 
     @slow
     def test_secured(self):
-        """A secured server is replaced, and restored on a new machine."""
+        """No rule is violated when a secured server is replaced, and restored on a new machine."""
         self.assertPasses("secured")
 
     @long_search
     def test_seeds(self):
-        """Worlds whose seeds choose the setup and the steps."""
+        """No rule is violated in worlds whose setup and steps are chosen at random."""
         for seed in new_seeds(5):
             report = simulate(seed, kind="ordinary")
             if report is not None:

@@ -66,11 +66,14 @@ class OutagesTests(SynchronousTestCase):
                 self.fail("\n" + report)
 
     def test_seeds(self) -> None:
-        """Worlds with random settings and faults."""
+        """No rule is violated in outages with random settings and faults."""
         self.assertHolds(new_seeds(3))
 
     def test_refusedByServer(self) -> None:
-        """A server refuses a proxy while the agent has its token in the cache, and the power fails at once."""
+        """
+        No rule is violated if a server refuses a proxy while the agent has its token in the cache, and the power fails
+        at once.
+        """
         with only(outage="silent", settings={"token_ttl": 30}, SUDDEN_SHARE=1):
             self.assertHolds([1])
 
@@ -80,7 +83,10 @@ class OutagesTests(SynchronousTestCase):
             self.assertHolds([1])
 
     def test_runningAgent(self) -> None:
-        """An application restarts during an outage, while its agent keeps running with C{cache.persist}."""
+        """
+        No rule is violated if an application restarts during an outage while its agent keeps running with
+        C{cache.persist}.
+        """
         with only(RUNNING_SHARE=1, RUNNING_OUTAGES={"silent": 1}):
             self.assertHolds([1])
 
@@ -91,18 +97,21 @@ class OutagesTests(SynchronousTestCase):
             self.assertHolds([1, 2])
 
     def test_newRoot(self) -> None:
-        """The servers go down before the certificates of an old root are renewed."""
+        """No rule is violated if the servers go down before the certificates of an old root are renewed."""
         with only(key="root", KEY_CHANGE_SECONDS=[2.0]):
             self.assertHolds([1])
 
     def test_newIntermediate(self) -> None:
-        """The servers become silent before the certificates of an old intermediate certificate are renewed."""
+        """
+        No rule is violated if the servers become silent before the certificates of an old intermediate certificate are
+        renewed.
+        """
         with only(outage="silent", key="intermediate", KEY_CHANGE_SECONDS=[2.0]):
             self.assertHolds([1])
 
     @long_search
     def test_moreSeeds(self) -> None:
-        """Worlds with rarer combinations of settings and faults."""
+        """No rule is violated in further worlds, which have rarer combinations of settings and faults."""
         self.assertHolds(seed + 1000 for seed in seeds("more-outages", 12))
 
 
@@ -156,7 +165,10 @@ class MistakeTests(PlantedErrorCase):
 
     @planted_error
     def test_nothingLoaded(self) -> None:
-        """An agent that ignores its files."""
+        """
+        If an agent ignores its stored files, the simulation reports C{stored_data_is_used}, C{agents_start} or
+        C{proxies_need_no_signing}, depending on the situation.
+        """
         self.patch(StoredItems, "_load", lambda stored, found: None)
         self.assertFinds("stored_data_is_used")
         self.assertFinds("agents_start", settings={"auto_encrypt": True})

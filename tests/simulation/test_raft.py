@@ -31,7 +31,7 @@ class RaftTests(SynchronousTestCase):
         self.assertGreater(hashes[0][1], 1000)
 
     def test_sameSeedInAnotherProcess(self) -> None:
-        """The order of sets, which differs between processes, has no effect."""
+        """One seed gives the same transcript in two processes with different values of C{PYTHONHASHSEED}."""
         code = "from simulation.raft_cluster import RaftWorld\n"
         code += "w = RaftWorld(3); w.run(4.0); print(w.transcript.hash)"
         hashes = []
@@ -62,7 +62,7 @@ class RaftTests(SynchronousTestCase):
         self.assertIn("histories_never_merge", simulate(3) or "")
 
     def test_seeds(self) -> None:
-        """Groups with random faults."""
+        """Simulated Raft groups violate no invariant under random faults."""
         for seed in seeds("raft", 20):
             report = simulate(seed)
             if report is not None:
@@ -74,7 +74,10 @@ class MistakeTests(SynchronousTestCase):
     """The worlds with slow snapshots find a mistake that the others cannot."""
 
     def test_waitsForLostSender(self) -> None:
-        """A follower that waits for the rest of a snapshot until its connection times out."""
+        """
+        The simulation reports C{alive_after_healing} if a follower waits for the rest of a snapshot until its
+        connection times out.
+        """
         self.patch(IncomingSnapshot, "awaited_byte", None)
         self.assertTrue(any("alive_after_healing" in (simulate(seed) or "") for seed in range(3, 40, 4)))
 
@@ -83,6 +86,6 @@ class LonelyTests(SynchronousTestCase):
     """A group with one server keeps the same invariants."""
 
     def test_oneServer(self) -> None:
-        """A single server with faults."""
+        """A simulated Raft group of one server violates no invariant under random faults."""
         for seed in seeds("one-server", 2):
             self.assertIsNone(simulate(seed, servers=1))

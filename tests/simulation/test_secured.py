@@ -25,7 +25,10 @@ class SecuredTests(SynchronousTestCase):
 
     @slow
     def test_smallWorld(self):
-        """Two years without an operator. Each rule about them has applied."""
+        """
+        A secured cluster with one server and no operator violates no rule in two years, and the rules about recovery,
+        requests, renewal and secrets are each checked several times.
+        """
         self.patch(world, "OPERATOR_SHARE", 0)
         small = world.SecuredWorld(1, servers=1)
         with pauses_after_every_step():
@@ -36,12 +39,12 @@ class SecuredTests(SynchronousTestCase):
 
     @long_search
     def test_failedSeeds(self):
-        """The worlds that once found a fault."""
+        """The secured worlds whose seeds once failed violate no rule."""
         self.assertHolds(failed_seeds("secured"))
 
     @long_search
     def test_seeds(self):
-        """Worlds with more servers, and with an operator."""
+        """Secured clusters with random seeds violate no rule."""
         self.assertHolds(range(SEED_BASE, SEED_BASE + tries(3)))
 
     def assertHolds(self, seeds):

@@ -39,13 +39,16 @@ class TruthTests(SynchronousTestCase):
         self.assertLessEqual({"current", "settled", "blocking", "dns"}, {*world.compared})
 
     def test_everyRead(self):
-        """All samples and names, during random writes and changes of permissions."""
+        """Every sample read and DNS name gives the right response during a random write and a change of permissions."""
         with TruthWorld(1) as world:
             world.round(lambda: gatherResults([world.write(), world.change_permissions()]))
         self.assertRight(world)
 
     def test_everyChange(self):
-        """Few reads at all agents in all modes, while each kind of thing changes on which they depend."""
+        """
+        Cached reads give the right responses after an import from a peer, a restore, a join or leave, and changes of
+        ACL rules and of agents.
+        """
         with TruthWorld(2, CACHED) as world:
             world.round(lambda: gatherResults([world.import_from_peer(), move(world, 9)]))
             for change in (world.import_from_peer, world.restore, world.join_or_leave):
@@ -69,7 +72,7 @@ class TruthTests(SynchronousTestCase):
         self.assertRight(world)
 
     def test_cutOff(self):
-        """A client agent has missed a restore."""
+        """Catalog and DNS responses are right after a client agent was cut off during a restore."""
         with TruthWorld(2, "^catalog/service/web$|^web.service.consul") as world:
             world.round(lambda: move(world, 9))
             world.round(lambda: world.while_cut_off(world.restore))
@@ -91,7 +94,9 @@ class TruthTests(SynchronousTestCase):
 
     @long_search
     def test_random(self):
-        """Random changes of all kinds. With the seed 3, the client agent does not stream."""
+        """
+        All responses are right during ten rounds of random changes. With the seed 3, the client agent does not stream.
+        """
         with TruthWorld(SEED_BASE + 3) as world:
             world.run(10)
         self.assertRight(world)
@@ -109,7 +114,10 @@ class MistakeTests(SynchronousTestCase):
 
     @slow
     def test_permissions(self):
-        """Nothing follows the permissions of tokens."""
+        """
+        The comparison finds an outdated cached response and a stuck blocking query if nothing watches the permissions
+        of tokens.
+        """
         self.patch(TokenWatches, "watch", lambda *arguments: None)
         found = self.findings("^health/service/web$", lambda world: world.set_rules({"app": ""}))
         self.assertIn("settled: GET /v1/health/service/web?cached at server1", found)
@@ -117,7 +125,10 @@ class MistakeTests(SynchronousTestCase):
 
     @planted_error
     def test_indexBeforeRestore(self):
-        """A request with an index from before a restore waits for its whole time."""
+        """
+        The comparison finds a stuck blocking query and an outdated cached response if a request with an index from
+        before a restore waits for its whole time.
+        """
         self.patch(cache_entry, "LOST_INDEX_SECONDS", 1e9)
         reads = "^health/service/web$|^web.service.consul"
         found = self.findings(reads, partial(move, number=9), TruthWorld.restore_at_replica_first)
@@ -126,7 +137,7 @@ class MistakeTests(SynchronousTestCase):
 
     @planted_error
     def test_otherToken(self):
-        """DNS watches the entry of the request without a token."""
+        """The comparison finds a wrong cached DNS answer if DNS watches its request without the token that it uses."""
         self.patch(DefaultToken, "watch", lambda self, calls, callback: self._door.watch(calls, callback))
 
         def set_tokens(token):
@@ -138,7 +149,10 @@ class MistakeTests(SynchronousTestCase):
 
     @planted_error
     def test_datacenters(self):
-        """DNS keeps the empty result of a prepared query until the state changes."""
+        """
+        The comparison finds a wrong DNS answer if DNS caches the empty result of a prepared query until the state
+        changes.
+        """
         query = Lookups.query
 
         async def cacheable(self, name, datacenter):
@@ -151,21 +165,21 @@ class MistakeTests(SynchronousTestCase):
 
     @planted_error
     def test_watchKeys(self):
-        """A prepared query lacks the watch keys of its instances."""
+        """The comparison finds a wrong DNS answer if a prepared query does not watch its instances."""
         self.patch(query_execution, "_watch_keys", lambda server, request: (table("prepared-queries"),))
         found = self.findings("^imported.query", TruthWorld.import_from_peer, TruthWorld.import_from_peer)
         self.assertIn("DNS imported.query.consul", found)
 
     @planted_error
     def test_anyAge(self):
-        """A cached prepared query is never executed again."""
+        """The comparison finds an outdated response if a cached prepared query is never executed again."""
         self.patch(cache_options, "DEFAULT_MAX_AGE_SECONDS", 1e9)
         found = self.findings("^query/imported", TruthWorld.import_from_peer)
         self.assertIn("settled: GET /v1/query/imported/execute?cached", found)
 
     @planted_error
     def test_pauses(self):
-        """Long reads share a list across their pauses."""
+        """The comparison finds a wrong response if long reads share one list across their pauses."""
         shared = []
 
         def filter_readable(authorizer, rows, visible):

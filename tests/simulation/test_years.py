@@ -40,7 +40,10 @@ class YearsTests(SynchronousTestCase):
 
     @long_search
     def test_eachRoot(self):
-        """The usual rounds, and then eight years in which each root is replaced; that of the mesh by two leaders."""
+        """
+        In eight simulated years without a violated rule, the roots of the mesh and of both datacenters are replaced,
+        tokens end, and a replacement is interrupted.
+        """
         rounds = [name for name in world.ROUNDS if name != "wrong_year"]
         shorten(self)
         self.patch(world, "INTERRUPTIONS", {"2": 1})
@@ -52,12 +55,12 @@ class YearsTests(SynchronousTestCase):
 
     @slow
     def test_wrongYears(self):
-        """Clocks that are wrong by years for a minute."""
+        """No rule is violated if clocks are briefly nine years ahead or behind."""
         self.assertIsNone(with_wrong_years(self, 9.0, -9.0))
 
     @long_search
     def test_seeds(self):
-        """25 years, from one end of a certificate to the next. That takes minutes, so only a larger search does it."""
+        """No rule is violated in 25 simulated years. A world takes minutes, so only a larger search runs any."""
         for seed in range(SEED_BASE, SEED_BASE + tries(1) // 10):
             report = simulate(seed, kind="years")
             if report is not None:
@@ -85,13 +88,16 @@ class MissingRenewalTests(SynchronousTestCase):
         self.assertFinds("roots_are_replaced", "dc1, dc2")
 
     def test_agentsRootBeginsLate(self):
-        """A new root of the agents that is not valid after the clocks are set back."""
+        """The simulation fails if a new root of the agents is not valid yet after the clocks are set back."""
         certificate = agents_authority._authority_certificate
         self.patch(agents_authority, "_authority_certificate", lambda *given: certificate(*given[:-1], 0.0))
         self.assertFinds("doctor_is_healthy|users_succeed", "")
 
     def test_waitsByTheClock(self):
-        """Leaders that count each jump of the time of day."""
+        """
+        The simulation reports C{waits_are_not_shortened} if leaders count each jump of the time of day as time that has
+        passed.
+        """
         self.patch(waits, "SUSPENSION_SECONDS_MAX", 99 * YEAR)
         self.patch(waits, "deque", lambda jumps, maxlen: deque(maxlen=1))
         self.assertIn("(waits_are_not_shortened)", with_wrong_years(self, 9.0, 9.0))
@@ -117,7 +123,7 @@ class MissingRenewalTests(SynchronousTestCase):
         self.assertFinds("roots_are_replaced", "mesh")
 
     def test_crossSigning(self):
-        """A new root of the mesh that the old one has not signed."""
+        """The simulation fails if a new root of the mesh is not signed by the old one."""
         next_root = BuiltinCA.next_root
 
         async def self_signed(provider, begins):

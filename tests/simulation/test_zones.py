@@ -14,7 +14,7 @@ from txconsul.raft import autopilot_zones
 class ZonesTests(SynchronousTestCase):
     @slow
     def test_seeds(self):
-        """Clusters that lose servers and zones."""
+        """Simulated clusters that lose servers and whole zones violate no rule."""
         for seed in new_seeds(3):
             report = simulate(seed, kind="zones")
             if report is not None:

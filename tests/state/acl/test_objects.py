@@ -166,7 +166,10 @@ class TokenTests(ACLTestCase):
             self.assertEqual(rows(self.it.store), before)
 
     def test_compared(self) -> None:
-        """With CAS, only tokens that have not changed are written."""
+        """
+        With C{cas}, a token is written only if its C{modify_index} is the stored one, or 0 for a new token. A token
+        that does not match is skipped, and the others in its batch are written.
+        """
         cas = {"cas": True}
         self.it.token(1, modify_index=3, options=cas)
         self.assertEqual(self.acl.tokens.rows, {})
@@ -180,7 +183,10 @@ class TokenTests(ACLTestCase):
         self.assertEqual(self.acl.tokens.rows["s1"].description, "new")
 
     def test_links(self) -> None:
-        """Links are stored with the current names, and read with the later ones, without deleted objects."""
+        """
+        A token's links are stored with the names that its policies and roles have at the write. A read gives their
+        current names and leaves out deleted ones, while the stored row is unchanged.
+        """
         self.it.policy(1, "one")
         self.it.policy(2, "two")
         self.it.role(3, "three", policies=(ACLLink(id=uuid(2)),))
@@ -255,7 +261,10 @@ class TokenTests(ACLTestCase):
         self.assertEqual((list(self.acl.tokens.rows), self.index("acl-tokens")), (["anonymous"], 5))
 
     def test_expiring(self) -> None:
-        """Expiring tokens are listed in order, with local ones separate."""
+        """
+        C{expiring.before} lists the tokens that expire before a time, the earliest first, separately for local and
+        global ones. A deleted token is no longer listed.
+        """
         for number, seconds, local in ((1, 30, False), (2, 10, False), (3, 20, False), (4, 5, True)):
             self.it.token(number, expiration_time=pack_time(seconds * 10**9), local=local)
         self.it.token(5)
@@ -303,7 +312,10 @@ class RoleTests(ACLTestCase):
     """Roles."""
 
     def test_written(self) -> None:
-        """Links are stored with the current names of the policies, and read with the later ones."""
+        """
+        A role is found by ID and by name, and read with the current names of its policies. A duplicate name is refused,
+        and so is a missing policy unless missing links are allowed.
+        """
         self.it.policy(1, "one")
         self.it.role(2, "Two", policies=(ACLLink(id=uuid(1)),))
         self.it.policy(1, "uno")
@@ -352,7 +364,10 @@ class LoginTests(ACLTestCase):
     """Auth methods and binding rules."""
 
     def test_methodTakesItsOwnAlong(self) -> None:
-        """An auth method is deleted with its binding rules and tokens, but not with those of another locality."""
+        """
+        Deleting an auth method for global tokens also deletes its binding rules and global tokens. Its local token and
+        the objects of other methods stay.
+        """
         self.it.method("m", token_locality="global")
         self.it.method("other")
         self.it.rule(1, "M")
