@@ -105,7 +105,10 @@ class MistakeTests(PlantedErrorCase):
 
     @planted_error
     def test_answersTooSoon(self) -> None:
-        """Servers that return their own state as soon as they have a leader."""
+        """
+        The simulation reports a violation of C{no_response_from_before} if servers return their own state as soon as
+        they have a leader.
+        """
         with patch.object(RaftCore, "has_caught_up", lambda core: bool(core.leader)):
             self.assertIn("no_response_from_before", self.found(range(1001, 1040), servers=3))
 
@@ -124,7 +127,7 @@ class MistakeTests(PlantedErrorCase):
 
     @planted_error
     def test_lostEvents(self) -> None:
-        """Servers that keep no events of transactions."""
+        """The simulation reports a violation of C{events_are_complete} if servers keep no events of transactions."""
 
         def some(table: Any, index: int, changes: Any, record: object) -> Any:
             return [] if isinstance(record, TxnRequest) else events_of(table, index, changes, record)
@@ -134,7 +137,10 @@ class MistakeTests(PlantedErrorCase):
 
     @planted_error
     def test_forwardedExpiry(self) -> None:
-        """A frozen leader whose expiries of sessions reach its successor."""
+        """
+        The simulation reports a violation of C{renewed_sessions_stay} if a frozen leader's expiries of sessions reach
+        its successor.
+        """
 
         self.patch(Term, "call", lambda term, *call: term._server.ask(*call))
         self.patch(agents, "RENEWING_SHARE", 1.0)
@@ -143,13 +149,16 @@ class MistakeTests(PlantedErrorCase):
 
     @planted_error
     def test_renewalDuringExpiry(self) -> None:
-        """A leader that acknowledges a renewal when it has proposed the end of the session."""
+        """
+        The simulation reports a violation of C{renewed_sessions_stay} if a leader acknowledges a renewal when it has
+        proposed the end of the session.
+        """
         self.patch(SessionTTL, "is_expiring", lambda timers, id: False)
         self.patch(agents, "RENEWING_SHARE", 1.0)
         self.assertIn("renewed_sessions_stay", self.found(range(40)))
 
     def test_silence(self) -> None:
-        """Clients that get no response any more."""
+        """The simulation reports a violation of C{alive_after_healing} if agents are never restarted."""
 
         def forget(world: AgentsWorld, agent: Any = None) -> None:
             """The agent is never restarted."""

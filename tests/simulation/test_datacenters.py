@@ -113,13 +113,19 @@ class MistakeTests(PlantedErrorCase):
 
     @slow
     def test_noWaitForReplication(self) -> None:
-        """A secondary that responds to a write before it has replicated it."""
+        """
+        The simulation reports a violation of C{writes_are_usable_at_once} if a secondary responds to a write before it
+        has replicated it.
+        """
         self.patch(replicated_writes, "WAIT_SECONDS", 0.0)
         self.assertFinds("writes_are_usable_at_once", [ReplicatedWriter])
 
     @planted_error
     def test_gatewaysFromPrimary(self) -> None:
-        """Sidecars that learn of mesh gateways only from federation states."""
+        """
+        The simulation reports a violation of C{secondaries_need_no_primary} if sidecars learn of mesh gateways only
+        from federation states.
+        """
 
         def from_state(queries, datacenter):
             return (gateway_queries._watch_states(queries).value or {}).get(datacenter)
@@ -129,13 +135,19 @@ class MistakeTests(PlantedErrorCase):
 
     @planted_error
     def test_tokensFromPrimary(self) -> None:
-        """A secondary that asks the primary about tokens although it replicates them."""
+        """
+        The simulation reports a violation of C{datacenters_are_isolated} if a secondary asks the primary about tokens
+        although it replicates them.
+        """
         self.patch(token_resolver, "has_replicated_tokens", lambda store: False)
         self.assertFinds("datacenters_are_isolated", [LocalClient], fault="silent_datacenter")
 
     @planted_error
     def test_latePings(self) -> None:
-        """Links that wait too long before a ping."""
+        """
+        The simulation reports a violation of C{silent_datacenters_fail_fast} and C{silent_servers_are_avoided} if links
+        wait too long before a ping.
+        """
         self.patch(silence, "QUIET_SECONDS", 3.0)
         self.assertFinds("silent_datacenters_fail_fast", [RemoteClient], fault="silent_link")
         self.patch(silence, "QUIET_SECONDS", 5.0)  # with 3 s, few requests exceed the limit of this rule
@@ -143,27 +155,39 @@ class MistakeTests(PlantedErrorCase):
 
     @planted_error
     def test_unlimitedRenewal(self) -> None:
-        """Agents that wait for a silent primary without a limit before they use a cached token."""
+        """
+        The simulation reports a violation of C{cached_tokens_wait_once} if agents wait for a silent primary without a
+        limit before they use a cached token.
+        """
         self.patch(silence, "QUIET_SECONDS", 60.0)
         self.patch(remote_token_resolver, "RENEWAL_SECONDS", 60.0)
         self.assertFinds("cached_tokens_wait_once", [LocalClient], fault="silent_datacenter", TOKEN_REPLICATION_SHARE=0)
 
     @planted_error
     def test_impatientPings(self) -> None:
-        """Links that take a slow server for a silent one, and requests that do not wait for it."""
+        """
+        The simulation reports a violation of C{remote_requests_succeed} if links take a slow server for a silent one,
+        and requests do not wait for it.
+        """
         self.patch(Router, "is_awaited", lambda *_: False)
         with patch.multiple(silence, QUIET_SECONDS=0.1, SLOW_SECONDS=0.1, STALLED_SECONDS=0.1, STALLED_ROUND_TRIPS=0):
             self.assertFinds("remote_requests_succeed", [RemoteClient])
 
     @planted_error
     def test_forgottenSuspicion(self) -> None:
-        """Servers that send new calls to a suspected server."""
+        """
+        The simulation reports a violation of C{silent_datacenters_fail_fast} if servers send new calls to a suspected
+        server.
+        """
         self.patch(Router, "is_suspected", lambda router, server: False)
         self.assertFinds("silent_datacenters_fail_fast", [RemoteClient], fault="silent_link")
 
     @planted_error
     def test_repeatedWrite(self) -> None:
-        """Servers that send a write to another server when the first one is silent."""
+        """
+        The simulation reports a violation of C{writes_are_applied_once} if servers send a write to another server when
+        the first one is silent.
+        """
         on_failure = RemoteRequest.on_failure
 
         def repeat(request, failure, server):
@@ -184,19 +208,27 @@ class MistakeTests(PlantedErrorCase):
 
     @planted_error
     def test_serialFailover(self) -> None:
-        """Prepared queries that wait for each datacenter in turn."""
+        """
+        The simulation reports a violation of C{queries_fail_over} if prepared queries wait for each datacenter in turn.
+        """
         with patch.multiple(failover_race, HEAD_START_SECONDS=60.0, PREFERENCE_SECONDS=60.0):
             self.assertFinds("queries_fail_over", [FailoverClient], fault="silent_datacenter")
 
     @planted_error
     def test_refusedAddress(self) -> None:
-        """Servers that take a member's new address for a conflict."""
+        """
+        The simulation reports a violation of C{federation_converges} if servers take a member's new address for a
+        conflict.
+        """
         self.patch(MoveChecks, "start", lambda checks, known, other, now: False)
         self.assertFinds("federation_converges", [], "new_addresses")
 
     @planted_error
     def test_noDeletions(self) -> None:
-        """Secondaries that keep what a restore has removed from the primary."""
+        """
+        The simulation reports a violation of C{federation_converges} if secondaries keep what a restore has removed
+        from the primary.
+        """
 
         differences = Replicator._differences
 
@@ -208,7 +240,10 @@ class MistakeTests(PlantedErrorCase):
 
     @planted_error
     def test_anyPrimary(self) -> None:
-        """Secondaries that replicate from any cluster with the primary's name."""
+        """
+        The simulation reports a violation of C{empty_primary_wipes_nothing} and C{trust_domain_is_kept} if secondaries
+        replicate from any cluster with the primary's name.
+        """
 
         async def is_known(source, seen):
             return True
@@ -219,34 +254,49 @@ class MistakeTests(PlantedErrorCase):
 
     @planted_error
     def test_olderPrimary(self) -> None:
-        """Datacenters that take each new primary for the newer one."""
+        """
+        The simulation reports a violation of C{writes_are_not_undone} if datacenters take each new primary for the
+        newer one.
+        """
         self.patch(VerifiedSource, "_is_newer", lambda source, seen: True)
         self.assertFinds("writes_are_not_undone", [], changes=1.0)
 
     @planted_error
     def test_forgottenSource(self) -> None:
-        """A datacenter that forgets the cluster from which it has keys, when that is no longer the primary."""
+        """
+        The simulation reports a violation of C{last_copies_stay} if a datacenter forgets the cluster from which it has
+        keys, when that is no longer the primary.
+        """
         self.patch(VerifiedSource, "last_key", lambda source: source.key)
         self.patch(changing_primaries, "STEPS", ("lose",))
         self.assertFinds("last_copies_stay", [], changes=1.0)
 
     @planted_error
     def test_outdatedTokens(self) -> None:
-        """A former primary without token replication that keeps the tokens which its successor deletes."""
+        """
+        The simulation reports a violation of C{deleted_tokens_stay_deleted} if a former primary without token
+        replication keeps the tokens which its successor deletes.
+        """
         self.patch(RemainingTokens, "startService", lambda tokens: None)
         self.patch(changing_primaries, "STEPS", ("promote",))
         self.assertFinds("deleted_tokens_stay_deleted", [], changes=1.0, TOKEN_REPLICATION_SHARE=0.5)
 
     @planted_error
     def test_unsharedTokens(self) -> None:
-        """A former primary that deletes the tokens which its successor never had."""
+        """
+        The simulation reports a violation of C{last_copies_stay} if a former primary deletes the tokens which its
+        successor never had.
+        """
         self.patch(VerifiedSource, "shared_until", lambda source: 2**63)
         self.patch(changing_primaries, "STEPS", ("promote",))
         self.assertFinds("last_copies_stay", [], changes=1.0, TOKEN_REPLICATION_SHARE=0)
 
     @planted_error
     def test_undistributedRoot(self) -> None:
-        """A new primary that signs with its root before the others have it."""
+        """
+        The simulation reports a violation of C{certificates_are_trusted} if a new primary signs with its root before
+        the others have it.
+        """
 
         async def is_distributed(authority, root):
             return True
@@ -256,7 +306,10 @@ class MistakeTests(PlantedErrorCase):
 
     @planted_error
     def test_noTakeover(self) -> None:
-        """A new primary that never activates a root of its own."""
+        """
+        The simulation reports a violation of C{federation_converges} if a new primary never activates a root of its
+        own.
+        """
 
         async def is_distributed(authority, root):
             return False

@@ -41,7 +41,10 @@ class ExpiryTests(SynchronousTestCase):
 
     @planted_error
     def test_early(self) -> None:
-        """A leader that deletes keys a third of a second before their time."""
+        """
+        The simulation reports a violation of C{nothing_expires_early} if a leader deletes keys a third of a second
+        before their time.
+        """
         make = KeyExpiry.__init__
 
         def hasty(expiry: Any, store: Any, consensus: Any, releases: Any, wall: Callable[[], int], *rest: Any) -> None:
@@ -61,6 +64,6 @@ class ExpiryTests(SynchronousTestCase):
 
     @planted_error
     def test_late(self) -> None:
-        """A leader that looks at the keys too rarely."""
+        """The simulation reports a violation of C{expired_keys_go} if a leader looks at the keys too rarely."""
         self.patch(KeyExpiry, "_check_in", lambda expiry, seconds: StateWatcher._check_in(expiry, seconds + 2.5))
         self.assertFound("expired_keys_go")

@@ -43,47 +43,57 @@ class MistakeTests(SynchronousTestCase):
         self.assertTrue(any(f"({rule})" in (simulate(seed, kind="links") or "") for seed in tried))
 
     def test_copies(self):
-        """The leader takes a late reply for a loss."""
+        """The simulation reports a violation of C{no_waste} if the leader takes a late reply for a loss."""
         self.patch(Leadership, "_check_arrival", Leadership.lost)
         self.assertFinds("no_waste", "catch_up")
 
     def test_smallWindow(self):
-        """The window does not grow."""
+        """The simulation reports a violation of C{no_waste} if the window does not grow."""
         self.patch(window, "WINDOW_MAX", window.WINDOW_MIN)
         self.assertFinds("no_waste", "catch_up")
 
     def test_earlyStepDown(self):
-        """The leader counts the silence of its followers from the sending of its messages."""
+        """
+        The simulation reports a violation of C{leader_stays} if the leader counts the silence of its followers from the
+        sending of its messages.
+        """
         lost_at = property(lambda one: max(one.lease_until - one._timing.lease, one._since) + one._timing.heartbeat)
         self.patch(Leadership, "lost_at", lost_at)
         self.assertFinds("leader_stays", "distant_voters", range(435, 1000))  # about one world in 300 shows it
 
     def test_stalledConnection(self):
-        """Calls stay on a silent connection."""
+        """The simulation reports a violation of C{working_paths_are_used} if calls stay on a silent connection."""
         self.patch(ServerMonitor, "on_stalled", lambda *_: None)
         self.assertFinds("working_paths_are_used", "forget_client")
 
     def test_noPatience(self):
-        """Requests fail as soon as all servers are suspected."""
+        """
+        The simulation reports a violation of C{slow_paths_work} if requests fail as soon as all servers are suspected.
+        """
         self.patch(Router, "is_awaited", lambda *_: False)
         self.assertFinds("slow_paths_work", "slow_wan")
 
     def test_sameServer(self):
-        """A client agent keeps a server that has no path."""
+        """
+        The simulation reports a violation of C{working_paths_are_used} if a client agent keeps a server that has no
+        path.
+        """
         self.patch(Router, "has_no_path", lambda *_: None)
         self.assertFinds("working_paths_are_used", "server_without_wan")
 
     def test_noPings(self):
-        """A peering gets no pings."""
+        """The simulation reports a violation of C{working_paths_are_used} if a peering gets no pings."""
         self.patch(PingTimer, "on_data", lambda *_: None)
         self.assertFinds("working_paths_are_used", "forget_peering")
 
     def test_readsStay(self):
-        """Reads stay at a server without a leader."""
+        """
+        The simulation reports a violation of C{no_watcher_stays_behind} if reads stay at a server without a leader.
+        """
         self.patch(ServerMonitor, "leave", lambda *_: None)
         self.assertFinds("no_watcher_stays_behind", "cut_off_server")
 
     def test_storm(self):
-        """An agent asks for a leader all the time."""
+        """The simulation reports a violation of C{no_storm} if an agent asks for a leader all the time."""
         self.patch(leader_checks, "IDLE_PING_SECONDS", 0.2)
         self.assertFinds("no_storm", "no_leader")

@@ -34,14 +34,17 @@ class MistakeTests(PlantedErrorCase):
 
     @planted_error
     def test_reservedName(self) -> None:
-        """A leader that does not fail the check of a rebuilt node's predecessor."""
+        """
+        The simulation reports a violation of C{catalog_equals_agents} if a leader does not fail the check of a rebuilt
+        node's predecessor.
+        """
         alive = member_registration.writes_for_alive
         self.patch(member_registration, "writes_for_alive", lambda *arguments: alive(*arguments)[-1:])
         self.assertIn("catalog_equals_agents", self.first_report())
 
     @planted_error
     def test_otherCase(self) -> None:
-        """A leader that applies the status of a member to the node with its name in any case."""
+        """The simulation fails if a leader applies a member's status to a node whose name differs in letter case."""
 
         def member_of(store: Any, members: Any, name: str) -> Any:
             return members.get(name)

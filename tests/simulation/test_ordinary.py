@@ -165,7 +165,10 @@ class MistakeTests(PlantedErrorCase):
         self.fail(f"{rule} was not violated, but {found}")
 
     def test_snapshotOfFormerServers(self):
-        """A server that refuses a snapshot without a present server. It must have got that from its leader."""
+        """
+        The simulation reports a violation of C{agents_start} if a server refuses a snapshot from its leader that lists
+        none of the present servers.
+        """
 
         def check(data, node_id, stored_id, progress):
             servers = {server.id for server in data.snapshot.configuration.servers}
@@ -176,12 +179,18 @@ class MistakeTests(PlantedErrorCase):
         self.assertFinds("agents_start", SINGLE, "write_much replace_at_once")
 
     def test_startingServerIsEmpty(self):
-        """Empty servers that believe a server without peers, although it still reads its data."""
+        """
+        The simulation reports a violation of C{no_repair_is_needed} if empty servers believe a server without peers,
+        although it still reads its data.
+        """
         self.patch(delegate, "ask_for_group", lambda routing, pool, server: routing.peers(server).addCallback(bool))
         self.assertFinds("no_repair_is_needed", THREE, "recover_alone recover_alone")
 
     def test_refusedSnapshotIsRepeated(self):
-        """A leader that keeps sending the snapshot that a follower has refused."""
+        """
+        The simulation reports a violation of C{no_repair_is_needed} if a leader keeps sending the snapshot that a
+        follower has refused.
+        """
         start = Leadership._start_snapshot
 
         def start_same(leadership, progress, *arguments):
@@ -192,7 +201,10 @@ class MistakeTests(PlantedErrorCase):
         self.assertFinds("no_repair_is_needed", THREE, "recover_with_peers_file recover_with_peers_file")
 
     def test_returningServerRefused(self):
-        """A leader that takes each server that it has added before for a separate cluster."""
+        """
+        The simulation reports a violation of C{no_repair_is_needed} if a leader takes each server that it has added
+        before for a separate cluster.
+        """
         added = set()
 
         def may_add(clusters, server):
@@ -204,31 +216,45 @@ class MistakeTests(PlantedErrorCase):
         self.assertFinds("no_repair_is_needed", SINGLE, "grow restart_at_other_addresses")
 
     def test_lastServerJoinsNewCluster(self):
-        """Servers that join whatever their DNS name leads to, and leaders that add them."""
+        """
+        The simulation reports a violation of C{clusters_stay_apart} if servers join whatever their DNS name leads to,
+        and leaders add them.
+        """
         self.patch(OwnCluster, "refusal", lambda *arguments: "")
         self.patch(SeparateClusters, "may_add", lambda clusters, server: True)
         self.assertFinds("clusters_stay_apart", THREE, "move_to_new_cluster")
 
     def test_clientFollowsAtOnce(self):
-        """Client agents that follow another cluster as soon as they have lost their servers."""
+        """
+        The simulation reports a violation of C{clusters_stay_apart} if client agents follow another cluster as soon as
+        they have lost their servers.
+        """
         self.patch(rejoining, "FOLLOW_SECONDS", 0.0)
         for step in ("cut_off_client_during_move", "restart_servers_during_move"):
             self.assertFinds("clusters_stay_apart", SINGLE, step)
 
     def test_incarnationForgotten(self):
-        """Agents that begin each run with the same incarnation."""
+        """
+        The simulation reports a violation of C{running_agents_stay} if agents begin each run with the same incarnation.
+        """
         self.patch(Snapshot, "incarnation", 0)
         self.assertFinds("running_agents_stay", SINGLE, "reboot_among_many")
 
     def test_lateReplyIsFailure(self):
-        """Agents that give up a datacenter as soon as they suspect its servers."""
+        """
+        The simulation reports a violation of C{patient_clients_succeed} if agents give up a datacenter as soon as they
+        suspect its servers.
+        """
         self.patch(suspicion, "PROBES_MAX", 0)
         self.patch(suspicion, "ROUND_TRIP_MAX", 0.0)
         self.patch(slowness, "WAN_ROUND_TRIPS", (4.0,))
         self.assertFinds("patient_clients_succeed", FEDERATED, "slow_wan")
 
     def test_handoverToEqualDisk(self):
-        """A leader that hands over whenever its followers have finished first."""
+        """
+        The simulation reports a violation of C{leader_stays} if a leader hands over whenever its followers have
+        finished first.
+        """
 
         def check(disk, majority, best, now, *, is_full):
             return DiskAction.HAND_OVER if majority > disk._log.durable else None
@@ -241,17 +267,23 @@ class MistakeTests(PlantedErrorCase):
         self.assertFinds("leader_stays", THREE, "slow_disks")
 
     def test_waitingIsFrozen(self):
-        """Followers that call themselves frozen whenever an entry waits."""
+        """
+        The simulation reports a violation of C{slow_is_not_frozen} if followers call themselves frozen whenever an
+        entry waits.
+        """
         self.patch(CommitBacklog, "is_frozen", lambda backlog, now, installs_snapshot: bool(backlog.commits))
         self.patch(slowness, "SYNC_SECONDS", (1.5,))
         self.assertFinds("slow_is_not_frozen", THREE, "slow_disks")
 
     def test_slowSyncIsHang(self):
-        """Agents that call a second a hang."""
+        """The simulation reports a violation of C{slow_is_not_frozen} if agents take a slow disk for a hanging one."""
         self.patch(disk_thread, "CHECK_SECONDS", 0.2)
         self.assertFinds("slow_is_not_frozen", SINGLE, "slow_disks")
 
     def test_outageIsOverload(self):
-        """Agents that count as busy whenever clients give up."""
+        """
+        The simulation reports a violation of C{idle_agents_are_not_overloaded} if agents count as busy whenever clients
+        give up.
+        """
         self.patch(Load, "is_busy", lambda load, datacenter="": True)
         self.assertFinds("idle_agents_are_not_overloaded", SINGLE, "give_up_during_restart")

@@ -126,14 +126,20 @@ class MistakeTests(PlantedErrorCase):
 
     @slow
     def test_appliedBeforeStored(self) -> None:
-        """An agent that applies a denial without waiting for the disk."""
+        """
+        The simulation reports a violation of C{denials_are_kept} if an agent applies a denial without waiting for the
+        disk.
+        """
         write_now = StoredFileQueue.write_now
         self.patch(StoredFileQueue, "write_now", lambda queue, *names: write_now(queue, *names) and succeed(None))
         self.assertFinds("denials_are_kept", SUDDEN_SHARE=1)
 
     @planted_error
     def test_noSync(self) -> None:
-        """An agent that does not make the new name of a file durable."""
+        """
+        The simulation reports a violation of C{denials_are_kept} if an agent does not make the new name of a file
+        durable.
+        """
         sync = FakeDisk.sync_directory
 
         def only_new_files(disk, path):
@@ -146,7 +152,10 @@ class MistakeTests(PlantedErrorCase):
 
     @planted_error
     def test_oldFileOnFullDisk(self) -> None:
-        """An agent that keeps the old file when it cannot write the new one."""
+        """
+        The simulation reports a violation of C{denials_are_kept} if an agent keeps the old file when it cannot write
+        the new one.
+        """
         write = CacheDirectory._write
 
         def ignore_errors(directory, *arguments):
@@ -159,7 +168,7 @@ class MistakeTests(PlantedErrorCase):
 
     @planted_error
     def test_longWaitForDisk(self) -> None:
-        """An agent whose denials wait for a hanging disk."""
+        """The simulation reports a violation of C{denials_are_prompt} if an agent's denials wait for a hanging disk."""
         self.patch(write_queue, "DISK_SECONDS", 5.0)
         self.assertFinds("denials_are_prompt", disk="hanging")
 
@@ -176,26 +185,38 @@ class MistakeTests(PlantedErrorCase):
 
     @planted_error
     def test_onlyActiveRoot(self) -> None:
-        """An agent that deletes the certificates of a replaced root."""
+        """
+        The simulation reports a violation of C{stored_data_is_used} if an agent deletes the certificates of a replaced
+        root.
+        """
         self.patch(leaf_certificates, "TrustedKeys", lambda roots: TrustedKeys(root for root in roots if root.active))
         self.assertFinds("stored_data_is_used", key="root")
 
     @planted_error
     def test_lostServers(self) -> None:
-        """Queries of proxies that pause for long after an error."""
+        """
+        The simulation reports a violation of C{agents_catch_up} if the queries of proxies pause for long after an
+        error.
+        """
         self.patch(blocking_watch, "RETRY", Backoff(100.0, 100.0))
         self.patch(ServersBack, "listen", lambda back, callback: None)
         self.assertFinds("agents_catch_up", SUDDEN_SHARE=1, DAMAGE_SHARE=1)
 
     @planted_error
     def test_unreported(self) -> None:
-        """An agent that does not say that it uses stored data."""
+        """
+        The simulation reports a violation of C{stored_data_is_reported} if an agent does not say that it uses stored
+        data.
+        """
         self.patch(StoredItems, "set_in_use", lambda *arguments: None)
         self.assertFinds("stored_data_is_reported")
 
     @planted_error
     def test_ignoredSetting(self) -> None:
-        """An agent that answers DNS queries from its cache without C{use_cache}."""
+        """
+        The simulation reports a violation of C{only_cached_reads_use_stored_data} if an agent answers DNS queries from
+        its cache without C{use_cache}.
+        """
         configure = datacenter.OutageDatacenter._configure
 
         def always_cache(dc, agent):
@@ -207,7 +228,7 @@ class MistakeTests(PlantedErrorCase):
 
     @planted_error
     def test_noMaximumAge(self) -> None:
-        """An agent that uses data of any age."""
+        """The simulation reports a violation of C{nothing_expired_is_used} if an agent uses data of any age."""
         start = StoredItems.startService
 
         def without_limit(stored):
@@ -219,7 +240,10 @@ class MistakeTests(PlantedErrorCase):
 
     @planted_error
     def test_tokenEndsWithItem(self) -> None:
-        """An agent that forgets a confirmed token together with its stored item."""
+        """
+        The simulation reports a violation of C{confirmed_tokens_last} if an agent forgets a confirmed token together
+        with its stored item.
+        """
         end = RemoteTokenResolver._end_stored
 
         def forget(resolver, token, cached):
@@ -230,44 +254,52 @@ class MistakeTests(PlantedErrorCase):
 
     @planted_error
     def test_anyCluster(self) -> None:
-        """An agent that takes each cluster for its own."""
+        """
+        The simulation reports a violation of C{other_clusters_are_forgotten} if an agent takes each cluster for its
+        own.
+        """
         self.patch(ClusterMarks, "is_same_cluster", lambda marks, other: True)
         self.assertFinds("other_clusters_are_forgotten", outage="replaced")
 
     @planted_error
     def test_silentDamage(self) -> None:
-        """An agent that drops a damaged file without a warning."""
+        """
+        The simulation reports a violation of C{damage_is_logged} if an agent drops a damaged file without a warning.
+        """
         self.patch(StoredItems, "_warn_damaged", lambda *arguments: None)
         self.assertFinds("damage_is_logged", DAMAGE_SHARE=1)
 
     @planted_error
     def test_filesStay(self) -> None:
-        """An agent that keeps the files of a deregistered service."""
+        """
+        The simulation reports a violation of C{unused_files_are_deleted} if an agent keeps the files of a deregistered
+        service.
+        """
         self.patch(StoredItems, "_delete_ownerless", lambda stored: None)
         self.assertFinds("unused_files_are_deleted", change="deregister")
 
     @planted_error
     def test_storedSecret(self) -> None:
-        """An agent whose files have a token."""
+        """The simulation reports a violation of C{files_have_no_tokens} if an agent's files contain a token."""
         encode = files.encode_file
         self.patch(files, "encode_file", lambda content: encode(content) + datacenter.SECRETS["web"].encode())
         self.assertFinds("files_have_no_tokens")
 
     @planted_error
     def test_eagerWrites(self) -> None:
-        """An agent that writes each change of instances."""
+        """The simulation reports a violation of C{writes_are_rare} if an agent writes each change of instances."""
         self.patch(lazy_writes, "LAZY_SECONDS", 0.1)
         self.assertFinds("writes_are_rare", change="churn")
 
     @planted_error
     def test_eagerContact(self) -> None:
-        """An agent that notes each contact."""
+        """The simulation reports a violation of C{writes_are_rare} if an agent notes each contact."""
         self.patch(items, "CONTACT_SECONDS", 1.0)
         self.assertFinds("writes_are_rare", change="idle")
 
     @planted_error
     def test_writesInReactor(self) -> None:
-        """An agent without a thread for its files."""
+        """The simulation reports a violation of C{disk_never_blocks} if an agent has no thread for its files."""
         mount = CacheDisk.mount
         self.patch(CacheDisk, "mount", lambda disk, clock: mount(disk, clock)._replace(worker=Inline()))
         self.assertFinds("disk_never_blocks")

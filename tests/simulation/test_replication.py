@@ -44,7 +44,7 @@ class ReplicationTests(SynchronousTestCase):
 
     @planted_error
     def test_kept(self) -> None:
-        """A leader that deletes no copies."""
+        """The simulation reports that a client never sees the right copies if the leader deletes none."""
 
         def keeping(*arguments: Any) -> Iterable[Any]:
             _, changed = yield from differences(*arguments)
@@ -55,7 +55,10 @@ class ReplicationTests(SynchronousTestCase):
 
     @planted_error
     def test_old(self) -> None:
-        """A leader that sometimes sees an earlier state of the source."""
+        """
+        The simulation reports a violation of C{copies_do_not_go_back} if a leader sometimes sees an earlier state of
+        the source.
+        """
         lists: list[Any] = []
 
         def late(store: Any, copied: Any, rows: Any) -> Iterable[Any]:
@@ -66,7 +69,7 @@ class ReplicationTests(SynchronousTestCase):
         self.assertFound("copies_do_not_go_back")
 
     def test_excluded(self) -> None:
-        """A leader that deletes excluded keys, too."""
+        """The simulation reports a violation of C{excluded_keys_stay} if a leader deletes excluded keys, too."""
 
         def careless(store: Any, copied: Any, rows: Any) -> Iterable[Any]:
             gone, changed = yield from differences(store, copied, rows)

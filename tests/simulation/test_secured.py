@@ -66,12 +66,12 @@ class MistakeTests(PlantedErrorCase):
             self.assertTrue(any(f"({rule})" in report for report in reports), "nothing was found")
 
     def test_lateRenewal(self):
-        """Agents that renew on the last day."""
+        """The simulation reports a violation of C{certificates_are_renewed} if agents renew on the last day."""
         self.patch(secured_agent, "RENEW_SECONDS", 29.99 * DAY)
         self.assertFinds("certificates_are_renewed")
 
     def test_noRenewalAfterEnd(self):
-        """Agents that renew only a valid certificate."""
+        """The simulation reports a violation of C{cluster_recovers} if agents renew only a valid certificate."""
         is_due = secured_agent._is_due
         self.patch(
             secured_agent, "_is_due", lambda one, now: is_due(one, now) and now < one.not_valid_after_utc.timestamp()
@@ -79,7 +79,10 @@ class MistakeTests(PlantedErrorCase):
         self.assertFinds("cluster_recovers", round="absence")
 
     def test_endIgnored(self):
-        """Agents that do not look at the end of a certificate."""
+        """
+        The simulation reports a violation of C{nothing_expired_is_accepted} if agents do not look at the end of a
+        certificate.
+        """
         verify = Trust.verify
 
         def verify_at_issue(trust, chain):
@@ -90,12 +93,17 @@ class MistakeTests(PlantedErrorCase):
         self.assertFinds("nothing_expired_is_accepted")
 
     def test_removalIgnored(self):
-        """Servers that do not refuse the keys of removed client agents."""
+        """
+        The simulation reports a violation of C{removed_keys_are_refused} if servers do not refuse the keys of removed
+        client agents.
+        """
         self.patch(Trust, "refuse", lambda trust, keys: None)
         self.assertFinds("removed_keys_are_refused", "replace_client")
 
     def test_noPhases(self):
-        """A leader that replaces the gossip key in one step."""
+        """
+        The simulation reports a violation of C{no_false_failures} if a leader replaces the gossip key in one step.
+        """
         self.patch(
             gossip_keys._Ring,
             "begin",
@@ -104,12 +112,12 @@ class MistakeTests(PlantedErrorCase):
         self.assertFinds("no_false_failures", "rotate_gossip_keys")
 
     def test_oldKeyStays(self):
-        """Agents that never remove a gossip key."""
+        """The simulation reports a violation of C{gossip_keys_converge} if agents never remove a gossip key."""
         replace_keys = Pools.replace_keys
         self.patch(Pools, "replace_keys", lambda pools, lan, wan: len(lan) > 1 and replace_keys(pools, lan, wan))
         self.assertFinds("gossip_keys_converge", "rotate_gossip_keys")
 
     def test_keysLogged(self):
-        """Agents that log their gossip keys."""
+        """The simulation reports a violation of C{logs_have_no_secrets} if agents log their gossip keys."""
         self.patch(Pools, "replace_keys", lambda pools, lan, wan: Logger().debug("New keys: {keys}", keys=lan))
         self.assertFinds("logs_have_no_secrets")

@@ -78,12 +78,16 @@ class MissingRenewalTests(SynchronousTestCase):
         self.assertRegex(report.splitlines()[0], rf"{text}.*\(({rule})\)")
 
     def test_agentCertificate(self):
-        """Agents that do not renew their certificates."""
+        """
+        The simulation reports a violation of C{certificates_are_renewed} if agents do not renew their certificates.
+        """
         self.patch(secured_agent, "_is_due", lambda certificate, now: False)
         self.assertFinds("certificates_are_renewed", "the certificate of an agent")
 
     def test_agentsRoot(self):
-        """Leaders that do not replace the root of the agents."""
+        """
+        The simulation reports a violation of C{roots_are_replaced} if leaders do not replace the root of the agents.
+        """
         self.patch(root_rotation, "is_due_for_renewal", lambda authority, now: False)
         self.assertFinds("roots_are_replaced", "dc1, dc2")
 
@@ -103,22 +107,33 @@ class MissingRenewalTests(SynchronousTestCase):
         self.assertIn("(waits_are_not_shortened)", with_wrong_years(self, 9.0, 9.0))
 
     def test_leaf(self):
-        """Agents that do not notice that the time of day has passed the end of a service's certificate."""
+        """
+        The simulation reports a violation of C{users_succeed} if agents do not notice that the time of day has passed
+        the end of a service's certificate.
+        """
         self.patch(Leaf, "moved", lambda leaf, seconds, now: None)
         self.assertFinds("users_succeed", r"has expired \(at depth 0\)")
 
     def test_earlyLeaf(self):
-        """Agents that keep a service's certificate that is not valid yet."""
+        """
+        The simulation reports a violation of C{users_succeed} if agents keep a service's certificate that is not valid
+        yet.
+        """
         self.patch(Leaf, "_renew_if_early", lambda leaf, now, pause: None)
         self.assertFinds("users_succeed", r"not yet valid.* \(at depth 0\)")
 
     def test_intermediate(self):
-        """A secondary datacenter that keeps its first intermediate certificate."""
+        """
+        The simulation reports a violation of C{doctor_is_healthy} if a secondary datacenter keeps its first
+        intermediate certificate.
+        """
         self.patch(root_records, "is_due", lambda root, now: False)
         self.assertFinds("doctor_is_healthy", "intermediate certificate .* expires in", off=0.95 * YEAR)
 
     def test_meshRoot(self):
-        """A leader that does not replace the root of the mesh."""
+        """
+        The simulation reports a violation of C{roots_are_replaced} if a leader does not replace the root of the mesh.
+        """
         self.patch(root_records, "is_due_for_replacement", lambda root, lifetime, now: False)
         self.assertFinds("roots_are_replaced", "mesh")
 

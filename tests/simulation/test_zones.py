@@ -29,7 +29,10 @@ class MistakeTests(PlantedErrorCase):
 
     @planted_error
     def test_noSuccessor(self):
-        """A leader that removes a leaving voter before a standby has a vote."""
+        """
+        The simulation reports a violation of C{enough_voters_remain} if a leader removes a leaving voter before a
+        standby has a vote.
+        """
 
         async def replace(self, id):
             pass
@@ -39,7 +42,7 @@ class MistakeTests(PlantedErrorCase):
 
     @planted_error
     def test_noExtraVoter(self):
-        """A leader that gives no zone a second voter."""
+        """The simulation reports a violated rule about voters if the leader never gives a zone a second voter."""
         wanted = autopilot_zones._wanted_voters
         self.patch(
             autopilot_zones,
