@@ -26,7 +26,10 @@ class LabelTests(SynchronousTestCase):
     """L{labels}."""
 
     def test_own(self) -> None:
-        """The user's labels replace others. A name alone is a switch, and what is not known is left out."""
+        """
+        A user's metric label replaces a built-in one of the same name. A label without a value gets the value C{1}, and
+        a built-in label with an empty value is left out.
+        """
         found = labels(["Team=a=b", "canary", "dc=x"], {"dc": "dc1", "zone": ""}, deprecated=True)
         fixed = {label["tag_name"]: label["fixed_value"] for label in found if "fixed_value" in label}
         self.assertEqual(fixed, {"dc": "x", "team": "a=b", "canary": "1"})
@@ -52,7 +55,10 @@ class LabelTests(SynchronousTestCase):
         self.assertEqual(found, {**usual, **more, **together})
 
     def test_otherClusters(self) -> None:
-        """A cluster of a peer has no datacenter. The prefix of a passthrough cluster is no hash."""
+        """
+        The metrics of a peer's cluster get the label C{peer} and no C{datacenter}. The prefix C{passthrough~} of a
+        cluster's name does not become a C{custom_hash}.
+        """
         _, found = split(f"cluster.db.default.east.external.{TRUST}.consul.upstream_cx_total")
         self.assertEqual([found.get(f"destination.{name}") for name in ("peer", "datacenter")], ["east", None])
         _, found = split(f"cluster.passthrough~db.default.dc1.internal.{TRUST}.consul.upstream_cx_total")

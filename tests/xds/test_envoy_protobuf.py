@@ -85,7 +85,10 @@ class RealDefinitionsTests(SynchronousTestCase):
         self.assertEqual(MESSAGES.keys() - {name for name, _ in seen}, set())
 
     def test_json(self) -> None:
-        """Google's library reads our messages as JSON, and gets what it reads from our bytes."""
+        """
+        For each generated resource, Google's protobuf library reads the same message from our JSON form as from our
+        bytes.
+        """
         inputs = known(reach(compiled("db", HTTP), instance("10.0.0.1")), config={"protocol": "grpc"})
         resources = configuration(inputs).resources
         for url, messages in generated(inputs).items():
@@ -101,12 +104,15 @@ class EncodeTests(SynchronousTestCase):
     """See L{encode}."""
 
     def test_struct(self) -> None:
-        """A C{Struct} has any JSON values."""
+        """Nested JSON values in a C{Struct} field are encoded and decoded unchanged."""
         metadata = {"a": [1.5, True, None, "x"], "b": {"c": {}}}
         self.assertEqual(decode("Node", encode_message("Node", metadata=metadata)), {"metadata": metadata})
 
     def test_errors(self) -> None:
-        """An invalid value is the user's fault; an unknown field, or a second declaration that differs, is ours."""
+        """
+        Encoding an invalid value raises L{BadSetting}. An unknown field, or a conflicting declaration of a message,
+        raises L{TypeError}.
+        """
         self.assertRaises(BadSetting, encode_message, "Thresholds", max_connections=-1)
         self.assertRaises(BadSetting, encode_message, "Cluster", type="OTHER")
         self.assertRaises(BadSetting, encode_message, "Cluster", name="\udc80")

@@ -86,18 +86,26 @@ INVALID = {
 
 class ErrorTests(SynchronousTestCase):
     def test_invalidValues(self):
-        """Each one is named in the log. L{configuration} raises any fault."""
+        """
+        For each invalid value in C{INVALID}, building the proxy's configuration reports the expected text and raises no
+        exception.
+        """
         for text, snapshot in INVALID.items():
             result = configuration(snapshot())
             self.assertIn(text, "\n".join([*result.problems, *result.closed, *result.missing]))
 
     def test_faultInExtension(self):
-        """An extension has a handler of its own for errors, which also knows a fault."""
+        """
+        A L{ValueError} from the program's own code for an extension is treated as a fault, not as an invalid setting of
+        the user.
+        """
         self.patch(preparing, "lua", lambda name, script, **keywords: int("ours"))
         self.assertIn("ours", str(self.assertRaises(ValueError, configuration, extension("lua", LUA))))
 
     def test_oneError(self):
-        """No builder raises Python's own errors for values."""
+        """
+        No module of C{txconsul.xds} raises C{ValueError}, C{KeyError}, C{IndexError} or C{LookupError} explicitly.
+        """
         for path in Path(txconsul.xds.__file__).parent.rglob("*.py"):
             self.assertNotRegex(path.read_text(), r"raise (Value|Key|Index|Lookup)Error", path.name)
 
@@ -109,7 +117,7 @@ class ErrorTests(SynchronousTestCase):
             self.assertRaises(BadSetting, http_connection_manager, out, "upstream", "http", name)
 
     def test_manyHeaders(self):
-        """Added and set headers together must not exceed Envoy's limit."""
+        """C{header_fields} accepts 1,000 added headers, but raises L{BadSetting} if one more header is set."""
         changes = HTTPHeaderModifiers(add={f"x-{at}": "x" for at in range(1000)})
         self.assertEqual(len(header_fields(changes, None)["request_headers_to_add"]), 1000)
         self.assertRaises(BadSetting, header_fields, replace(changes, set={"y": "y"}), None)

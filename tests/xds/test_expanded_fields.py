@@ -148,19 +148,28 @@ class MarkerTests(MeshTestCase):
         }
 
     def test_entries(self) -> None:
-        """The kinds that need only the permissions of a service have no leak. The token can write no others."""
+        """
+        A token with only service permissions cannot get a variable into any place that Envoy expands, through any
+        config entry that it may write. Entries that need C{mesh} or C{operator} permission are refused.
+        """
         own = [kind for kind, record in KINDS.items() if record.WRITE not in ("mesh", "operator")]
         for kind in EXAMPLES.keys() - own:
             self.assertFalse(self.is_accepted("config", {"Kind": kind, **EXAMPLES[kind][1][0]}), kind)
         self.assertEqual(self.leaks_of_entries(*own), set())
 
     def test_registrations(self) -> None:
-        """A proxy's own settings have none."""
+        """
+        A token with only service permissions cannot get a variable into any place that Envoy expands, through any
+        setting of a proxy's registration.
+        """
         self.assertTrue(all(map(self.registers, PROXIES)))
         self.assertEqual(self.leaks_of_registrations(), set())
 
     def test_findsLeaks(self) -> None:
-        """The search finds the headers if their variables are not checked."""
+        """
+        If the check for harmless variables is disabled, these tests' search reports the four header fields of a
+        splitter as leaks.
+        """
         self.patch(envoy_customizations, "is_harmless", lambda text: True)
         fields = {f"Splits.{way}Headers.{verb}" for way in ("Request", "Response") for verb in ("Add", "Set")}
         self.assertEqual(self.leaks_of_entries("service-splitter"), fields)
@@ -170,7 +179,10 @@ class VariableTests(SynchronousTestCase):
     """Which texts are harmless."""
 
     def test_texts(self) -> None:
-        """Only listed variables in their plain form are."""
+        """
+        C{is_harmless} accepts plain text, escaped percent signs and listed Envoy variables. Variables such as
+        C{ENVIRONMENT} or C{FILE_CONTENT}, unknown or hidden ones, and a lone percent sign are not harmless.
+        """
         for text in ("a", "5%%", "%%ENVIRONMENT(A)%%", "%REQ(a?b):9%-%HOSTNAME%", "%START_TIME(%s.%3f)%"):
             self.assertTrue(is_harmless(text), text)
         for text in (
@@ -183,7 +195,10 @@ class VariableTests(SynchronousTestCase):
             self.assertFalse(is_harmless(text), text)
 
     def test_json(self) -> None:
-        """Strings count as they are decoded, at any depth, and under a repeated key."""
+        """
+        C{is_harmless_json} finds a harmful variable even if it is nested and written with escapes, is under a repeated
+        key, or is in invalid JSON.
+        """
         self.assertTrue(is_harmless_json('{"a": ["%PROTOCOL%", 1, {"b": "\\n"}]}'))
         for text in (
             r'{"a": [{"b": "\u0025ENVIRONMENT(A)\u0025"}]}',

@@ -102,7 +102,9 @@ class FilterTests(SynchronousTestCase):
             self.assertEqual(listeners[UPSTREAM].is_restricted, direction == "outbound")
 
     def test_nameOfExposedPath(self) -> None:
-        """An upstream does not evade extensions by its name."""
+        """
+        An upstream whose name begins with C{exposed_path} still gets the filter of an outbound C{ext-authz} extension.
+        """
         one = extension("ext-authz", Config={"GrpcService": LOCAL}, ListenerType="outbound")
         listeners = generated(known(reach(compiled("exposed_path_a")), envoy_extensions=(one,)))[LISTENER]
         (chain,) = listeners["exposed_path_a:127.0.0.1:9000"]["filter_chains"]
@@ -133,7 +135,7 @@ class FilterTests(SynchronousTestCase):
         self.assertEqual(generated(sidecar(script)), generated(sidecar()))
 
     def test_twoTargets(self) -> None:
-        """Each address has a cluster of its own."""
+        """Two C{ext-authz} extensions with different target ports each get their own cluster, with that port."""
         both = [extension("ext-authz", Config={"HttpService": {"Target": {"URI": f":{port}"}}}) for port in (1, 2)]
         resources = generated(sidecar(*both))
         clusters = [uri["cluster"] for uri in found(resources[LISTENER][PUBLIC], "server_uri")]
@@ -141,7 +143,10 @@ class FilterTests(SynchronousTestCase):
         self.assertNotIn("connect_timeout", resources[CLUSTER][clusters[0]])
 
     def test_weightZero(self) -> None:
-        """An authorizer gets no checks if only splits with the weight 0 lead to it."""
+        """
+        If an C{ext-authz} service has a splitter, the authorization requests go to a target that gets traffic, not to
+        one that only a split with the weight 0 leads to.
+        """
         route = {"Match": {"HTTP": {"PathPrefix": "/old"}}, "Destination": {"Service": "old"}}
         router = {"Kind": "service-router", "Name": "db", "Routes": [route]}
         authz = extension("ext-authz", Config={"GrpcService": {"Target": {"Service": {"Name": "db"}}}})
@@ -157,7 +162,10 @@ class FilterTests(SynchronousTestCase):
             self.assertEqual([name.partition(".")[0] for name in found(listener, "cluster_name")], [expected], weights)
 
     def test_arguments(self) -> None:
-        """All arguments reach Envoy."""
+        """
+        The arguments of the extensions C{ext-authz}, C{otel-access-logging} and C{wasm} appear in the public listener,
+        when that is decoded with Envoy's own definitions.
+        """
         real_api()
         headers, matchers = [{"Key": "k", "Value": "v"}], [{"Prefix": "x-", "IgnoreCase": True}, {"SafeRegex": "a+"}]
         http = {**LOCAL, "AuthorizationRequest": {"AllowedHeaders": matchers, "HeadersToAdd": headers}}
@@ -199,7 +207,7 @@ class FilterTests(SynchronousTestCase):
             self.assertEqual(found(listener, key), expected, key)
 
     def test_versions(self) -> None:
-        """Constraints are those of go-version."""
+        """C{satisfies} evaluates version constraints such as C{!=}, C{>} and C{~>} in the syntax of go-version."""
         for constraint in ("1.21.4", "= v1.21.4", "!= 1.21", "> 1.9, <= 2", "~> 1.20", "~> 1.21.1", "> 1.21.4-rc1"):
             self.assertTrue(satisfies("1.21.4", constraint), constraint)
         for constraint in ("1.21", "> 1.21.4", ">= 1, < 1.3", "~> 1.20.0", "~> 1.22", "1.21.4-rc1"):
@@ -210,7 +218,10 @@ class PlainInstallationTests(SynchronousTestCase):
     """The fields of the examples in Consul's documentation need no extra."""
 
     def test_patches(self) -> None:
-        """Each field of outlier detection can be patched without an extra."""
+        """
+        C{property-override} can set each field of a cluster's outlier detection without the optional package
+        C{xds-protos}.
+        """
         values = {"number": 7, "bool": True, "Duration": {"seconds": 7}}
         fields = api_message("OutlierDetection").fields
         patches = [patch("cluster", f"/outlier_detection/{name}", values[kind]) for name, kind in fields.items()]
@@ -218,7 +229,10 @@ class PlainInstallationTests(SynchronousTestCase):
         self.assertEqual(cluster["outlier_detection"].keys(), fields.keys())
 
     def test_json(self) -> None:
-        """The priority of a circuit breaker, and the timeout of a retry."""
+        """
+        A user's JSON with a circuit breaker's C{priority} or a retry's C{per_try_timeout} is parsed without the
+        optional package C{xds-protos}.
+        """
         routes = [{"route": {"retry_policy": {"per_try_timeout": "1s"}}}]
         for message, fields in (
             ("Cluster", {"circuit_breakers": {"thresholds": [{"priority": "DEFAULT"}]}}),
@@ -265,7 +279,10 @@ class PropertyOverrideTests(SynchronousTestCase):
             self.assertIn("cannot remove the header", str(configuration(snapshot)))
 
     def test_otherFields(self) -> None:
-        """Fields that the table lacks need the extra. Without it, no patch applies."""
+        """
+        If a patch names a field that the built-in tables lack, no patch is applied and the log names C{xds-protos}.
+        With that package's definitions, the patches take effect.
+        """
         patches = [
             patch("cluster", "/lb_policy", "RANDOM"),
             patch("cluster", "/common_http_protocol_options", {"max_headers_count": 7.0}),
@@ -297,7 +314,10 @@ class OwnJSONTests(SynchronousTestCase):
         return json.dumps({"@type": LISTENER, "name": "own", "address": ADDRESS, **fields})
 
     def test_publicListener(self) -> None:
-        """Every filter chain, and every list of HTTP filters, starts with the intentions. Its own TLS is replaced."""
+        """
+        In a user's own public listener, every filter chain and every list of HTTP filters starts with the filters of
+        the intentions. Every chain requires a client certificate, even one with its own transport socket.
+        """
         router = [{"name": "router", "typed_config": {"@type": URLS["Router"]}}]
         manager = {"@type": URLS["HttpConnectionManager"], "stat_prefix": "own", "route_config": {}}
         manager |= {"http_filters": router, "upgrade_configs": [{"upgrade_type": "websocket", "filters": router}]}
@@ -315,7 +335,10 @@ class OwnJSONTests(SynchronousTestCase):
         self.assertEqual(found(chains, "normalize_path"), [True])
 
     def test_peers(self) -> None:
-        """Intentions recognize the services of peers by a header, which the user's listener must not remove."""
+        """
+        If a sidecar has peers, a user's own public listener gets the mode C{APPEND_FORWARD} for the header with client
+        certificates.
+        """
         manager = {"@type": URLS["HttpConnectionManager"], "stat_prefix": "own", "route_config": {}}
         text = self.listener(filter_chains=[{"filters": [{"name": "http", "typed_config": manager}]}])
         peer = PeerTrust(name="far", trust_domain="far.consul", root_pems=("ROOT",))
@@ -349,7 +372,10 @@ class OwnJSONTests(SynchronousTestCase):
         self.assertIn("does not get MutualTLSMode permissive, max_inbound_connections", line)
 
     def test_invalid(self) -> None:
-        """Listeners stay closed, and the log says why."""
+        """
+        If a user's JSON for the public listener or an upstream's listener is invalid, that listener stays closed, and
+        the log says why.
+        """
         for text, why in (
             ("{}", "@type"),
             ({"name": "own"}, "expected a string"),
@@ -366,7 +392,10 @@ class OwnJSONTests(SynchronousTestCase):
             self.assertEqual([why in line for line in result.closed], [True, True], result.closed)
 
     def test_upstream(self) -> None:
-        """The cluster gets TLS and the instances. A resolver has priority."""
+        """
+        An upstream's own JSON replaces its cluster and listener, and that cluster still gets TLS and the instances. If
+        the service has a resolver, both JSON settings are ignored and reported.
+        """
         cluster = {"@type": CLUSTER, "name": "own", "type": 3, "edsClusterConfig": {"edsConfig": {"ads": {}}}}
         config = {"envoy_cluster_json": json.dumps(cluster), "envoy_listener_json": self.listener()}
         resources = generated(known(reach(compiled("db"), instance("10.0.0.1"), config=config)))

@@ -52,14 +52,20 @@ class IngressTests(SynchronousTestCase):
         return IngressGateway(proxy=proxy_of(service), leaf=LEAF, ports=ports)
 
     def test_bytes(self) -> None:
-        """A port for one service; no other port is open, and there is no local program."""
+        """
+        An ingress gateway with one TCP service has exactly that service's cluster and one listener at the configured
+        port.
+        """
         reached = reach(compiled("db"), instance("10.0.0.1"), local_bind_address="10.0.0.9", local_bind_port=8081)
         listener = IngressListener(port=8081, protocol="tcp")
         there = generated(self.gateway(IngressPort(listener=listener, services=((IngressService(), reached),))))
         self.assertEqual(([*there[CLUSTER]], [*there[LISTENER]]), ([DB], ["db:10.0.0.9:8081"]))
 
     def test_limitsAtTwoPorts(self) -> None:
-        """The log names a port of a service whose limits do not apply, but not one with the same limits."""
+        """
+        If a service has different limits at two ports of an ingress gateway, the log names the port whose limits do not
+        apply. With equal limits, nothing is logged.
+        """
         for first, expected in ((5, []), (4, ["service db at port 1 gets the limits"])):
             ports = [
                 IngressPort(
@@ -87,7 +93,10 @@ class IngressTests(SynchronousTestCase):
         self.assertEqual(first["request_headers_to_add"][0]["header"], {"key": "a", "value": "b"})
 
     def test_sameNames(self) -> None:
-        """Envoy refuses duplicate host names: the name leads to the first service."""
+        """
+        If several services at an ingress port claim the same host name, in any case, only the first gets it. A service
+        that is left without a name gets no virtual host.
+        """
         api, two, three = (reach(compiled(name, HTTP)) for name in ("api", "two", "three"))
         services = (
             (IngressService(name="api", hosts=("A.example", "a.example", "a.example:8082", "two.ingress.*")), api),
@@ -130,8 +139,9 @@ class TerminatingTests(SynchronousTestCase):
 
     def test_bytes(self) -> None:
         """
-        The server name in TLS selects the service, if its intentions allow it; without a name, the connection is
-        refused.
+        A terminating gateway has a filter chain for the TLS server name of a TCP service and of its subset. The
+        service's chain presents its certificate and checks its intentions. Other connections go to the cluster
+        C{nowhere}.
         """
         there = self.gateway(instance("10.0.0.1"))
         self.assertEqual({*there[CLUSTER]}, {EXT, f"v1.{EXT}"})
@@ -147,7 +157,10 @@ class TerminatingTests(SynchronousTestCase):
         self.assertEqual([one["typed_config"]["cluster"] for one in other["filters"]], ["nowhere"])
 
     def test_requests(self) -> None:
-        """For HTTP, the requests are inspected. The resolver's timeout is left out, since a route may replace it."""
+        """
+        A terminating gateway's route for an HTTP service rewrites the host and has the resolver's hash policy. The
+        route has no timeout, although the resolver sets one.
+        """
         there = self.gateway(instance("10.0.0.1"), protocol="http", auto_host_rewrite=True)
         (served,) = there[LISTENER]["default:10.0.0.9:8889"]["filter_chains"][0]["filters"]
         (route,) = there[ROUTE][served["typed_config"]["rds"]["route_config_name"]]["virtual_hosts"][0]["routes"]
@@ -157,7 +170,10 @@ class TerminatingTests(SynchronousTestCase):
         )
 
     def test_normalization(self) -> None:
-        """Paths are normalized only where they could evade an intention. There is no ALPN."""
+        """
+        A terminating gateway normalizes the paths of an HTTP service only if an intention has permissions for paths.
+        Without such an intention, its listener has no ALPN protocols either.
+        """
         listeners = self.gateway(protocol="http")[LISTENER]
         self.assertEqual((found(listeners, "normalize_path"), found(listeners, "alpn_protocols")), ([], []))
         permission = IntentionPermission(action="allow", http=IntentionHTTPPermission(path_prefix="/public"))
@@ -173,7 +189,10 @@ class TerminatingTests(SynchronousTestCase):
         self.assertEqual([*there[ENDPOINT]], [f"v1.{EXT}"])
 
     def test_secure(self) -> None:
-        """TLS to the service itself, with the configured CA and client certificate."""
+        """
+        A terminating gateway connects to a service with TLS, using the configured CA, key and server name. Without
+        these settings, it uses no TLS.
+        """
         files = {"ca_file": "/ca", "cert_file": "/cert", "key_file": "/key", "sni": "e.example"}
         context = self.gateway(instance("10.0.0.1"), **files)[CLUSTER][EXT]["transport_socket"]["typed_config"]
         self.assertEqual(context["sni"], "e.example")
@@ -303,8 +322,8 @@ class PeerTests(SynchronousTestCase):
 
     def test_letIn(self) -> None:
         """
-        Services of peers have certificates of their own trust domain, and are accepted if the service is exported to
-        them.
+        A sidecar with a peer verifies callers with separate roots for its own and the peer's trust domain, in a secret
+        with another name than without the peer.
         """
         peers = (PeerTrust(name="one", trust_domain="far", root_pems=("ROOT",)),)
         there = generated(replace(known(config={"protocol": "http"}), peers=peers))
@@ -329,13 +348,19 @@ class PeerTests(SynchronousTestCase):
             self.assertEqual(self.trust_domains((peer, "shop", "allow")), [TRUST, "far"])
 
     def test_noAllowedSource(self) -> None:
-        """A TCP service does not trust a peer's CA in the handshake unless that may name an allowed caller anyway."""
+        """
+        A TCP service trusts the CA of a peer only if an intention allows a source from that peer's trust domain. An
+        HTTP service trusts the CAs of all its peers.
+        """
         sources = ("", "shop", "allow"), ("one", "shop", "deny"), ("two", "*", "allow")
         self.assertEqual(self.trust_domains(*sources), [TRUST, "other"])
         self.assertEqual(self.trust_domains(*sources, protocol="http"), [TRUST, "far", "other"])
 
     def test_pretenders(self) -> None:
-        """A peer's certificate for this cluster's trust domain, or for that of another peer, is refused."""
+        """
+        C{trusted_peers} leaves out a peer that claims this cluster's trust domain. If two peers claim the same trust
+        domain with different roots, both are left out.
+        """
         one = PeerTrust(name="one", trust_domain="far", root_pems=("ROOT",))
         pretenders = (
             replace(one, name="two", trust_domain="t.consul"),

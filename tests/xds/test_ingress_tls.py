@@ -46,7 +46,10 @@ class IngressTLSTests(SynchronousTestCase):
         return found(generated(gateway(written))[LISTENER], "common_tls_context")
 
     def test_enabled(self) -> None:
-        """Either level enables TLS, for any protocol."""
+        """
+        An ingress listener uses TLS if either the gateway or the listener enables it, for TCP and for gRPC. Only gRPC
+        gets ALPN protocols.
+        """
         self.assertEqual(self.contexts(entry({})), [])
         for protocol, alpn in (("tcp", None), ("grpc", ["h2", "http/1.1"])):
             for levels in (({"Enabled": True}, {"Enabled": False}), ({}, {"Enabled": True})):
@@ -84,7 +87,10 @@ class IngressTLSTests(SynchronousTestCase):
             self.assertIn("port 443: TLS", result.closed[0])
 
     def test_leafNames(self) -> None:
-        """The certificate has the names of DNS, and the hosts that a certificate can have."""
+        """
+        An ingress gateway's certificate has the wildcard names C{*.ingress} of each DNS domain, and those of the
+        services' hosts that are valid in a certificate. With SDS, it needs no names.
+        """
         service = {"Name": "a", "Hosts": ["a.example:443", "*", "\N{SNOWMAN}.example"]}
         self.assertEqual(
             leaf_names(entry({}, {"Enabled": True}, service), "dc1", ("consul", "alt")),

@@ -123,7 +123,10 @@ class ChainTests(SynchronousTestCase):
             self.assertEqual(bool(found(self.envoy.has[LISTENER], "sourced_metadata")), expected, version)
 
     def test_changedRules(self) -> None:
-        """A changed intention, a first permission, and their undo reach the old chain, and then replace it."""
+        """
+        After each change of an intention, Envoy first gets new rules, which also apply to the filter chain that it
+        already had, and then a new listener.
+        """
         chain = self.configure(sidecar(allow("web")))
         for intention, expected in (
             (allow("shop"), ["shop"]),
@@ -148,7 +151,9 @@ class ChainTests(SynchronousTestCase):
         self.assertEqual((self.allowed(first), self.deltas.subscribed_rules()), (["shop"], {*first}))
 
     def test_stableNames(self) -> None:
-        """The names are the same in each process. Other ones would drain all connections."""
+        """
+        The name of a filter chain's rules has a fixed, recorded value, so that another process gives the same name.
+        """
         names = self.configure(sidecar(allow("web", jwt=JWT), jwt_providers=LOGIN, peers=[PEER]))
         self.assertEqual(names[0], "intentions~~9b55bda5b4fe~6b28dd90c09b~50117ca931db")
 
@@ -158,13 +163,19 @@ class ChainTests(SynchronousTestCase):
         self.assertEqual(found(self.envoy.has[LISTENER], "digest"), ["97fe713776f4"])
 
     def test_firstJWT(self) -> None:
-        """A chain that cannot verify tokens keeps its callers, and gets none that would need a token."""
+        """
+        When intentions first require a JWT, the old filter chain, which cannot verify tokens, still allows its earlier
+        caller but not a new one. The new chain allows no request without a token.
+        """
         old = self.configure(sidecar(allow("web")))
         new = self.configure(sidecar(allow("web", jwt=JWT), allow("shop", jwt=JWT), jwt_providers=LOGIN))
         self.assertEqual((self.allowed(old), self.allowed(new)), (["web"], []))
 
     def test_laterDeny(self) -> None:
-        """A later deny, a later permission and their undo reach that chain."""
+        """
+        After intentions have begun to require a JWT, the old filter chain denies a caller whose intention is removed,
+        becomes a denial or is limited to other paths. The caller is allowed again when its intention returns.
+        """
         old = self.configure(sidecar(allow("web"), allow("shop")))
         for more, expected in (
             ([], ["web"]),
@@ -176,19 +187,22 @@ class ChainTests(SynchronousTestCase):
             self.assertEqual(self.allowed(old), expected)
 
     def test_removedJWT(self) -> None:
-        """A chain that verifies tokens gets rules that need none."""
+        """When intentions stop requiring a JWT, the old filter chain also allows their callers without a token."""
         old = self.configure(sidecar(allow("web", jwt=JWT), jwt_providers=LOGIN))
         self.configure(sidecar(allow("web"), allow("shop")))
         self.assertEqual(self.allowed(old), ["shop", "web"])
 
     def test_newPermission(self) -> None:
-        """An old chain with the same normalization gets a new permission."""
+        """A new permission for a path applies to an old filter chain that normalizes paths in the same way."""
         old = self.configure(sidecar(allow("web", jwt=JWT), jwt_providers=LOGIN))
         self.configure(sidecar(Intention(source_name="shop", permissions=PUBLIC_ONLY)))
         self.assertEqual(self.allowed(old, "/public"), ["shop"])
 
     def test_invalidRequirement(self) -> None:
-        """An intention that denies all because of an invalid claim does so on a chain without tokens too."""
+        """
+        If an intention has an invalid JWT claim, its source is also denied on an old filter chain that verifies no
+        tokens.
+        """
         old = self.configure(sidecar(allow("web"), allow("shop")))
         provider = IntentionJWTProvider(name="login", verify_claims=(IntentionJWTClaimVerification(),))
         invalid = allow("shop", jwt=IntentionJWTRequirement(providers=(provider,)))
@@ -203,7 +217,10 @@ class ChainTests(SynchronousTestCase):
         self.assertEqual(self.allowed(old, "/public"), ["web"])
 
     def test_changedProvider(self) -> None:
-        """Tokens of a provider's former keys get no new permission."""
+        """
+        After a JWT provider's keys change, the old filter chain keeps its earlier caller, but does not allow a new one
+        with a token of the former keys.
+        """
         old = self.configure(sidecar(allow("web", jwt=JWT), jwt_providers=LOGIN))
         self.configure(sidecar(allow("web", jwt=JWT), allow("shop", jwt=JWT), jwt_providers=CHANGED_LOGIN))
         self.assertEqual(self.allowed(old, token="login"), ["web"])
@@ -224,7 +241,9 @@ class ChainTests(SynchronousTestCase):
         self.assertEqual((before, self.allowed(old, domain=PEER.trust_domain)), (["web"], []))
 
     def test_withoutPeers(self) -> None:
-        """An old chain that accepts no peer gets no rule about trust domains."""
+        """
+        An old filter chain that accepts no peers gets no rule C{other-trust-domains}, even if the default is to allow.
+        """
         proxy = sidecar().proxy
         proxy = replace(proxy, options=replace(proxy.options, default_allow=True))
         self.configure(sidecar(proxy=proxy))
@@ -238,7 +257,10 @@ class ChainTests(SynchronousTestCase):
         self.assertEqual(self.allowed(old), ["shop"])
 
     def test_firstPermissionAtGateway(self) -> None:
-        """A chain without normalization gets no rules about paths, which a caller could evade there, but a deny."""
+        """
+        If a gateway's only intention is replaced by another caller's permission for a path, the old filter chain, which
+        does not normalize paths, allows neither caller.
+        """
         old = self.configure(gateway(db=[allow("web")]))
         self.configure(gateway(db=[Intention(source_name="shop", permissions=PUBLIC_ONLY)]))
         self.assertEqual(self.allowed(old, "/public"), [])
@@ -270,7 +292,10 @@ class ChainTests(SynchronousTestCase):
         self.assertEqual((self.allowed(old[:2]), self.allowed(old[2:])), (["web"], ["shop"]))
 
     def test_rulesThatCannotBeBuilt(self) -> None:
-        """An old chain denies all if its rules cannot be built."""
+        """
+        If an intention's source name is so long that the rules cannot be built, the old filter chain denies all
+        callers.
+        """
         old = self.configure(sidecar(allow("web")))
         self.configure(sidecar(allow("web"), allow("x" * 2_000_000)))
         self.assertEqual(self.allowed(old), [])
@@ -300,7 +325,10 @@ class ChainTests(SynchronousTestCase):
         self.assertFalse(self.deltas.has_rejected())
 
     def test_lackingRules(self) -> None:
-        """Only a subscription to rules that an existing configuration lacks needs a new configuration."""
+        """
+        C{lacks_rules_for} is true only if a configuration exists and a request subscribes to filter rules that it
+        lacks.
+        """
 
         def lacks(url: str, name: str) -> bool:
             return self.deltas.lacks_rules_for(SimpleNamespace(type_url=url, resource_names_subscribe=[name]))
@@ -317,14 +345,14 @@ class ChainTests(SynchronousTestCase):
         self.assertEqual(self.deltas.subscribed_rules(), {*new})
 
     def test_manyOldChains(self) -> None:
-        """A client cannot make the agent build rules without a limit, or for names that are not ours."""
+        """Rules are built for at most C{OLD_CHAINS_MAX} old filter chains, however many names Envoy subscribes to."""
         names = [f"intentions~~~{number}~" for number in range(OLD_CHAINS_MAX + 1)] + ["own", "intentions~other~~~"]
         self.envoy.say(FILTER, resource_names_subscribe=names)
         self.configure(sidecar(allow("web")))
         self.assertEqual(len(self.envoy.has[FILTER].keys() & names), OLD_CHAINS_MAX)
 
     def test_otherNames(self) -> None:
-        """A name with another first word, or with too few parts, belongs to no chain."""
+        """C{chains_by_service} ignores a name that does not begin with C{intentions}, or that has too few parts."""
         self.assertEqual(chains_by_service(["own~~~~", "intentions~db"]), {})
 
     def test_disabledNormalization(self) -> None:

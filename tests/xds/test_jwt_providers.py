@@ -48,7 +48,10 @@ class ProviderTests(SynchronousTestCase):
         self.assertEqual((keys["http_uri"]["timeout"], keys["cache_duration"]), ("0.500000000s", "3600s"))
 
     def test_cluster(self) -> None:
-        """A host name is resolved, sent and verified."""
+        """
+        The cluster for a JWT provider's HTTPS URL resolves the host by DNS, uses port 443, sends the host as SNI and
+        verifies it in the certificate.
+        """
         ca = records.JWKSTLSCertTrustedCA(inline_bytes=b"CA")
         snapshot = sidecar(remote(use_sni=True, jwks_cluster=trusting(trusted_ca=ca)))
         cluster = generated(snapshot)[CLUSTER]["jwks_cluster_login"]
@@ -59,11 +62,17 @@ class ProviderTests(SynchronousTestCase):
         self.assertEqual(configuration(snapshot).missing, [])
 
     def test_notVerified(self) -> None:
-        """The log warns of HTTPS without an authority."""
+        """
+        The log warns that the key server's certificate is not verified if a JWT provider has an HTTPS URL but no
+        trusted CA.
+        """
         self.assertIn("the certificate of keys.example is not verified", configuration(sidecar(remote())).missing[0])
 
     def test_unusable(self) -> None:
-        """The listener stays open, but its rule matches no request."""
+        """
+        If a JWT provider is unknown, missing or invalid, it is left out, the intention that needs it matches no
+        request, and the reason is reported.
+        """
         plugin = trusting(ca_certificate_provider_instance=records.JWKSTLSCertProviderInstance())
         for entry, reason in (
             (None, "not known yet"),
@@ -77,7 +86,7 @@ class ProviderTests(SynchronousTestCase):
             self.assertIn(reason, configuration(sidecar(entry)).problems[0])
 
     def test_invalidClaim(self) -> None:
-        """An empty key, which Envoy would reject, denies the source."""
+        """An intention whose JWT claim has an empty key in its path allows no caller, and this is reported."""
         snapshot = sidecar(remote(), IntentionJWTClaimVerification(path=("",), value="x"))
         self.assertEqual(found(generated(snapshot)[FILTER], "principals"), [])
         self.assertIn("denies everything: VerifyClaims", configuration(snapshot).problems[0])

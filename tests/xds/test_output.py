@@ -59,7 +59,10 @@ class OutputTests(SynchronousTestCase):
         return out
 
     def test_onlyWhatChanges(self) -> None:
-        """An instance changes its endpoints, an intention the public listener, and a renewal its secret."""
+        """
+        An update encodes only the affected resource again: the endpoints for a changed instance, the public listener
+        for a new intention, and the secret for a renewed certificate.
+        """
         api = reach(compiled("api", HTTP), instance("10.0.0.1"), local_bind_port=9001)
         snapshot = known(api, reach(compiled("db", HTTP)))
         out = self.configure(snapshot)
@@ -81,7 +84,10 @@ class OutputTests(SynchronousTestCase):
         self.assertEqual([url for url in before if before[url] != after[url]], [SECRET])
 
     def test_shared(self) -> None:
-        """Another proxy with the same upstream encodes only its own listener. Parts end with their last proxy."""
+        """
+        A second proxy with the same upstream encodes only its own listener for it. The shared parts are freed once no
+        proxy uses them.
+        """
         first = self.configure(known(reach(compiled("db", HTTP), instance("10.0.0.1"))))
         second = self.configure(known(reach(compiled("db", HTTP), instance("10.0.0.1"), local_bind_port=9001)))
         self.assertEqual([name for _, name in self.encoded if name.startswith("db")], ["db:127.0.0.1:9001"])
@@ -89,7 +95,10 @@ class OutputTests(SynchronousTestCase):
         self.assertEqual(len(self.shared), 0)
 
     def test_sharedWhileBuilt(self) -> None:
-        """Proxies share long work that has not ended yet. If all of them stop, the next one starts again."""
+        """
+        If two proxies need the same part while it is being built, each step runs only once, even if the first proxy
+        gives up. If all give up, the next one starts from the beginning.
+        """
         counted: list[int] = []
 
         def start() -> Any:
@@ -106,7 +115,10 @@ class OutputTests(SynchronousTestCase):
         self.assertEqual((finish(start()), counted[3:]), (3, [0, 0, 1, 2]))
 
     def test_errors(self) -> None:
-        """An error costs its part, and says whose fault it is."""
+        """
+        A part that raises an error is left out completely, and the others stay. L{BadSetting} is reported as a user's
+        problem, and any other exception as a fault of the program.
+        """
         out = Output(known().proxy.options, self.shared)
         out.part(fail, "a", BadSetting("too large"))
         ours = {repr(error): error for error in (KeyError(), IndexError(), ZeroDivisionError(), ValueError("ours"))}

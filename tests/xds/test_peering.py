@@ -50,7 +50,10 @@ def filter_chains(there: dict[str, dict[str, Any]]) -> dict[str, Any]:
 
 class GatewayTests(SynchronousTestCase):
     def test_tcp(self) -> None:
-        """TLS passes through, to the service or its failover in this cluster, but never on to a peer."""
+        """
+        A mesh gateway passes a peer's TLS connection to an exported TCP service through unchanged. The service's local
+        failover target has endpoints, but its target at another peer has none.
+        """
         failover = {"*": {"Targets": [{"Service": "spare"}, {"Peer": "two"}]}}
         there = generated(gateway(exported=exported({"Kind": "service-resolver", "Name": "db", "Failover": failover})))
         chain = filter_chains(there)["db.default.default.one.external.t.consul"]
@@ -61,7 +64,10 @@ class GatewayTests(SynchronousTestCase):
         self.assertEqual([len(found(there[ENDPOINT][name], "port_value")) for name in members], [1, 1, 0])
 
     def test_http(self) -> None:
-        """Only the peers of the service get in. Its splitter applies, and the gateway verifies the targets."""
+        """
+        For an exported HTTP service, a mesh gateway requires the certificate of a service from a peer that it is
+        exported to. The gateway applies the service's splitter, and verifies the identity of each target.
+        """
         split = {"Kind": "service-splitter", "Name": "db", "Splits": [{"Weight": 90}, {"Weight": 10, "Service": "new"}]}
         there = generated(gateway(exported=exported(HTTP, split), leaf=LEAF))
         (chain,) = filter_chains(there).values()
@@ -87,7 +93,10 @@ class GatewayTests(SynchronousTestCase):
         self.assertIn("/a..", found(found(there[ROUTE]["db"], "headers"), "prefix"))
 
     def test_addedCaller(self) -> None:
-        """Routers and splitters can add any header but that which names the caller."""
+        """
+        At a mesh gateway, the router or splitter of an exported service cannot set the header
+        C{X-Forwarded-Client-Cert}, but can set others.
+        """
         changes = {"RequestHeaders": {"Set": {"X-Forwarded-Client-Cert": "a", "other": "b"}}}
         router = {"Kind": "service-router", "Name": "db", "Routes": [{"Destination": changes}]}
         splitter = {"Kind": "service-splitter", "Name": "db", "Splits": [{"Weight": 100, **changes}]}
@@ -158,7 +167,9 @@ class EjectionTests(SynchronousTestCase):
             self.assertEqual(self.ejectable(self.FAILOVER, ["passing"], local), count)
 
     def test_ownSetting(self) -> None:
-        """A user's limit wins."""
+        """
+        With a C{max_ejection_percent} of 100 in the upstream's settings, even a peer's only gateway may be ejected.
+        """
         config = {"passive_health_check": {"max_ejection_percent": 100}}
         self.assertEqual(self.ejectable(self.REDIRECT, ["passing"], config=config), 1)
 
@@ -230,7 +241,10 @@ class ForwardedCallerTests(SynchronousTestCase):
             self.assertFalse(allows(of_web("allow"), False, GATEWAY, element(service("two", "shop"), subject)))
 
     def test_unknownCaller(self) -> None:
-        """If the default is to allow, a gateway cannot hide a caller that may be denied."""
+        """
+        If the default is to allow and an intention denies a source, a request from a mesh gateway is denied unless its
+        header names a caller from a known peer. Without a denial, the gateway's TCP connection is allowed.
+        """
         web, denial = element(service("one", "web")), of_web("deny")
         self.assertFalse(allows(denial, True, GATEWAY))
         self.assertFalse(allows(denial, True, GATEWAY, web, peers={}))
@@ -258,19 +272,25 @@ class AmbiguityTests(SynchronousTestCase):
     """L{ambiguity_filters}."""
 
     def test_twoDomains(self) -> None:
-        """Two IDs are denied exactly if their trust domains differ."""
+        """A certificate with two SPIFFE IDs is denied exactly if their trust domains differ."""
         filters = ambiguity_filters("t.consul", [f"{name}.consul" for name in "abcda"])
         for one, other in product("abcdt", repeat=2):
             self.assertEqual(is_closed(filters, service(one, "web"), service(other, "db")), one != other)
 
     def test_nameInHeader(self) -> None:
-        """A DNS name is denied only if it would look like a URI in the header."""
+        """
+        A certificate is denied if it has a DNS name that would look like a URI in C{x-forwarded-client-cert}, but not
+        for an ordinary DNS name.
+        """
         filters = ambiguity_filters("t.consul", ["a.consul"])
         names = ("web.example", f"a;URI={service('t', 'db')}")
         self.assertEqual([is_closed(filters, service("a", "web"), name) for name in names], [False, True])
 
     def test_listeners(self) -> None:
-        """Generated and custom listeners of sidecars have the filter, and so do mesh gateways that end TLS."""
+        """
+        A certificate with IDs of two trust domains is denied by the generated and the custom listeners of a sidecar
+        with peers, and by a mesh gateway that terminates TLS.
+        """
         manager = {"@type": URLS["HttpConnectionManager"], "stat_prefix": "own", "route_config": {}}
         own = {"@type": LISTENER, "filter_chains": [{"filters": [{"name": "http", "typed_config": manager}]}]}
         configs = ({}, {"protocol": "http"}, {"protocol": "http", "envoy_public_listener_json": json.dumps(own)})

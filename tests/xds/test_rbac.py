@@ -108,7 +108,10 @@ class RulesTests(SynchronousTestCase):
 
     @given(INTENTIONS, st.booleans())
     def test_requests(self, intentions: list[Intention], default: bool) -> None:
-        """Compare requests."""
+        """
+        For random intentions, Envoy's rules for HTTP allow exactly the requests that the reference function
+        C{is_allowed} allows.
+        """
         found = rbac_rules(intentions, TRUST, default_allow=default, is_http=True, issuers=ISSUERS)
         encode_message("HttpRBAC", rules=found)
         for source in (*NAMES, "other"):
@@ -127,7 +130,10 @@ class RulesTests(SynchronousTestCase):
 
     @given(INTENTIONS, st.booleans())
     def test_bytes(self, intentions: list[Intention], default: bool) -> None:
-        """Compare connections."""
+        """
+        For random intentions, Envoy's rules for TCP allow exactly the sources that the reference function C{is_allowed}
+        allows.
+        """
         found = rbac_rules(intentions, TRUST, default_allow=default, is_http=False)
         encode_message("NetworkRBAC", rules=found)
         for source in (*NAMES, "other"):
@@ -173,7 +179,10 @@ class RulesTests(SynchronousTestCase):
             self.assertLessEqual(shakes_hands(ids, uri), lets_in(rules, uri, {}), uri)
 
     def test_otherNamespaces(self) -> None:
-        """The default still allows a peer's services that no intention can name."""
+        """
+        If the default is to allow, denying a peer's service C{web} in the handshake does not deny its services of that
+        name in other namespaces or partitions.
+        """
         denial = Intention(source_name="web", source_peer="east", action="deny")
         ids, _ = allowed_ids([denial], {"": TRUST, "east": "2.consul"}, default_allow=True)
         uris = [f"spiffe://2.consul/{one}/dc/dc1/svc/web" for one in ("ns/default", "ns/shop", "ap/a/ns/default")]
@@ -186,7 +195,10 @@ class RulesTests(SynchronousTestCase):
             self.assertIs(allows_any([denial], "east", default_allow=True), expected)
 
     def test_manyDenials(self) -> None:
-        """Beyond the limit, denied sources pass the handshake, and are returned for the log."""
+        """
+        If the names of denied sources exceed C{DENIED_LENGTH_MAX} in total, the last one passes the TLS handshake, and
+        C{allowed_ids} returns its name.
+        """
         names = [f"name-{number:05}" for number in range(DENIED_LENGTH_MAX // 10 + 1)]
         denials = [Intention(source_name=name, action="deny") for name in names]
         ids, accepted = allowed_ids(denials, {"": TRUST}, default_allow=True)
@@ -194,7 +206,7 @@ class RulesTests(SynchronousTestCase):
         self.assertEqual((accepted, passing), (names[-1:], names[-1:]))
 
     def test_missingHeader(self) -> None:
-        """A request without the header does not evade an inverted denial."""
+        """A permission that denies requests whose header is not C{1} also denies a request without that header."""
         http = IntentionHTTPPermission(header=(IntentionHTTPHeaderPermission(name="x", exact="1", invert=True),))
         intention = Intention(source_name="web", permissions=(IntentionPermission(action="deny", http=http),))
         found = rbac_rules([intention], TRUST, default_allow=True, is_http=True)
@@ -208,7 +220,10 @@ class RulesTests(SynchronousTestCase):
         self.assertEqual(str(rbac_rules([intention], TRUST, default_allow=False, is_http=True)).count("url_path"), 50)
 
     def test_exactly(self) -> None:
-        """A name is not a pattern, and another trust domain does not match."""
+        """
+        An intention for C{we.b} allows only that exact name, not C{we-b} or C{we.b.c}, and only in its own trust
+        domain.
+        """
         found = rbac_rules([Intention(source_name="we.b", action="allow")], TRUST, default_allow=False, is_http=False)
         self.assertEqual([lets_in(found, name, {}) for name in ("we.b", "we-b", "we.b.c")], [True, False, False])
         elsewhere = rbac_rules(

@@ -64,7 +64,10 @@ class SearchTests(SynchronousTestCase):
         raise AssertionError("the search does not end")
 
     def test_onlyRejectedProviders(self) -> None:
-        """Exactly the rejected providers store no claims, whether or not the reason names them."""
+        """
+        If Envoy rejects a listener for some of its four JWT providers, the accepted version has the claims of exactly
+        the other providers, whether or not Envoy's error names the rejected ones.
+        """
         names = ("k1", "k2", "k3", "k4")
         for reason, *choice in product(("", "no", "/k1"), *[(False, True)] * len(names)):
             self.setUp()
@@ -74,23 +77,32 @@ class SearchTests(SynchronousTestCase):
             self.assertEqual((found(last, "payload_in_metadata"), len(self.deltas.rejected_values())), (good, len(bad)))
 
     def test_workingProviderStays(self) -> None:
-        """A provider that Envoy has accepted is in every version, although the reason names nothing."""
+        """
+        While the agent searches for the JWT provider that Envoy rejects, each version that Envoy accepts keeps the
+        provider that already worked.
+        """
         self.update(listener("good"))
         versions = self.update(listener("good", "bad"), "/bad", reason="no")
         self.assertEqual({(*found(one, "filename"),) for one in versions}, {("/good",)})
 
     def test_similarVariable(self) -> None:
-        """A valid header is in every version, although its variable is a part of the rejected one."""
+        """
+        If Envoy rejects the header variable C{REQUEST_ID}, only that is replaced by C{-}. The similar C{REQ(a)} stays
+        in each accepted version.
+        """
         versions = self.update(routes("REQ(a)", "REQUEST_ID"), "REQUEST_ID")
         self.assertEqual({(*found(one, "value"),) for one in versions}, {("%REQ(a)%", "-")})
 
     def test_manyHeaders(self) -> None:
-        """The valid header is found among many rejected ones."""
+        """If Envoy rejects 20 of 21 header variables, those are replaced by C{-}, and the valid one stays."""
         bad = [f"BAD{number}X" for number in range(20)]
         self.assertEqual(found(self.update(routes("GOOD", *bad), *bad)[-1], "value"), ["%GOOD%", *"-" * 20])
 
     def test_fileAppears(self) -> None:
-        """A provider is tried again at the next update, even if the listener has not changed."""
+        """
+        A JWT provider that Envoy has rejected is sent again with the next update, even if the listener has not changed,
+        and is no longer reported once it is accepted.
+        """
         self.update(listener("late"), "/late")
         last = self.update(listener("late"))[-1]
         self.assertEqual((found(last, "filename"), self.deltas.rejected_values()), (["/late"], []))
@@ -109,5 +121,5 @@ class SearchTests(SynchronousTestCase):
         self.assertEqual((versions, self.deltas.has_rejected(), self.deltas.rejected_values()), ([{}], True, []))
 
     def test_wildcardName(self) -> None:
-        """No resource has the name that stands for all."""
+        """Encoding a resource with the name C{*} raises L{BadSetting}."""
         self.assertRaises(BadSetting, encode_resource, ROUTE, {"name": "*"})

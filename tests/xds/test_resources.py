@@ -38,7 +38,10 @@ class ResourcesTests(SynchronousTestCase):
     """See L{txconsul.xds.kinds.sidecar.Sidecar}."""
 
     def test_bytes(self) -> None:
-        """A service with TCP: connections go to an instance whose certificate has the right identity."""
+        """
+        A TCP upstream gets a local listener, endpoints with their health, and a cluster that presents the proxy's
+        certificate and verifies the service's identity. There are no HTTP routes.
+        """
         there = generated(known(reach(compiled("db"), instance("10.0.0.1"), instance("10.0.0.2", "critical"))))
         self.assertEqual([*there[CLUSTER]], ["local_app", DB])
         context = there[CLUSTER][DB]["transport_socket"]["typed_config"]
@@ -87,7 +90,10 @@ class ResourcesTests(SynchronousTestCase):
         self.assertTrue(only["typed_config"]["normalize_path"])
 
     def test_grpc(self) -> None:
-        """Clients may use HTTP/1.1; limits are checked first."""
+        """
+        The public listener of a gRPC service checks the connection limit first, and has the filters for gRPC statistics
+        and HTTP/1.1 clients before those of the intentions. A gRPC upstream's listener has three HTTP filters.
+        """
         there = generated(known(reach(compiled("api", HTTP, setting=HERE._replace(protocol="grpc"))), config=GRPC))
         limit, served = there[LISTENER]["public_listener:0.0.0.0:20000"]["filter_chains"][0]["filters"]
         self.assertEqual(limit["typed_config"]["max_connections"], 5)
@@ -98,7 +104,10 @@ class ResourcesTests(SynchronousTestCase):
         self.assertEqual(len(out["typed_config"]["http_filters"]), 3)
 
     def test_routes(self) -> None:
-        """Requests are routed by path, the rest by weight; a failover has an aggregate cluster."""
+        """
+        A router's match, rewrite, timeout, retries and header changes become Envoy routes, followed by a route with the
+        splitter's weights. A service with a failover gets an aggregate cluster of its targets.
+        """
         chain = compiled(
             "api",
             HTTP,
@@ -146,7 +155,10 @@ class ResourcesTests(SynchronousTestCase):
         self.assertLessEqual({*both}, {*there[ENDPOINT]})
 
     def test_limits(self) -> None:
-        """The configured limits of an upstream, and a value that Envoy does not have."""
+        """
+        An upstream's limits and passive health check become its cluster's circuit breakers and outlier detection. An
+        invalid limit is ignored and reported, and the other limits stay.
+        """
         config = {
             "limits": {"max_connections": 5},
             "passive_health_check": {"MaxFailures": 3, "interval": "10s", "enforcing_consecutive_5xx": 0},
@@ -202,7 +214,10 @@ class ResourcesTests(SynchronousTestCase):
         self.assertEqual(found(clusters[DB.replace("dc1", "dc2")], "max_connections"), [])
 
     def test_samePort(self) -> None:
-        """Of two listeners at one address, the one for the mesh stays. At different addresses, both listen."""
+        """
+        If an upstream's listener has the same address and port as the public listener, only the public one stays. If
+        only the port is the same, both listen. Both cases are reported.
+        """
         for host, listeners, log in (("127.0.0.1", 1, "closed"), ("", 2, "problems")):
             result = configuration(known(reach(compiled("db"), local_bind_port=20000), address=host))
             self.assertEqual(len(result.resources[LISTENER]), listeners)
@@ -227,7 +242,10 @@ class ResourcesTests(SynchronousTestCase):
             self.assertIn(cluster, there[CLUSTER])
 
     def test_exposedAddress(self) -> None:
-        """Another port is tried at the service's address, and then at loopback."""
+        """
+        The cluster of an exposed path at another local port has the service's IP address first and then 127.0.0.1. If
+        the service has a host name or that loopback address, it has only 127.0.0.1.
+        """
         expose = ExposeConfig(paths=(ExposePath(path="/metrics", listener_port=21501, local_path_port=9102),))
         for host, first in (("10.0.0.7", ["10.0.0.7"]), ("127.0.0.1", []), ("web.example", [])):
             cluster = generated(known(expose=expose, local_service_address=host))[CLUSTER]["exposed_cluster_9102"]
@@ -240,7 +258,10 @@ class ResourcesTests(SynchronousTestCase):
         self.assertEqual(found(there[ENDPOINT], "health_status"), ["HEALTHY"])
 
     def test_zone(self) -> None:
-        """An address with a zone, which Envoy may reject, is sent only if no other instance can suffer."""
+        """
+        An instance whose IPv6 address has a zone is left out if the service has another instance, but is sent if it is
+        the only one.
+        """
         for hosts in (["fe80::1%eth9", "10.0.0.1"], ["fe80::1%eth9"]):
             there = generated(known(reach(compiled("db"), *map(instance, hosts))))
             self.assertEqual([one["address"] for one in found(there[ENDPOINT], "socket_address")], hosts[-1:])
@@ -278,7 +299,10 @@ class ResourcesTests(SynchronousTestCase):
         self.assertEqual(there[ENDPOINT], {})
 
     def test_mixedAddresses(self) -> None:
-        """An instance with a host name does not take the traffic of those with IP addresses."""
+        """
+        If a service has instances with an IP address and with a host name, the one with the IP address is always used.
+        The cluster resolves names by DNS only if the named instance is healthy.
+        """
         there = generated(known(reach(compiled("db"), instance("db.example", "critical"), instance("10.0.0.1"))))
         self.assertEqual(
             (there[CLUSTER][DB]["type"], found(there[ENDPOINT], "socket_address")[0]["address"]), ("EDS", "10.0.0.1")
@@ -288,7 +312,7 @@ class ResourcesTests(SynchronousTestCase):
         self.assertEqual((cluster["type"], hosts), ("STRICT_DNS", ["db.example", "10.0.0.1"]))
 
     def test_onlyPassing(self) -> None:
-        """Instances with a warning are marked as unhealthy."""
+        """An instance with a warning is marked as unhealthy only if its subset has C{OnlyPassing}."""
         resolver = {
             "Kind": "service-resolver",
             "Name": "db",
@@ -301,7 +325,10 @@ class ResourcesTests(SynchronousTestCase):
             self.assertEqual(found(there[ENDPOINT], "health_status"), ["HEALTHY", second])
 
     def test_smallSettings(self) -> None:
-        """Each reaches all resources that it is about."""
+        """
+        The settings for connection balancing, the size of request headers, the xDS fetch timeout and the validation of
+        clusters appear in all resources that they concern, and no problem is reported.
+        """
         config = {
             "protocol": "http",
             "balance_inbound_connections": "exact_balance",
@@ -324,7 +351,10 @@ class ResourcesTests(SynchronousTestCase):
         self.assertEqual([*generated(known(config=config))[LISTENER]], ["public_listener:10.0.0.5:8443"])
 
     def test_nowhereToListen(self) -> None:
-        """An invalid address is reported, and does not affect the other listeners."""
+        """
+        A listener with an invalid port, or with a host that is no IP address, stays closed, and each is reported with
+        its reason.
+        """
         reached = reach(compiled("db"), local_bind_address="localhost")
         result = configuration(known(reached, config={"bind_port": 70000}))
         self.assertEqual(result.resources[LISTENER], {})
@@ -438,7 +468,7 @@ class PeerTargetTests(SynchronousTestCase):
         self.assertEqual(found(there[CLUSTER], "exact"), ["db.default.two.external.far"])
 
     def test_notExported(self) -> None:
-        """While the peer does not export it, there is a cluster without instances."""
+        """A redirect to a service that the peer does not export gives a cluster without instances."""
         redirect = {"Kind": "service-resolver", "Name": "db", "Redirect": {"Peer": "two", "Service": "db"}}
         there = generated(known(reach(compiled("db", redirect))))
         self.assertNotIn("lb_endpoints", there[ENDPOINT]["db.default.two.external.far"]["endpoints"][0])

@@ -26,7 +26,10 @@ class TimeoutTests(SynchronousTestCase):
     """Those of C{Config}, and those of config entries."""
 
     def test_config(self) -> None:
-        """At sidecars of each protocol and at a gateway, each either applies or is named, and never both."""
+        """
+        Each timeout in a proxy's C{Config} either appears in Envoy's resources or is reported as having no effect, but
+        never both, for TCP and HTTP sidecars and for an ingress gateway.
+        """
         for name in TIMEOUTS:
             sidecars = [known(config={"protocol": protocol, name: 77_000}) for protocol in ("tcp", "http")]
             proxy = sidecars[0].proxy
@@ -49,14 +52,19 @@ class TimeoutTests(SynchronousTestCase):
             self.assertEqual(found(generated(snapshot)[LISTENER], "idle_timeout"), expected)
 
     def test_idleAtGateway(self) -> None:
-        """A gateway applies such a timeout too, and does not name it as unused."""
+        """
+        A mesh gateway applies a C{local_idle_timeout_ms} of two hours to its listener, and reports no unused setting.
+        """
         config = ConnectProxyConfig(config={"local_idle_timeout_ms": 7_200_000})
         gateway = MeshGateway(proxy=proxy_of(NodeService(kind="mesh-gateway", service="way", port=1, proxy=config)))
         self.assertEqual(found(generated(gateway)[LISTENER], "idle_timeout"), ["7200s"])
         self.assertFalse(configuration(gateway).missing)
 
     def test_hourAtGateway(self) -> None:
-        """An hour gives a gateway Envoy's default without a warning, which a shorter timeout gets."""
+        """
+        A mesh gateway sets no idle timeout if C{local_idle_timeout_ms} is one hour, Envoy's default, or less. Only the
+        shorter value is reported as having no effect.
+        """
         for milliseconds, is_named in ((3_600_000, False), (3_599_000, True)):
             config = ConnectProxyConfig(config={"local_idle_timeout_ms": milliseconds})
             gateway = MeshGateway(proxy=proxy_of(NodeService(kind="mesh-gateway", service="way", port=1, proxy=config)))
@@ -64,7 +72,10 @@ class TimeoutTests(SynchronousTestCase):
             self.assertEqual((timeouts, bool(configuration(gateway).missing)), ([], is_named))
 
     def test_resolvers(self) -> None:
-        """A route's own timeout comes first. Splits with requests share the longest."""
+        """
+        A route has its own C{RequestTimeout}, or else that of its destination's resolver. A splitter's route has the
+        longest timeout among the splits with a weight above 0, and this is reported.
+        """
         routes = [{"Destination": {"Service": "b", **own}} for own in ({"RequestTimeout": "1s"}, {})]
         splits = [{"Service": name, "Weight": weight} for name, weight in (("b", 50), ("c", 50), ("d", 0))]
         chain = compiled(
@@ -81,6 +92,6 @@ class TimeoutTests(SynchronousTestCase):
         )
 
     def test_tcp(self) -> None:
-        """A request timeout needs requests."""
+        """A resolver's C{RequestTimeout} for a TCP upstream is reported as having no effect."""
         [line] = configuration(known(reach(compiled("a", resolver("a", "1s"))))).missing
         self.assertEqual(line, "upstream a: RequestTimeout has no effect with the protocol tcp")

@@ -132,7 +132,10 @@ class UpstreamTests(SynchronousTestCase):
         self.assertEqual([*generated(transparent(mesh=MESH_ONLY))[LISTENER]], [PUBLIC])
 
     def test_dialed_directly(self) -> None:
-        """An instance asks for it, or the entries of its service do. Its identity is verified."""
+        """
+        Connections to an instance's own address pass through with mesh TLS if the instance or its service's defaults
+        set C{DialedDirectly}. The service's identity is verified, and terminating gateways are excluded.
+        """
         defaults = {"Kind": "service-defaults", "Name": "queue", "TransparentProxy": {"DialedDirectly": True}}
         snapshot = transparent(
             upstream("db", instance("10.0.0.1", proxy=DIRECT), instance("10.0.0.2")),
@@ -146,7 +149,11 @@ class UpstreamTests(SynchronousTestCase):
         self.assertEqual(found(cluster, "exact"), ["spiffe://t.consul/ns/default/dc/dc1/svc/db"])
 
     def test_one_owner(self) -> None:
-        """The servers' assignment wins; then the earlier tag; then the later instance."""
+        """
+        If several upstreams claim one address, an assignment by the servers wins over tagged addresses, and the older
+        tagged address over a newer one and over an instance's own. Of two directly dialed instances, the one modified
+        last wins.
+        """
         snapshot = transparent(
             upstream("a", tagged({"consul-virtual": "240.0.0.1", "virtual": "10.96.0.1"}, create_index=9)),
             upstream("b", tagged({"virtual": "10.96.0.1"}, create_index=5), assigned=("240.0.0.1",)),
@@ -189,7 +196,10 @@ class UpstreamTests(SynchronousTestCase):
     def test_never_rejected(
         self, services: list[tuple[str, str, str]], outside: list[tuple[int, str, list[str]]]
     ) -> None:
-        """Whatever is claimed, no match and no domain occurs twice."""
+        """
+        For any overlapping or invalid addresses of upstreams and destinations, no filter chain match and no route
+        domain occurs twice.
+        """
         snapshot = transparent(
             *[
                 upstream(f"s{at}", tagged({"virtual": tag}), instance(own, proxy=DIRECT), assigned=(assigned,))
@@ -210,7 +220,10 @@ class DestinationTests(SynchronousTestCase):
     """Hosts outside the mesh."""
 
     def test_tcp(self) -> None:
-        """By address or server name. Only the latter makes Envoy wait for the client, and only at its port."""
+        """
+        A transparent proxy matches a TCP destination by its port together with its IP address or TLS server name, and
+        sends it to the gateway with mesh TLS. TLS is inspected only at a port that has a server name.
+        """
         snapshot = transparent(
             destination("pay", 443, "192.0.2.7", "Pay.example", connect_timeout_ms=1000),
             destination("sql", 3306, "192.0.2.8"),
@@ -287,7 +300,10 @@ class PermissiveTests(SynchronousTestCase):
     """Connections without TLS."""
 
     def test_own_port(self) -> None:
-        """Only those to the service's own port."""
+        """
+        With permissive mutual TLS, the public listener accepts connections without TLS only if they are addressed to
+        the service's own port.
+        """
         listener = generated(known(mode="transparent", mutual_tls_mode="permissive"))[LISTENER][PUBLIC]
         mutual, plain = listener["filter_chains"]
         self.assertEqual(("transport_socket" in mutual, "transport_socket" in plain), (True, False))
@@ -295,7 +311,10 @@ class PermissiveTests(SynchronousTestCase):
         self.assertEqual(found(listener["listener_filters"], "name"), ["envoy.filters.listener.original_dst"])
 
     def test_without_effect(self) -> None:
-        """The listener stays strict, and the log says why."""
+        """
+        Permissive mutual TLS has no effect, and is reported, if the proxy is not transparent, or if the service has no
+        port or the proxy's own.
+        """
         for fields in (
             {},
             {"mode": "transparent", "local_service_port": 0},

@@ -111,7 +111,10 @@ class AnyValueTests(SynchronousTestCase):
 
     @given(POLICY, HASHES, ONE_ROUTE)
     def test_entries(self, policy: dict[str, Any], hashes: dict[str, Any], route: dict[str, Any]) -> None:
-        """Values in entries about a service."""
+        """
+        For any load balancer and route values that config entries accept, valid Envoy resources are generated,
+        including the service's routes.
+        """
         try:
             chain = compiled(
                 "a",
@@ -128,7 +131,10 @@ class AnyValueTests(SynchronousTestCase):
     def test_registration(
         self, upstream: dict[str, Any], proxy: dict[str, Any], host: str, port: int, path: str
     ) -> None:
-        """Values in a proxy's registration, and in the instances that it reaches."""
+        """
+        For any values in a proxy's registration and in its upstream's instances, Envoy's resources are generated
+        without an exception.
+        """
         paths = (ExposePath(path=path, listener_port=port, local_path_port=port, protocol="http"),)
         reached = reach(
             compiled("db"),
@@ -145,6 +151,9 @@ class AnyValueTests(SynchronousTestCase):
         st.dictionaries(st.sampled_from(HARMLESS), ANYTHING), st.dictionaries(st.sampled_from(OF_UPSTREAMS), ANYTHING)
     )
     def test_anySettings(self, proxy: dict[str, Any], upstream: dict[str, Any]) -> None:
-        """No value of a setting that does not restrict access costs a listener or a cluster."""
+        """
+        A sidecar keeps both its listeners and both its clusters for any value of the settings that do not restrict
+        access.
+        """
         resources = generated(known(reach(compiled("db"), config=upstream), config=proxy))
         self.assertEqual((len(resources[LISTENER]), len(resources[CLUSTER])), (2, 2))

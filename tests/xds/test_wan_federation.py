@@ -61,7 +61,10 @@ class RouteTests(SynchronousTestCase):
         self.assertEqual(found(there[CLUSTER], "transport_socket"), [])
 
     def test_otherDatacenters(self) -> None:
-        """Only gateways that expose their servers get this traffic, at their WAN addresses."""
+        """
+        Traffic for the servers of another datacenter goes only to those of its mesh gateways that are marked for WAN
+        federation, at their WAN addresses. A gateway's host name is resolved by DNS.
+        """
         wan = {"wan": ServiceAddress(address="192.0.2.2", port=443)}
         dc2 = [instance("10.2.0.1", meta=META, tagged_addresses=wan), instance("10.2.0.2")]
         there = resources(dc1=[instance("10.0.0.9", meta=META)], dc2=dc2, dc3=[instance("gateway.example", meta=META)])
@@ -72,7 +75,7 @@ class RouteTests(SynchronousTestCase):
         self.assertEqual(there[CLUSTER]["server.dc3.consul"]["type"], "LOGICAL_DNS")
 
     def test_invalidName(self) -> None:
-        """A node whose name Envoy would reject does not cost the listener."""
+        """A server whose node name Envoy would reject gets no filter chain, and the other server keeps its own."""
         there = resources(server("a*", "10.0.0.1"), server("one", "10.0.0.2"))
         self.assertEqual(list(routes(there)), ["one.server.dc1.consul"])
 
@@ -81,7 +84,10 @@ class AgentTests(MeshTestCase):
     """A gateway at a client agent."""
 
     def test_metadata(self) -> None:
-        """The servers are exposed only with the metadata, and in the configured domain."""
+        """
+        A mesh gateway gets clusters for the servers, named in the configured domain, only once it is registered with
+        the metadata C{consul-wan-federation}.
+        """
         self.start(domain="example.")
         self.gateway("mesh-gateway")
         envoy, _ = self.connect("mesh-gateway")

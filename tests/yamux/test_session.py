@@ -162,7 +162,7 @@ class FrameTests(SynchronousTestCase):
         self.assertEqual(server.drain(), recorded["yamux-goaway"])
 
     def test_aTurnIsOneSend(self) -> None:
-        """All data between two outputs is one piece."""
+        """Opening and writing to five streams before the output is taken gives a single L{SendBytes}."""
         client, _ = pair()
         for _ in range(5):
             client.session.write(client.session.open(0.0), b"x")
@@ -201,7 +201,10 @@ class WindowTests(SynchronousTestCase):
         self.assertIn(Flushed(stream), client.outputs)
 
     def test_endWaitsForWhatIsUnsent(self) -> None:
-        """FIN follows the last byte."""
+        """
+        If a stream is ended while data waits for the window, the other side sees the end only after all that data. Data
+        written after the end is dropped.
+        """
         client, server = pair(takes=False)
         stream = client.session.open(0.0)
         client.session.write(stream, b"x" * (INITIAL_WINDOW + 1))
@@ -246,7 +249,10 @@ class StreamTests(SynchronousTestCase):
     """Opening and ending streams."""
 
     def test_transitions(self) -> None:
-        """The table has all valid transitions; all others are ignored or protocol errors."""
+        """
+        C{TRANSITIONS} has entries only for the three states of a live stream. A reset is valid in each of them, and a
+        second FIN in the same direction is not.
+        """
         live = {StreamState.OPEN, StreamState.LOCAL_ENDED, StreamState.REMOTE_ENDED}
         self.assertEqual({state for state, _ in TRANSITIONS}, live)
         for state, event in itertools.product(live, (StreamEvent.SENT_RST, StreamEvent.GOT_RST)):
@@ -326,7 +332,10 @@ class StreamTests(SynchronousTestCase):
         self.assertEqual(server.feed(frame(WINDOW, SYN, 9999)), frame(WINDOW, ACK, 9999))
 
     def test_resetsGiveTheBacklogBack(self) -> None:
-        """A stream that is aborted before its acknowledgement does not count any more, on both sides."""
+        """
+        Streams that are reset before their acknowledgement do not use up the backlog: after three times C{BACKLOG} of
+        them, a new stream is still acknowledged.
+        """
         client, server = pair()
         for _ in range(3 * yamux_session.BACKLOG):
             client.session.reset(client.session.open(0.0), 0.0)
@@ -338,7 +347,10 @@ class StreamTests(SynchronousTestCase):
         self.assertIn(client.session.streams[1 + 6 * yamux_session.BACKLOG].acknowledged, (True,))
 
     def test_refusal(self) -> None:
-        """A refused stream is reset, and does not count."""
+        """
+        Each incoming stream that is refused gets a reset frame, and new ones are still reported after more than
+        C{BACKLOG} refusals.
+        """
         server = Side(False)
         for number in range(2 * yamux_session.BACKLOG):
             server.session.receive(frame(WINDOW, SYN, 1 + 2 * number), 0.0)
@@ -348,7 +360,10 @@ class StreamTests(SynchronousTestCase):
             self.assertEqual(server.session.take_output(), [SendBytes(frame(WINDOW, RST, opened.stream.id))])
 
     def test_protocolErrors(self) -> None:
-        """Each of these ends the session, and reports the protocol error to the other side."""
+        """
+        A frame with an unknown version or type, a repeated or invalid stream ID, or data or a FIN after a FIN ends the
+        session with a go away frame for a protocol error. Later frames get no answer.
+        """
         opened = frame(WINDOW, SYN, 1)
         ended = opened + frame(WINDOW, FIN, 1)
         for wrong in (
@@ -451,7 +466,7 @@ class SessionTests(SynchronousTestCase):
         self.assertEqual(server.feed(frame(WINDOW, SYN, 3)), frame(WINDOW, RST, 3))
 
     def test_goneAwayForAReason(self) -> None:
-        """A go away with an error ends everything."""
+        """A go away frame with an error code breaks the open streams and closes the session."""
         for code in (1, 2, 77):
             client, server = pair()
             stream = client.session.open(0.0)
@@ -462,7 +477,10 @@ class SessionTests(SynchronousTestCase):
             self.assertIs(stream.state, StreamState.RESET)
 
     def test_close(self) -> None:
-        """Closing sends a go away first, then aborts all streams."""
+        """
+        Closing a session breaks its streams, sends a go away frame and reports the end. A second close, or a lost
+        connection after that, gives no more output.
+        """
         client, server = pair()
         stream = client.session.open(0.0)
         exchange(client, server)
