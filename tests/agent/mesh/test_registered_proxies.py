@@ -96,7 +96,10 @@ class WithoutEnvoyTests(ProxiesTestCase):
 
     @slow
     def test_everyKind(self) -> None:
-        """Without servers, also after the agent's restart, an Envoy's first start brings what it would with them."""
+        """
+        For each kind of proxy, an Envoy that first connects while the server is down gets the same configuration as
+        with the server running, also after a restart of the client agent.
+        """
         self.start(acl=ACL)
         ids = self.register_all()
         self.stop_server()
@@ -139,7 +142,10 @@ class WithoutEnvoyTests(ProxiesTestCase):
         self.assertIn("10.1.0.1", str(envoy.has[ENDPOINT]))
 
     def test_oneToken(self) -> None:
-        """When Envoy comes with another token, the agent stops refreshing what it has read with the registration's."""
+        """
+        When Envoy connects with a token other than the registration's, the agent's cache grows by only one entry, not
+        by a second copy of all the proxy's data.
+        """
         self.start(acl=ACL)
         self.sidecar("db")
         self.cluster.advance(2)
@@ -148,7 +154,10 @@ class WithoutEnvoyTests(ProxiesTestCase):
         self.assertEqual(len(self.cluster["client1"].agent.cache), count + 1)  # the agent still merges the defaults
 
     def test_everyReadIsCached(self) -> None:
-        """No read of a proxy passes the agent cache, since only its responses are stored."""
+        """
+        Every read that proxies make goes through the agent cache with caching enabled, because only cached responses
+        are stored on disk.
+        """
         reads: set[tuple[str, bool]] = set()
         call = AgentCache.call
 
@@ -164,7 +173,10 @@ class WithoutEnvoyTests(ProxiesTestCase):
         self.assertGreaterEqual(len(reads), 17, reads)
 
     def test_changesWhileAway(self) -> None:
-        """Envoy gets a denial and a new target from while it was away, although the registration's token is gone."""
+        """
+        An Envoy that reconnects without servers gets the intention and the redirect that were added while it was away,
+        although the token that registered its proxy has been deleted.
+        """
         self.start(acl=ACL, default_intention_policy="allow")
         registering, envoys = self.token(), self.token()["SecretID"]
         sidecar = {"Proxy": {"Upstreams": [{"DestinationName": "db", "LocalBindPort": 9000}]}}
@@ -184,7 +196,10 @@ class WithoutEnvoyTests(ProxiesTestCase):
         self.assertIn("10.1.0.2", str(envoy.has[ENDPOINT]))
 
     def test_end(self) -> None:
-        """The queries end with the registration, and with the permission of the last token."""
+        """
+        The queries for a proxy without an Envoy stop when the proxy is deregistered, and also when its token is
+        deleted.
+        """
         running = self.count_queries()
         self.start(acl=ACL)
         self.sidecar("db")
@@ -203,7 +218,7 @@ class WithoutEnvoyTests(ProxiesTestCase):
         self.assertEqual(running, set())
 
     def test_withoutGRPC(self) -> None:
-        """An agent to which no Envoy can connect runs no query for one."""
+        """An agent without a gRPC port runs no queries for a registered sidecar."""
         running = self.count_queries()
         self.start(ports={"grpc": -1})
         self.sidecar("db")
@@ -211,7 +226,10 @@ class WithoutEnvoyTests(ProxiesTestCase):
         self.assertEqual(running, set())
 
     def test_builtinProxy(self) -> None:
-        """After a built-in proxy has named itself, all its requests get a response without servers."""
+        """
+        After a request for a certificate with C{proxy-id}, the cached reads that the built-in proxy needs are answered
+        even after a restart without servers.
+        """
         self.start(ports={"grpc": -1}, acl=ACL)
         self.register_all()
         self.ask("GET", "agent/connect/ca/leaf/web?proxy-id=web-sidecar-proxy")
@@ -251,7 +269,10 @@ class WithoutAuthorityTests(ProxiesTestCase):
         self.register_all()
 
     def test_running(self) -> None:
-        """Each running Envoy keeps its certificates and gets all else. New ones follow when they are signed."""
+        """
+        While the CA does not sign, each reconnected Envoy keeps its own certificates and still gets new listeners and
+        intentions. New certificates follow when signing resumes.
+        """
         secrets = {
             "web-sidecar-proxy": ["leaf"],
             "api-gateway": ["leaf"],
@@ -278,7 +299,10 @@ class WithoutAuthorityTests(ProxiesTestCase):
                 self.assertIn("PRIVATE KEY", str(envoy.has[SECRETS][name]))
 
     def test_new(self) -> None:
-        """An Envoy gets nothing that needs a certificate that it does not have: it would wait for that."""
+        """
+        While the CA does not sign, a new sidecar's Envoy gets nothing, and a new terminating gateway gets nothing that
+        refers to the missing certificate.
+        """
         self.assertEqual(self.connect()[0].received, [])
         self.assertNotIn("leaf:old", str(self.connect("terminating-gateway")[0].has))
 
@@ -296,7 +320,10 @@ class ReleaseTests(ProxiesTestCase):
         return set(self.cluster["client1"].cache_disk.contents)
 
     def test_otherProxy(self) -> None:
-        """What one proxy no longer needs stays stored for another one."""
+        """
+        A service's stored data survives when a gateway stops using that service, so a sidecar that still uses it gets
+        its instances after a restart without servers.
+        """
         self.sidecar("api")
         self.gateway("ingress-gateway")
         for listeners in ([{"Port": 81, "Services": [{"Name": "api"}]}], []):
@@ -309,7 +336,10 @@ class ReleaseTests(ProxiesTestCase):
         self.assertEqual(hosts(envoy), ["10.1.0.1"])
 
     def test_neededAgain(self) -> None:
-        """The responses and the certificate of a service that returns are stored again."""
+        """
+        Removing a service from a terminating gateway deletes some cache files, and adding it again brings the same
+        files back.
+        """
         self.gateway("terminating-gateway")
         found = []
         for services in ([{"Name": "old"}], [], [{"Name": "old"}]):
@@ -330,7 +360,10 @@ class ReleaseTests(ProxiesTestCase):
         self.assertEqual(self.files(), before)
 
     def test_lastingFailure(self) -> None:
-        """A query that always fails only delays the release."""
+        """
+        If one upstream's query always fails, a removed upstream's cache files are kept at first, and deleted at the
+        next change after C{INCOMPLETE_SECONDS}.
+        """
         self.patch(queries, "INCOMPLETE_SECONDS", 20)
         self.write("service-resolver", "far", Redirect={"Datacenter": "unknown"})
         self.sidecar("far", "api", "db")

@@ -50,7 +50,10 @@ class AtClientTests(MeshTestCase):
         }
 
     def test_split(self) -> None:
-        """Each part of a split has the gateway, and only those instances in the mesh that match its filter."""
+        """
+        Each subset in a traffic split has the terminating gateway as an endpoint, and only those mesh instances that
+        match the subset's filter.
+        """
         self.prepare()
         self.add("old", "10.7.0.3", Tags=["v1"], Connect={"Native": True})
         self.write("service-splitter", "old", Splits=[{"Weight": 50, "ServiceSubset": name} for name in SUBSETS])
@@ -65,7 +68,10 @@ class AtClientTests(MeshTestCase):
         self.ask("PUT", "catalog/register", {"Node": address, "Address": address, "Check": check})
 
     def test_inMesh(self) -> None:
-        """A subset whose instances all have sidecars does not have the gateway, which would bypass them."""
+        """
+        The terminating gateway is not an endpoint of a subset whose instances all have sidecars, for a mesh gateway and
+        for a sidecar.
+        """
         self.prepare()
         self.join_mesh(V2, Meta={"version": "v2"})
         self.gateway("mesh-gateway")
@@ -74,7 +80,10 @@ class AtClientTests(MeshTestCase):
         self.assertEqual(self.healthy(), {"v2.old": [V2]})
 
     def test_hiddenInstance(self) -> None:
-        """The gateway stays if the token may not see an instance, which may be outside the mesh."""
+        """
+        The terminating gateway stays an endpoint of a subset if ACLs hide an instance from the proxy's token, since
+        that instance may have no sidecar.
+        """
         self.prepare(acl=ACL)
         self.join_mesh(V2, Meta={"version": "v2"})
         self.add("old", "10.7.0.3", Meta={"version": "v2"})
@@ -85,7 +94,7 @@ class AtClientTests(MeshTestCase):
         self.assertEqual(self.healthy(token=token), {"v2.old": [V2, EXIT]})
 
     def test_failover(self) -> None:
-        """A subset that is the target of a failover has the gateway."""
+        """A subset that is the target of a failover has the terminating gateway as its healthy endpoint."""
         self.prepare()
         self.write("service-resolver", "new", Failover={"*": {"Service": "old", "ServiceSubset": "v1"}})
         self.sidecar("new")
@@ -100,7 +109,10 @@ class AtClientTests(MeshTestCase):
         self.assertEqual(self.healthy("terminating-gateway"), {"old": [V2], "v1.old": [V1], "v2.old": [V2]})
 
     def test_otherDatacenter(self) -> None:
-        """The mesh gateway on the way to a subset counts as healthy."""
+        """
+        For a subset behind another datacenter's terminating gateway, a sidecar has that datacenter's mesh gateway as a
+        healthy endpoint.
+        """
         self.prepare(("dc1", "dc2"), ports={"grpc": 8502}, primary_datacenter="dc1")
         self.add("mesh-gateway", "10.7.0.8", Kind="mesh-gateway")
         self.write("proxy-defaults", "global", MeshGateway={"Mode": "remote"})
@@ -109,7 +121,10 @@ class AtClientTests(MeshTestCase):
         self.assertEqual(self.healthy(), {"v2.old": ["10.7.0.8"]})
 
     def test_renewedConnections(self) -> None:
-        """HTTP connections to another datacenter are replaced if a mesh gateway has chosen their instance."""
+        """
+        HTTP connections to another datacenter have a maximum duration of 30 seconds through a mesh gateway, and none
+        without one.
+        """
         self.prepare(("dc1", "dc2"), ports={"grpc": 8502}, primary_datacenter="dc1")
         self.write("service-resolver", "far", Redirect={"Service": "old", "Datacenter": "dc2"})
         self.sidecar("far")
@@ -145,7 +160,10 @@ class AtServerTests(AtClientTests):
         return bool(self.cluster["dc2-server1"].ask("GET", "/v1/health/connect/old?peer=one&passing").json())
 
     def test_exported(self) -> None:
-        """A peer is told that the service is healthy while the gateway serves the subset, so that it can fail over."""
+        """
+        A cluster peer sees an exported service as healthy while the terminating gateway serves an instance of its
+        default subset, and as unhealthy while the only instance has a critical sidecar.
+        """
         self.export()
         seen = [self.is_healthy_at_peer()]
         self.join_mesh(V1, "critical", Tags=["v1"])
@@ -155,7 +173,10 @@ class AtServerTests(AtClientTests):
         self.assertEqual(seen, [True, False, True])
 
     def test_exportedWithoutWeight(self) -> None:
-        """An instance whose weight is 0 during a warning gets no traffic, so it does not count for a peer."""
+        """
+        A cluster peer sees an exported service as unhealthy if its only sidecar has a warning and a warning weight of
+        0.
+        """
         self.export()
         self.join_mesh(V1, "warning", Tags=["v1"], Weights={"Passing": 1, "Warning": 0})
         self.assertFalse(self.is_healthy_at_peer())
@@ -165,7 +186,10 @@ class ProtocolTests(MeshTestCase):
     """The protocol that a terminating gateway speaks while C{proxy-defaults} say HTTP."""
 
     def test_serviceDefaults(self) -> None:
-        """Only a protocol of its own, or a destination, makes a service differ, as for its callers."""
+        """
+        A terminating gateway uses HTTP from C{proxy-defaults} for a service, unless that service's C{service-defaults}
+        set another protocol or a destination.
+        """
         entries = {
             "absent": None,
             "silent": {"Meta": {"team": "finance"}},

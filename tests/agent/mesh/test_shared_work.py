@@ -52,7 +52,7 @@ class SharedWorkTests(MeshTestCase):
         self.assertIn("10.1.0.1", str(second.has[ENDPOINT]))
 
     def test_oneUpstream(self) -> None:
-        """A new instance makes the proxy look at its upstream again, and at no other."""
+        """A new instance of C{db} makes the proxy resolve only that upstream again, and not C{api}."""
         self.connect()
         resolved: list[str] = []
         resolve = upstreams.resolve_target
@@ -66,7 +66,10 @@ class SharedWorkTests(MeshTestCase):
         self.assertEqual({*resolved}, {"db"})
 
     def test_noCycles(self) -> None:
-        """All of a stream is freed, also if it has lived long enough to be frozen for the garbage collector."""
+        """
+        After Envoy disconnects and its service is deregistered, the objects of its stream are freed, even though
+        C{gc.freeze} has frozen them.
+        """
         made = [self.record(class_) for class_ in (XDSStream, Queries, SharedWatch, Output)]
         self.connect()
         self.add_instance("db")

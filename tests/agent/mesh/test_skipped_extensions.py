@@ -28,13 +28,13 @@ class SkippedExtensionTests(MeshTestCase):
         return [finding for finding in diagnosis["Findings"] if finding["Problem"] == "failing-requests"]
 
     def test_named(self):
-        """A skipped extension is named in a finding that is not critical."""
+        """The doctor reports a warning that names an Envoy extension which a proxy has skipped."""
         rules = 'operator = "read" node_prefix "" { policy = "read" } service_prefix "" { policy = "read" }'
         (finding,) = self.findings(INVALID, rules)
         self.assertEqual((finding["Severity"], "builtin/property-override" in finding["Cause"]), ("warning", True))
 
     def test_hidden(self):
-        """A token that may not read all services does not learn the proxy's name."""
+        """The finding about a skipped extension does not name the proxy if the caller's token may not read services."""
         (finding,) = self.findings(INVALID)
         self.assertNotIn("web-sidecar-proxy", str(finding))
 

@@ -62,7 +62,10 @@ class StreamTests(SynchronousTestCase):
         return maybeDeferred(finish, steps)
 
     def test_permissions(self):
-        """A proxy's stream needs C{service:write} for its registration. While it has none, any service is enough."""
+        """
+        An Envoy stream is refused unless its token may write the proxy's service. While the proxy is not registered,
+        write permission for any service is enough.
+        """
         for token, registration, is_refused in (
             (permitted("service:write:gateway"), GATEWAY, False),
             (permitted("service:write:other"), GATEWAY, True),
@@ -75,7 +78,10 @@ class StreamTests(SynchronousTestCase):
             self.context.sources.on_refused.assert_not_called()
 
     def test_changes(self):
-        """Other permissions and a deletion end it. An outage does not, and the same permissions cause no update."""
+        """
+        The periodic check of a stream's token refuses the stream if the token has lost its permissions or is denied. An
+        outage of the servers or unchanged permissions cause neither a refusal nor an update.
+        """
         allowed = permitted("service:write:gateway")
         for token, refusals, updates in (
             (allowed, 0, 1),
@@ -96,7 +102,10 @@ class StreamTests(SynchronousTestCase):
         self.assertEqual(self.refusals, [])
 
     def test_refusedByServer(self):
-        """A server's refusal reaches the disk first. Other errors do not, and a bug is only logged."""
+        """
+        A denial during an update refuses the stream and is passed to C{on_refused}. An invalid request only refuses the
+        stream, and an unexpected exception is only logged.
+        """
         for error, is_stored, is_refused in (
             (PermissionDenied(), True, True),
             (InvalidRequest(), False, True),
@@ -111,7 +120,10 @@ class WatchTests(SynchronousTestCase):
     """The value of a query that fails."""
 
     def test_failures(self):
-        """An outage keeps the value, and is reported once. A refusal and too old data discard it, also during one."""
+        """
+        A watch keeps its value during an outage and notifies its listener of the outage once. A later denial, or the
+        expiry of the stored data, clears the value and notifies again.
+        """
         for last in (PermissionDenied(), StoredDataDropped()):
             clock, seen = Clock(), []
             query = Mock(side_effect=[ReadResponse(1, "value"), NoLeader(), NoLeader(), last, Deferred()])
@@ -142,7 +154,7 @@ class QueryTests(SynchronousTestCase):
             self.assertEqual(mesh_gateway_peering._certificate(queries), expected)
 
     def test_required(self):
-        """A refused query has no result. It fails the proxy only if that cannot do without it."""
+        """A denied query returns C{None}, or raises L{PermissionDenied} if it is marked as required."""
         watches = Mock(subscribe=Mock(return_value=Mock(error=PermissionDenied(), value=None)))
         queries = Queries("proxy", "secret", watches, Mock())
         self.assertIsNone(queries.result("name", Mock()))
@@ -164,7 +176,10 @@ class QueryTests(SynchronousTestCase):
             self.assertEqual(self.disconnected(Mock(return_value=permitted(permission)))(), is_read)
 
     def test_unresolved(self):
-        """A token is tried again after an outage, but not after a refusal."""
+        """
+        If resolving the token of a proxy without an Envoy fails for lack of a leader, the next update reads the proxy's
+        data. After a denial, it does not.
+        """
         for error, is_read in ((NoLeader(), True), (PermissionDenied(), False)):
             known = Deferred()
             update = self.disconnected(Mock(side_effect=[TokenUnresolved(known), ALLOW_ALL]))
@@ -177,7 +192,9 @@ class RequestSizeTests(SynchronousTestCase):
     """The bytes that a stream may send."""
 
     def test_large(self):
-        """Only a token that may write a service, or an agent without ACLs, lifts the limit."""
+        """
+        An Envoy stream that sends 1 GiB is denied, unless its token may write some service or ACLs allow everything.
+        """
         for token, is_refused in (
             (ALLOW_ALL, False),
             (permitted("service:write:a"), False),

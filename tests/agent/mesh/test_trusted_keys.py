@@ -32,11 +32,14 @@ class TrustedKeysTests(SynchronousTestCase):
         self.assertFalse(self.covers(self.other, self.other_key))
 
     def test_earlierIntermediate(self):
-        """Each listed intermediate certificate counts, also beside an unreadable one."""
+        """
+        A leaf certificate is covered if its issuer is among the root's intermediate certificates, even if another entry
+        there is unreadable.
+        """
         self.assertTrue(self.covers(self.other, self.other_key, intermediates=("damaged", self.link)))
 
     def test_newerIntermediate(self):
-        """An issuer that is not listed yet counts if the certificate's chain leads to the root."""
+        """A leaf certificate whose issuer the root does not list is covered if its own chain leads to the root."""
         self.assertTrue(self.covers(self.other, self.other_key, chain=self.link))
 
     def test_noKeyIdentifier(self):
@@ -50,7 +53,7 @@ class TrustedKeysTests(SynchronousTestCase):
         self.assertTrue(TrustedKeys([]).covers(authority_key_id(read_certificate(self.link)), self.link))
 
     def test_damagedChain(self):
-        """With an unreadable chain, only the signer's key counts."""
+        """A certificate with an unreadable chain is covered only if the key that signed it is the trusted root's."""
         trusted = TrustedKeys([CARoot(root_cert=self.root.public_bytes(signing.Encoding.PEM).decode())])
         signers = signing_key_id(self.root), signing_key_id(self.other)
         self.assertEqual([trusted.covers(signer, "damaged") for signer in signers], [True, False])

@@ -23,7 +23,10 @@ class UpdateRateTests(SynchronousTestCase):
             self.rate.request(update)
 
     def test_rate(self) -> None:
-        """The updates of one second start together, and the others in order, at the rate."""
+        """
+        With a limit of ten per second, the first ten updates start together after C{GATHER_SECONDS}, and the next ten
+        in order during the following second.
+        """
         self.assertEqual(self.started, [])
         self.clock.advance(GATHER_SECONDS)
         self.assertEqual(self.started, [*range(10)])
@@ -31,20 +34,20 @@ class UpdateRateTests(SynchronousTestCase):
         self.assertEqual(self.started, [*range(20)])
 
     def test_refund(self) -> None:
-        """An update that has sent nothing makes room for the next one."""
+        """After the first ten updates have used up the rate, a C{refund} lets exactly one more start at once."""
         self.clock.advance(GATHER_SECONDS)
         self.rate.refund()
         self.clock.advance(0)
         self.assertEqual(len(self.started), 11)
 
     def test_noLimit(self) -> None:
-        """All start together."""
+        """With a rate of 0, which means no limit, all 30 updates start together."""
         self.rate.per_second = 0
         self.clock.advance(GATHER_SECONDS)
         self.assertEqual(len(self.started), 30)
 
     def test_withdraw(self) -> None:
-        """No timer is left without requests."""
+        """Withdrawing all requested updates leaves no delayed call."""
         for update in self.updates:
             self.rate.withdraw(update)
         self.assertEqual(self.clock.getDelayedCalls(), [])

@@ -79,7 +79,10 @@ class FileTests(Case):
         self.assertEqual(self.path.read_bytes(), b"event\n")
 
     def test_hangingDisk(self) -> None:
-        """While the disk hangs, one write waits, and only the latest events are kept."""
+        """
+        While the disk hangs, an audit sink starts no second write and drops the oldest events beyond
+        C{QUEUED_BYTES_MAX}. Afterwards the rest is written, and the number of lost events is logged.
+        """
         disk = HeldWorker()
         self.sinks = AuditSinks(self.clock, "LOCAL0", lambda name: disk)
         self.use(sink(str(self.path)))
@@ -114,7 +117,10 @@ class FileTests(Case):
         disks[0].release()
 
     def test_together(self) -> None:
-        """Events are written together after a moment, or when there are many. The directory is made."""
+        """
+        Audit events are written to each sink after C{FLUSH_SECONDS}, or at once when they exceed C{FLUSH_BYTES}. A
+        missing directory is created, and the file has the mode 0600.
+        """
         self.use(sink(str(self.path)), sink(f"{self.path}.2"))
         self.sinks.write(b"1\n")
         self.sinks.write(b"2\n")
@@ -129,7 +135,7 @@ class FileTests(Case):
         self.assertEqual(self.clock.getDelayedCalls(), [])
 
     def test_end(self) -> None:
-        """The last events are written when the sinks change. Without sinks, nothing happens."""
+        """Removing the audit sinks writes their pending events. Later events are not written and start no timer."""
         self.use(sink(str(self.path)))
         self.sinks.write(b"1\n")
         self.sinks.change(())
@@ -148,7 +154,10 @@ class FileTests(Case):
         self.assertEqual([one.read_text() for one in (*rotated, self.path)], ["2\n", "3\n", "4\n"])
 
     def test_fullDisk(self) -> None:
-        """The log says once that events cannot be written. They are kept, up to a limit, and written later."""
+        """
+        A full disk is logged once for each outage. Audit events are kept up to C{QUEUED_BYTES_MAX} and written
+        afterwards, with a warning that gives the number of lost events.
+        """
         self.use(sink(str(self.path)))
         with mock.patch.object(os, "write", side_effect=OSError(errno.ENOSPC, "No space left on device")):
             for number in range(3):

@@ -15,7 +15,10 @@ class IdentityTests(ConfigurationTestCase):
     """C{/v1/agent/self}."""
 
     def test_proxyPorts(self) -> None:
-        """Proxies get the ports of the xDS server. That for cluster peers is none without a certificate for proxies."""
+        """
+        The agent reports its TLS gRPC port for xDS only if C{tls.grpc} has a certificate. Otherwise it reports the
+        plain port, or no xDS port if that is disabled.
+        """
         for ports, wanted in (
             ({"grpc": 8502, "grpc_tls": -1}, 8502),
             ({"grpc": 8502, "grpc_tls": 8503}, 8502),
@@ -63,7 +66,10 @@ class IdentityTests(ConfigurationTestCase):
         self.assertEqual(list(shown), sorted(shown))
 
     def test_hidden(self) -> None:
-        """Only texts are hidden, since a number is no secret."""
+        """
+        L{without_secrets} replaces strings under keys such as C{Token} or C{ApiKey} with "hidden", also in a list.
+        Numbers and nested objects with harmless keys stay.
+        """
         self.assertEqual(
             without_secrets({"Tokens": 5, "ApiKey": "x", "Token": [{"a": "b"}, "c"]}),
             {"Tokens": 5, "ApiKey": "hidden", "Token": [{"a": "b"}, "hidden"]},

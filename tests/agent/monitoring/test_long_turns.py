@@ -108,7 +108,7 @@ class TurnTimerTests(SynchronousTestCase):
         self.assertEqual((enabled, gc.isenabled()), ([False], True))
 
     def test_short(self) -> None:
-        """Short turns do not add up, and the wait between them does not count."""
+        """Three turns of 0.2 seconds, with waits of a minute between them, are neither logged nor counted as long."""
         for _ in range(3):
             self.compute()
             self.compute()
@@ -122,14 +122,17 @@ class TurnTimerTests(SynchronousTestCase):
         self.assertEqual(self.wake_ups, 0)
 
     def test_busy(self) -> None:
-        """Many short turns seldom move the timer, and it does not expire."""
+        """During 2,000 very short turns, the sampling timer never expires and is restarted fewer than 100 times."""
         for _ in range(2000):
             self.end_turn(0.0001)
         self.assertEqual(self.wake_ups, 0)
         self.assertLess(self.starts, 100)
 
     def test_sampledAfterAnyWaits(self) -> None:
-        """A long turn has its stack, however busy or idle the reactor was before."""
+        """
+        The log line for a long turn names the blocking function, however short or long the reactor's waits were before
+        it.
+        """
         for waits in itertools.product((0.0, 0.001, 0.01, 0.05, 1.0), repeat=3):
             for seconds in waits:
                 self.end_turn(seconds)
@@ -138,13 +141,16 @@ class TurnTimerTests(SynchronousTestCase):
             self.assertIn("wait_for_disk", self.end_turn()[0], waits)
 
     def test_work(self) -> None:
-        """The turns report the CPU time."""
+        """The timer passes the current CPU time to its callback at each poll of the reactor."""
         self.compute()
         self.end_turn()
         self.assertEqual(self.reported, [5.0, 5.1])
 
     def test_suspended(self) -> None:
-        """A turn without a sample does not get those of an earlier turn."""
+        """
+        A long turn in which no stack was sampled is logged with C{running=unknown}, and not with the stack of an
+        earlier turn.
+        """
         self.compute()
         self.end_turn()
         self.now += 3.0
@@ -162,7 +168,10 @@ class ServiceTests(SynchronousTestCase):
     """The service replaces the reactor's poller while it runs."""
 
     def test_startAndStop(self) -> None:
-        """The reactor can use the timer like its own poller, and gets that back."""
+        """
+        While L{LongTurns} runs, the reactor's poller is a L{TurnTimer} that forwards calls to the original poller.
+        Stopping the service puts the original back.
+        """
         poller = SimpleNamespace(register=lambda number: number)
         reactor = SimpleNamespace(_poller=poller)
         service = LongTurns(reactor, Metrics(), print)
@@ -174,7 +183,10 @@ class ServiceTests(SynchronousTestCase):
         self.assertIs(reactor._poller, poller)
 
     def test_otherReactor(self) -> None:
-        """With a reactor without such a poller, a timer reports the CPU time."""
+        """
+        With a reactor that has no C{_poller}, L{LongTurns} reports the CPU time every C{REPORT_SECONDS} until it is
+        stopped.
+        """
         reactor, reported = Clock(), []
         service = LongTurns(reactor, Metrics(), reported.append)
         service.startService()

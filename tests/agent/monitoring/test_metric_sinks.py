@@ -41,7 +41,10 @@ class FormatTests(SynchronousTestCase):
         self.metrics.counter("idle")
 
     def test_statsd(self) -> None:
-        """Label values are parts of names; gauges have the host name; a gauge without a value is not sent."""
+        """
+        In statsd lines, label values are appended to the metric's name and gauges include the host name. A gauge
+        without a value and an unused counter are left out.
+        """
         self.assertEqual(
             list(statsd_lines(self.metrics.statsd_metrics())),
             [
@@ -52,7 +55,7 @@ class FormatTests(SynchronousTestCase):
         )
 
     def test_dogstatsd(self) -> None:
-        """Labels are tags, after the configured ones."""
+        """In DogStatsD lines, a metric's labels become tags after the configured tags."""
         self.assertEqual(
             list(dogstatsd_lines(self.metrics.statsd_metrics(), ("team:a", "b"))),
             [
@@ -63,12 +66,15 @@ class FormatTests(SynchronousTestCase):
         )
 
     def test_filtered(self) -> None:
-        """C{prefix_filter} is for sinks too."""
+        """Metrics that C{prefix_filter} does not allow are left out of the statsd lines."""
         self.metrics.rules = PrefixRules(["consul.client"], [], False)
         self.assertEqual(list(statsd_lines(self.metrics.statsd_metrics())), [b"consul.client.api.x.srv:1.000000|c\n"])
 
     def test_manyValues(self) -> None:
-        """Of many values, the newest are sent with their share."""
+        """
+        Of a sample's 512 values, only the newest 128 are sent, with the sample rate 0.25. A single value in the next
+        interval is sent without a rate.
+        """
         sample = Metrics(keep_values=True)
         taken = sample.sample("took")
         for value in range(512):
@@ -81,7 +87,10 @@ class FormatTests(SynchronousTestCase):
         self.assertEqual(list(statsd_lines(sample.statsd_metrics())), [b"consul.took:7.000000|ms\n"])
 
     def test_wholeCounts(self) -> None:
-        """The values of a sample add up to its count, whether a receiver rounds C{1/rate} down or to the nearest."""
+        """
+        The sample rates in the lines let a receiver compute the exact number of values, whether it rounds C{1/rate}
+        down or to the nearest integer.
+        """
         for count in (128, 129, 250, 255, 256, 257, 128 * 6, 128 * 93, 12_345, 128 * 100_000, 987_654_321):
             reported = [Reported("ms", "took", "took", (), [1.0] * 128, 128 / count)]
             for lines in (statsd_lines(reported), dogstatsd_lines(reported, ["a:b"])):
@@ -90,7 +99,10 @@ class FormatTests(SynchronousTestCase):
                     self.assertEqual(sum(rounded(1 / rate) for rate in rates), count)
 
     def test_clientsText(self) -> None:
-        """Text of clients cannot add lines, values or tags."""
+        """
+        Spaces, separators and newlines in a label's value become underscores, so that a client's text cannot add lines,
+        values or tags.
+        """
         metrics = Metrics()
         metrics.counters("query", "service").add("a b:1|c\nx,y")
         self.assertEqual(list(statsd_lines(metrics.statsd_metrics())), [b"consul.query.a_b_1_c_x_y:1.000000|c\n"])
@@ -105,7 +117,7 @@ class FormatTests(SynchronousTestCase):
         self.assertEqual(list(statsd_lines(metrics.statsd_metrics())), [b"consul.query.a_:1.000000|c\n"])
 
     def test_packets(self) -> None:
-        """Datagrams have whole lines and fit into a frame."""
+        """L{packets} groups all lines, whole and in order, into datagrams of at most C{DATAGRAM_BYTES}."""
         lines = [b"%d:1|c\n" % number for number in range(1000)]
         found = list(packets(lines))
         self.assertEqual(b"".join(found), b"".join(lines))
@@ -141,7 +153,10 @@ class SinkTests(SynchronousTestCase):
         self.addCleanup(self.cluster.stop)
 
     def test_sent(self) -> None:
-        """Each gets the same events once; those before it ran are lost."""
+        """
+        statsd, DogStatsD and statsite each get the count of three catalog queries exactly once, although they start
+        after the agent.
+        """
         self.cluster.advance(25)
         statsd, dogstatsd, statsite = _Datagrams(), _Datagrams(), Factory.forProtocol(_Lines)
         statsite.got = b""
@@ -197,7 +212,10 @@ class AddressTests(SynchronousTestCase):
         return sink
 
     def test_forms(self) -> None:
-        """The host or the port may be missing."""
+        """
+        L{host_and_port} defaults to the host 127.0.0.1 and the port 8125, and accepts IPv6 addresses. A Unix socket or
+        an invalid port raises L{ValueError}.
+        """
         for address, parsed in {
             ":9125": ("127.0.0.1", 9125),
             "stats:": ("stats", 8125),
@@ -220,7 +238,10 @@ class AddressTests(SynchronousTestCase):
         self.assertEqual(sorted(receiver.got.splitlines(keepends=True)), sorted(self.lines))
 
     def test_unix(self) -> None:
-        """The socket may appear after the start. It gets every line, although it is read only afterwards."""
+        """
+        A DogStatsD Unix socket that appears after the sink has started gets all lines of the next interval, even if it
+        reads them only later.
+        """
         directory = tempfile.TemporaryDirectory()
         self.addCleanup(directory.cleanup)
         sink = self.sink(f"unix://{directory.name}/socket")
@@ -251,7 +272,10 @@ class StartTests(SynchronousTestCase):
         return cluster
 
     def test_refused(self) -> None:
-        """Without it, the agent ends if a server for metrics cannot be reached, and says which."""
+        """
+        With C{retry_failed_connection} off, the agent stops if a metrics server cannot be reached, and the error names
+        the sink and its address.
+        """
         for key, address, kind in (
             ("statsite_address", "test:9127", "statsite"),
             ("statsd_address", "nosuch", "statsd"),
@@ -268,7 +292,7 @@ class StartTests(SynchronousTestCase):
         self.assertTrue(cluster["server1"].leads)
 
     def test_retried(self) -> None:
-        """By default, the agent starts anyway."""
+        """With C{retry_failed_connection} on, the agent starts although its statsite server cannot be reached."""
         cluster = self.begin(statsite_address="test:9127", retry_failed_connection=True)
         self.assertTrue(cluster["server1"].leads)
 

@@ -48,7 +48,10 @@ class ChangedTests(SynchronousTestCase):
     """The tests of all metrics together."""
 
     def test_all(self) -> None:
-        """Each row of the table of metrics is declared by a test, and each declaration is a row."""
+        """
+        Every metric in C{METRICS} is claimed by a test, through C{@changes} or C{ELSEWHERE}, and C{@changes} names no
+        unknown metric.
+        """
         for test in (*DECLARING, *ELSEWHERE.values()):
             self.assertTrue(namedAny(test), test)
         elsewhere = {name for name in METRICS if any(fnmatchcase(name, pattern) for pattern in ELSEWHERE)}

@@ -34,14 +34,17 @@ class SingleServerTests(MetricsTestCase):
         "raft.last_index raft.leader.dispatchLog kvs.apply fsm.kvs state.kv_entries api.http client.rpc",
     )
     def test_apply(self) -> None:
-        """Every command counts."""
+        """
+        A key/value write raises C{raft.fsm.apply} and C{raft.fsm.enqueue}, and is counted as one dispatched and
+        committed log entry.
+        """
         self.raises("raft.fsm.apply", lambda: self.ask("PUT", "kv/a", b"1"))
         self.assertEqual((self.value("raft.commitNumLogs"), self.value("raft.leader.dispatchNumLogs")), (1, 1))
         self.raises("raft.fsm.enqueue", lambda: self.ask("PUT", "kv/a", b"2"))
 
     @changes("raft.leader.oldestLogAge")
     def test_logAge(self) -> None:
-        """The oldest log entry grows older."""
+        """C{raft.leader.oldestLogAge} grows by 5,000 milliseconds in five seconds."""
         before = self.value("raft.leader.oldestLogAge")
         self.assertLess(before, 10_000)
         self.cluster.advance(5)
@@ -49,7 +52,7 @@ class SingleServerTests(MetricsTestCase):
 
     @changes("leader.reconcile leader.reconcileMember")
     def test_reconciled(self) -> None:
-        """The leader compares all members every minute."""
+        """C{leader.reconcile} and C{leader.reconcileMember} each grow within 61 seconds."""
         self.assertGreaterEqual(self.value("leader.reconcile"), 1)
         self.raises("leader.reconcile", lambda: self.cluster.advance(61))
         self.raises("leader.reconcileMember", lambda: self.cluster.advance(61))
@@ -62,7 +65,10 @@ class SingleServerTests(MetricsTestCase):
 
     @changes("rpc.consistentRead raft.verify_leader rpc.query")
     def test_consistentReads(self) -> None:
-        """Only consistent reads are verified."""
+        """
+        A consistent read raises C{rpc.consistentRead} and C{raft.verify_leader}. An ordinary read does not raise
+        C{raft.verify_leader}.
+        """
         self.raises("rpc.consistentRead", lambda: self.ask("GET", "kv/?keys&consistent", agent="server1"))
         self.raises("raft.verify_leader", lambda: self.ask("GET", "kv/?keys&consistent"))
         before = self.value("raft.verify_leader")
@@ -71,21 +77,21 @@ class SingleServerTests(MetricsTestCase):
 
     @changes("raft.fsm.snapshot raft.snapshot.create raft.snapshot.persist raft.snapshot.takeSnapshot fsm.persist")
     def test_snapshots(self) -> None:
-        """A saved snapshot has all steps."""
+        """Saving a snapshot is counted once in the Raft metric for each of its four steps."""
         self.ask("GET", "snapshot")
         for name in ("fsm.snapshot", "snapshot.create", "snapshot.persist", "snapshot.takeSnapshot"):
             self.assertEqual(self.value(f"raft.{name}"), 1, name)
 
     @changes("raft.fsm.restore raft.restore raft.restoreUserSnapshot")
     def test_restore(self) -> None:
-        """A user's snapshot is restored."""
+        """Restoring a snapshot is counted in C{raft.fsm.restore}, C{raft.restore} and C{raft.restoreUserSnapshot}."""
         archive = self.ask("GET", "snapshot").body
         self.raises("raft.fsm.restore", lambda: self.ask("PUT", "snapshot", archive))
         self.assertEqual((self.value("raft.restore"), self.value("raft.restoreUserSnapshot")), (1, 1))
 
     @changes("session.apply fsm.session session_ttl.active session_ttl.invalidate")
     def test_sessions(self) -> None:
-        """A session that is not renewed is destroyed."""
+        """A session with a TTL is counted in C{session_ttl.active}, and its expiry raises C{session_ttl.invalidate}."""
         self.ask("PUT", "session/create", {"TTL": "10s"})
         self.assertEqual(self.value("session_ttl.active"), 1)
         self.raises("session_ttl.invalidate", lambda: self.cluster.advance(30))
@@ -95,7 +101,7 @@ class SingleServerTests(MetricsTestCase):
         "state.service_instances state.services fsm.register",
     )
     def test_state(self) -> None:
-        """Objects are counted by kind."""
+        """The C{state.*} gauges count new config entries and mesh instances by kind, and new peerings."""
         dc = {"datacenter": "dc1"}
         self.assertEqual(self.value("state.config_entries", **dc, kind="service-defaults"), 0)
         self.ask("PUT", "config", {"Kind": "service-defaults", "Name": "web", "Protocol": "http"})
@@ -111,7 +117,7 @@ class SingleServerTests(MetricsTestCase):
         self.assertEqual(self.value("state.peerings", **dc), 1)
 
     def test_stateInConstantTime(self) -> None:
-        """Counting takes no longer with more services."""
+        """Reading the metrics executes fewer than 100 additional lines of code with 100 services than with one."""
         self.readings()
         counters = LineCounter(), LineCounter()
         for count, counter in zip((1, 100), counters, strict=True):
@@ -124,7 +130,10 @@ class SingleServerTests(MetricsTestCase):
 
     @changes("mesh.active-root-ca.expiry mesh.active-signing-ca.expiry")
     def test_authority(self) -> None:
-        """The root certificate is valid for ten years, and time passes."""
+        """
+        The expiry gauges of the mesh's root and signing certificates start at about ten years and count down in
+        seconds.
+        """
         for name in ("mesh.active-root-ca.expiry", "mesh.active-signing-ca.expiry"):
             before = self.value(name)
             self.assertLess(abs(before / 86400 - 3650), 2)
@@ -132,14 +141,20 @@ class SingleServerTests(MetricsTestCase):
             self.assertLess(abs(self.value(name) - (before - 100)), 1)
 
     def test_rotatedAuthority(self) -> None:
-        """A new root signs by itself. Its cross-signed certificate, which ends after a week, does not count."""
+        """
+        After a rotation of the CA, the signing certificate's expiry gauge shows the new root's ten years, not the week
+        of its cross-signed certificate.
+        """
         config = {"PrivateKeyType": "ec", "PrivateKeyBits": 384}
         self.ask("PUT", "connect/ca/configuration", {"Provider": "consul", "Config": config})
         self.assertLess(abs(self.value("mesh.active-signing-ca.expiry") / 86400 - 3650), 2)
 
     @changes("fsm.ca.leaf fsm.intention intention.apply")
     def test_operations(self) -> None:
-        """Intentions and certificates are applied by operation."""
+        """
+        C{fsm.ca}, C{fsm.intention} and C{fsm.ca.leaf} count the CA's setup, a new intention and a new certificate, each
+        with its C{op} label.
+        """
         self.assertEqual(self.value("fsm.ca", op="set-roots-config"), 1)
         self.assertEqual(self.value("fsm.intention"), 0)
         self.ask("PUT", "connect/intentions/exact?source=a&destination=b", {"Action": "deny"})
@@ -148,7 +163,10 @@ class SingleServerTests(MetricsTestCase):
         self.assertEqual(self.value("fsm.ca.leaf", op="increment-index"), 1)
 
     def test_idleSeries(self) -> None:
-        """After long silence, the series of a service and of a user event are gone. That without labels stays."""
+        """
+        The Prometheus series that name a queried service or a user event disappear after five idle minutes, and
+        C{catalog.service.query} then reads 0.
+        """
         self.ask("GET", "catalog/service/oneoff")
         self.ask("PUT", "event/fire/oneoff")
         for seconds, lines in ((1, 3), (300, 0)):
@@ -167,7 +185,10 @@ class EnvoyTests(MetricsTestCase):
         "grpc.server.stream.count grpc.server.streams",
     )
     def test_streams(self) -> None:
-        """An Envoy connects, gets its configuration, and disconnects."""
+        """
+        The xDS and gRPC gauges show one connection and stream while an Envoy is connected, and 0 after it disconnects.
+        The matching counters count it once.
+        """
         self.begin(1, ports={"grpc": 8502, "serf_wan": -1})
         self.ask("PUT", "agent/service/register", {"Name": "web", "Port": 80, "Connect": {"SidecarService": {}}})
         external = {"server_type": "external"}
@@ -207,7 +228,10 @@ class AccessTests(MetricsTestCase):
 
     @changes("acl.token.upsert acl.apply fsm.acl.token acl.ResolveToken acl.token.cache_miss acl.token.cache_hit")
     def test_tokens(self) -> None:
-        """A server finds the rights of a new token; a client asks for them once."""
+        """
+        Creating and using a token raises the server's ACL metrics. Three requests with it at a client agent count as
+        one cache miss and at least two hits.
+        """
         made = self.ask("PUT", "acl/token", {"Description": "x"}, headers=self.header).json()
         self.assertEqual(self.value("acl.token.upsert"), 1)
         self.assertGreaterEqual(self.value("acl.apply"), 1)
@@ -224,7 +248,10 @@ class AccessTests(MetricsTestCase):
 
     @changes("acl.blocked.*")
     def test_blocked(self) -> None:
-        """A service is not registered in the catalog if its token has lost the right to do that."""
+        """
+        C{acl.blocked.service.registration} grows when the agent cannot restore a service in the catalog because its
+        token has lost its permissions.
+        """
         rules = {"ServiceIdentities": [{"ServiceName": "web"}]}
         made = self.ask("PUT", "acl/token", rules, headers=self.header).json()
         token = {"X-Consul-Token": made["SecretID"]}
@@ -259,7 +286,10 @@ class ClusterTests(MetricsTestCase):
         self.assertEqual(self.value("raft.peers", self.follower), 3)
 
     def test_slowFollower(self) -> None:
-        """The pause between heartbeats does not count, but the wait for a follower does."""
+        """
+        The leader's C{follower_delays} stay below 50 ms between ordinary heartbeats, exceed 1.5 seconds while a
+        follower is paused, and then fall again.
+        """
         consensus = self.cluster[self.leader].agent.server.consensus
 
         def longest(seconds: int) -> float:
@@ -277,7 +307,10 @@ class ClusterTests(MetricsTestCase):
 
     @changes("raft.rpc.appendEntries raft.rpc.appendEntries.processLogs raft.rpc.appendEntries.storeLogs")
     def test_requests(self) -> None:
-        """Followers measure the leader's requests."""
+        """
+        A write raises a follower's C{raft.rpc.appendEntries} metrics, and the first election was counted in
+        C{raft.rpc.requestVote}.
+        """
         before = self.value("raft.rpc.appendEntries", self.follower)
         self.ask("PUT", "kv/a", b"1", self.leader)
         self.assertGreater(self.value("raft.rpc.appendEntries", self.follower), before)
@@ -293,7 +326,10 @@ class ClusterTests(MetricsTestCase):
         "raft.rpc.processHeartbeat",
     )
     def test_replication(self) -> None:
-        """The leader measures each follower's responses."""
+        """
+        The leader counts the log entries and heartbeats that it sends to a follower under that follower's ID, and the
+        follower counts the heartbeats that it processes. A follower reports no C{oldestLogAge}.
+        """
         follower = self.cluster[self.follower].agent
         assert follower is not None
         peer = {"peer_id": follower.delegate.server.consensus.id}
@@ -312,7 +348,10 @@ class ClusterTests(MetricsTestCase):
 
     @changes("raft.transition.heartbeat_timeout raft.state.candidate raft.state.leader server.isLeader")
     def test_newLeader(self) -> None:
-        """Without its leader, a follower starts an election. Only the leader knows autopilot's health."""
+        """
+        When the leader dies, C{raft.transition.heartbeat_timeout} grows at the followers. A follower has no value for
+        C{autopilot.healthy}.
+        """
         self.assertTrue(isnan(self.value("autopilot.healthy", self.follower)))
         others = [f"server{number}" for number in (1, 2, 3) if f"server{number}" != self.leader]
         before = sum(self.value("raft.transition.heartbeat_timeout", name) for name in others)

@@ -37,7 +37,7 @@ class StartTests(MetricsTestCase):
         "raft.commitNumLogs raft.leader.dispatchNumLogs",
     )
     def test_started(self) -> None:
-        """A single server becomes the leader of its own group, and sets up the state."""
+        """Starting a single server, which becomes the leader, changes each metric that C{@changes} lists."""
         self.begin(1)
 
 
@@ -62,7 +62,9 @@ class RequestTests(MetricsTestCase):
         "client.api.catalog_services client.api.error.catalog_service_nodes client.rpc.error.*",
     )
     def test_catalog(self) -> None:
-        """Requests to the catalog are counted by their kind."""
+        """
+        Requests to the catalog's routes, including one that fails, change each request counter that C{@changes} lists.
+        """
         self.ask("PUT", "catalog/register", {"Node": "other", "Address": "10.0.0.9"})
         self.ask("PUT", "catalog/deregister", {"Node": "other"})
         for path in ("connect/web", "datacenters", "gateway-services/web", "node-services/server1", "node/server1"):
@@ -79,14 +81,20 @@ class RequestTests(MetricsTestCase):
         "health.ingress.query health.ingress.not-found",
     )
     def test_services(self) -> None:
-        """Queries are counted by service."""
+        """
+        Catalog and health queries for a service, for a tag and for an unknown service change each metric that
+        C{@changes} lists.
+        """
         for name in ("web", "web?tag=a", "nosuch"):
             for kind in ("catalog/service", "catalog/connect", "health/service", "health/connect", "health/ingress"):
                 self.ask("GET", f"{kind}/{name}")
 
     @changes("txn.apply txn.read fsm.txn session.renew prepared-query.apply fsm.prepared-query fsm.autopilot")
     def test_operations(self) -> None:
-        """Transactions, sessions, prepared queries and autopilot."""
+        """
+        Transactions, a session renewal, a prepared query and an autopilot setting change the metrics that C{@changes}
+        lists. A transaction that only reads counts in C{txn.read}, and not in C{txn.apply}.
+        """
         self.ask("PUT", "txn", [{"KV": {"Verb": "set", "Key": "a", "Value": "YQ=="}}])
         reads = self.value("txn.read")
         self.ask("PUT", "txn", [{"KV": {"Verb": "get", "Key": "a"}}])
@@ -99,14 +107,19 @@ class RequestTests(MetricsTestCase):
     @slow
     @changes("leader.reapTombstones fsm.tombstone")
     def test_tombstones(self) -> None:
-        """The memory of a deleted key ends after a quarter of an hour."""
+        """
+        The metrics for removing tombstones, the records of deleted keys, change within 1,000 seconds after a key is
+        deleted.
+        """
         self.ask("PUT", "kv/a", b"1")
         self.ask("DELETE", "kv/a")
         self.cluster.advance(1000)
 
     @changes("rpc.queries_blocking")
     def test_blocking(self) -> None:
-        """A query waits."""
+        """
+        C{rpc.queries_blocking} is one higher while a blocking query waits, and returns to its former value afterwards.
+        """
         before = self.value("rpc.queries_blocking")
         waiting = self.cluster["server1"].request("GET", "/v1/kv/a?index=999999&wait=60s")
         self.cluster.advance(1)
@@ -116,7 +129,7 @@ class RequestTests(MetricsTestCase):
 
     @changes("requests.failed")
     def test_failed_requests(self) -> None:
-        """A request for an unknown datacenter counts, and a malformed one does not."""
+        """C{requests.failed} counts a request for an unknown datacenter, but not a malformed request."""
         before = self.value("requests.failed")
         for path in ("kv/a?dc=nowhere", "kv/a?wait=soon"):
             self.cluster["server1"].ask("GET", f"/v1/{path}")
@@ -124,14 +137,17 @@ class RequestTests(MetricsTestCase):
 
     @changes("requests.overload")
     def test_overload(self) -> None:
-        """A busy leader with too many pending writes refuses another."""
+        """A busy leader with too many pending writes refuses another with 503, which changes C{requests.overload}."""
         self.patch(self.cluster["server1"].agent.server.context.load, "is_busy", lambda datacenter: True)
         self.cluster["server1"].agent.server.door._writes.pending_bytes += 1 << 30
         self.assertEqual(self.cluster["server1"].ask("PUT", "/v1/kv/a").status, 503)
 
     @changes("rpc.request rpc.request_error rpc.accept_conn")
     def test_rpc(self) -> None:
-        """A client agent asks the server; another program sends nonsense."""
+        """
+        A new client agent's requests change the server's RPC metrics, and invalid bytes on the server port count once
+        in C{rpc.request_error}.
+        """
         self.cluster.add(server=False).start()
         self.cluster.advance(2)
         self.ask("GET", "catalog/nodes", agent="client2")
@@ -147,7 +163,10 @@ class RequestTests(MetricsTestCase):
         "cache.prepared-query.* cache.fetch_success",
     )
     def test_cache(self) -> None:
-        """A client agent keeps answers."""
+        """
+        Cached reads of the catalog, health, prepared queries and the mesh at a client agent change the cache metrics
+        that C{@changes} lists.
+        """
         self.ask("POST", "query", {"Name": "q", "Service": {"Service": "web"}})
         for path in ("datacenters", "services", "service/web", "node-services/server1"):
             self.ask("GET", f"catalog/{path}?cached", agent="client1")
@@ -159,14 +178,20 @@ class RequestTests(MetricsTestCase):
 
     @changes("cache.bytes cache.evictions cache.hits cache.max_bytes")
     def test_cacheBudget(self) -> None:
-        """Caches are used, and then get a lower limit."""
+        """
+        A repeated cached read, followed by a lower size limit, changes the cache's metrics for hits, size, limit and
+        evictions.
+        """
         for _ in range(2):
             self.ask("GET", "catalog/services?cached", agent="client1")
         self.cluster["client1"].agent.budget.change(1000)
 
     @changes("cache.stored.age cache.stored.bytes cache.stored.in_use cache.stored.items cache.stored.written_bytes")
     def test_storedData(self) -> None:
-        """A client agent stores the roots, and uses them after a restart without servers."""
+        """
+        The C{cache.stored.*} metrics change when a client agent stores the CA's roots and uses them after a restart
+        without servers.
+        """
         client = self.cluster["client1"]
         client.kill()
         client.cache_disk = CacheDisk()
@@ -184,7 +209,7 @@ class RequestTests(MetricsTestCase):
         "cache.peered-upstreams.* cache.service-gateways.*",
     )
     def test_cacheOfTransparentProxies(self) -> None:
-        """A client agent caches the queries of transparent proxies, which have no routes."""
+        """Each cached query that a transparent proxy makes changes its own cache metrics at a client agent."""
         common: dict[str, Any] = {"datacenter": "dc1", "options": QueryOptions(use_cache=True)}
         for method, request in (
             ("IntentionUpstreams", IntentionUpstreamsRequest(service_name="web", **common)),
@@ -203,7 +228,10 @@ class RequestTests(MetricsTestCase):
         "cache.peer-trust-bundle.* cache.trust-bundles.* cache.peers.* cache.service-dump.* cache.virtual-ip.*",
     )
     def test_cacheOfProxies(self) -> None:
-        """A client agent caches the other queries of proxies and gateways."""
+        """
+        Cached queries for config entries, gateways, peers and virtual IPs each change their own cache metrics at a
+        client agent.
+        """
         for method, fields in (
             ("ConfigEntry.Get", {"kind": "mesh", "name": "mesh"}),
             ("ConfigEntry.List", {"kind": "mesh"}),
@@ -222,7 +250,9 @@ class RequestTests(MetricsTestCase):
 
     @changes("dns.query dns.domain_query dns.ptr_query cache.node-services.*")
     def test_dns(self) -> None:
-        """A name and an address are looked up."""
+        """
+        A DNS query for a node's name and a reverse query for an address change the DNS metrics that C{@changes} lists.
+        """
         asking = DatagramProtocol()
         self.successResultOf(self.cluster.client.datagrams("udp:0:interface=0.0.0.0", asking))
         for labels, kind in (("server1.node.consul", 1), ("1.0.0.10.in-addr.arpa", 12)):
@@ -237,7 +267,10 @@ class CallTests(MetricsTestCase):
 
     @changes("rpc.server.call")
     def test_called(self) -> None:
-        """Each method is measured apart, and so are errors."""
+        """
+        When C{prefix_filter} enables it, C{rpc.server.call} has a separate series for each RPC method, and for calls
+        that failed.
+        """
         telemetry = {"prometheus_retention_time": "1m", "prefix_filter": ["+consul.rpc.server.call"]}
         self.begin(1, telemetry=telemetry)
         read = {"request_type": "read", "rpc_type": "net/rpc", "leader": "true"}
@@ -251,7 +284,7 @@ class CallTests(MetricsTestCase):
         self.assertEqual(self.value("rpc.server.call", method="KVS.Apply", errored="true", **write), 1)
 
     def test_notWanted(self) -> None:
-        """By default, they are not measured."""
+        """By default, the agent has no C{rpc.server.call} metric, even after a request."""
         self.begin(1)
         self.ask("GET", "catalog/nodes")
         self.assertNotIn("rpc.server.call", {name for _, name, _ in self.readings()})
@@ -272,7 +305,7 @@ class GossipTests(MetricsTestCase):
         "fsm.coordinate.batch-update serf.events serf.events.*",
     )
     def test_joined(self) -> None:
-        """A new agent joins, and all hear of an event."""
+        """A new agent's join and a user event change each gossip metric that C{@changes} lists."""
         self.cluster.add(server=False).start()
         self.cluster.advance(31)
         self.ask("PUT", "event/fire/deploy")
@@ -284,7 +317,10 @@ class GossipTests(MetricsTestCase):
         "memberlist.degraded.probe memberlist.degraded.timeout",
     )
     def test_failed(self) -> None:
-        """An agent is disconnected, and comes back."""
+        """
+        Cutting a client agent off for 30 seconds and reconnecting it changes the gossip metrics for suspected, failed
+        and flapping members.
+        """
         self.cluster.part(["client1"], ["server1", "client2", "client3", "client4"])
         for _ in range(30):
             self.cluster.advance(1)
@@ -294,7 +330,10 @@ class GossipTests(MetricsTestCase):
 
     @changes("serf.member.left serf.member.update")
     def test_left(self) -> None:
-        """An agent leaves; another one has new tags."""
+        """
+        A change of one agent's tags changes C{serf.member.update}, and another agent's leave changes
+        C{serf.member.left}.
+        """
         agent = self.cluster["client1"].agent
         assert agent is not None
         lan = agent.pools.lan
@@ -309,7 +348,10 @@ class SnapshotTests(MetricsTestCase):
 
     @changes("raft.rpc.installSnapshot raft.rpc.requestVote rpc.raft_handoff autopilot.failure_tolerance")
     def test_installed(self) -> None:
-        """A new server needs entries that the leader's log does not have any more."""
+        """
+        A server that joins after the leader has shortened its log receives one snapshot, which
+        C{raft.rpc.installSnapshot} counts.
+        """
         self.begin(3, raft_snapshot_threshold=10, raft_snapshot_interval="1s", raft_trailing_logs=1)
         for number in range(50):
             self.ask("PUT", f"kv/{number}", b"1")
@@ -327,7 +369,10 @@ class DatacenterTests(MetricsTestCase):
         "leader.replication.*.index leader.replication.*.status",
     )
     def test_federated(self) -> None:
-        """One forwards requests to the other, and copies from it."""
+        """
+        Forwarded requests, a prepared query's failover and replication between two datacenters change the metrics that
+        C{@changes} lists.
+        """
         self.begin(1, datacenters=("dc1", "dc2"), primary_datacenter="dc1")
         self.cluster.advance(5)
         self.ask("PUT", "config", {"Kind": "service-defaults", "Name": "web", "Protocol": "http"})
@@ -342,7 +387,7 @@ class DatacenterTests(MetricsTestCase):
 
     @changes("rpc.suspected_servers")
     def test_silent(self) -> None:
-        """One stops responding to the other."""
+        """After a request to an unreachable datacenter fails, C{rpc.suspected_servers} is 1 for that datacenter."""
         self.begin(1, datacenters=("dc1", "dc2"), primary_datacenter="dc1")
         self.cluster.advance(5)
         self.cluster.part(["server1"], ["dc2-server1"])
@@ -354,7 +399,10 @@ class DatacenterTests(MetricsTestCase):
         "grpc.client.connection.count grpc.client.connections grpc.client.request.count",
     )
     def test_peers(self) -> None:
-        """One is a cluster peer of the other."""
+        """
+        A server that dials a cluster peer reports one gRPC client connection and two requests, and no connection after
+        the peering is deleted.
+        """
         self.begin(1, datacenters=("dc1", "dc2"))
         self.cluster.advance(5)
         token = self.ask("POST", "peering/token", {"PeerName": "two"}).json()["PeeringToken"]
@@ -376,13 +424,13 @@ class AccessTests(MetricsTestCase):
 
     @changes("acl.token.bootstrap")
     def test_bootstrap(self) -> None:
-        """The first token is made."""
+        """Bootstrapping the ACL system changes C{acl.token.bootstrap}."""
         self.begin(1, acl={"enabled": True, "default_policy": "deny"})
         self.ask("PUT", "acl/bootstrap")
 
     @changes("acl.oidc.callback")
     def test_oidc(self) -> None:
-        """A user logs in at a provider."""
+        """A completed OIDC login changes C{acl.oidc.callback}."""
         self.begin(1, acl={"enabled": True, "tokens": {"initial_management": ROOT, "default": ROOT}})
         provider = MockOpenID(self.cluster)
         self.ask("PUT", "acl/auth-method", {"Name": "sso", "Type": "oidc", "Config": CONFIG})
@@ -395,7 +443,10 @@ class AccessTests(MetricsTestCase):
         "acl.login acl.logout fsm.acl.policy fsm.acl.role fsm.acl.bindingrule fsm.acl.authmethod",
     )
     def test_login(self) -> None:
-        """A user logs in with a JWT, and out."""
+        """
+        A login with a JWT and a logout count once in C{acl.login} and C{acl.logout}. Writing ACL objects, and cloning
+        and deleting a token, change the other metrics that C{@changes} lists.
+        """
         if jwt is None:
             raise SkipTest("PyJWT is not installed")
         self.begin(1, acl={"enabled": True, "tokens": {"initial_management": ROOT, "default": ROOT}})

@@ -13,7 +13,10 @@ from txconsul.storage.disk_thread import Inline
 class DiskTests(MetricsTestCase):
     @changes("data_dir.full job.failing job.last_success")
     def test_full(self) -> None:
-        """A full disk shows, and so does a job that fails because of it."""
+        """
+        While the disk is full, C{data_dir.full} and anti-entropy's C{job.failing} are 1. When there is room again, both
+        return to 0 and C{job.last_success} advances.
+        """
         self.begin(1)
         server, job = self.cluster["server1"], {"area": "catalog", "name": "anti_entropy"}
         self.assertEqual((self.value("data_dir.full"), self.value("job.failing", **job)), (0, 0))
@@ -28,6 +31,7 @@ class DiskTests(MetricsTestCase):
         self.assertGreater(self.value("job.last_success", **job), before + 30)
 
     def test_free(self) -> None:
+        """C{data_dir.free_percent} is 8 if 92% of the disk is used."""
         self.begin(1)
         agent = self.cluster["server1"].agent
         assert agent is not None

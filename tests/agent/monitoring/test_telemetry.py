@@ -66,7 +66,9 @@ class TelemetryTests(ConfigurationTestCase):
         self.assertEqual(rolled, [1010.0, 1020.0])
 
     def test_unmeasurable(self) -> None:
-        """A gauge that raises an exception affects only its own interval."""
+        """
+        A gauge that raises an exception does not stop the timer: the next interval still ends, and raises it again.
+        """
 
         def failing() -> Any:
             raise ZeroDivisionError
@@ -86,7 +88,10 @@ class TelemetryTests(ConfigurationTestCase):
         self.assertTrue(found[0].startswith(b'{\n    "Timestamp"') and found[0].endswith(b"}\n"), found)
 
     def test_slowFollower(self) -> None:
-        """For a slow client, some intervals are stored, and the newest are dropped."""
+        """
+        A client that does not read the metrics stream gets at most C{QUEUED_INTERVALS_MAX} intervals, and the others
+        are counted as dropped.
+        """
         follower = self.telemetry.follow()
         for _ in range(QUEUED_INTERVALS_MAX + 2):
             self.clock.advance(10.0)
@@ -95,7 +100,10 @@ class TelemetryTests(ConfigurationTestCase):
         self.assertEqual(follower.dropped, 2)
 
     def test_end(self) -> None:
-        """Clients are notified of the end; disconnected ones use no resources; their number is limited."""
+        """
+        Ending the telemetry ends a waiting client's stream. Afterwards C{FOLLOWERS_MAX} new clients are accepted, and
+        one more raises L{Unavailable}.
+        """
         gone, follower = self.telemetry.follow(), self.telemetry.follow()
         gone.close()
         found = self.take(follower)
@@ -116,14 +124,19 @@ class TelemetryTests(ConfigurationTestCase):
         self.assertNotIn(self.telemetry._collects, gc.callbacks)
 
     def test_runtime(self) -> None:
-        """The gauges of the process."""
+        """
+        L{runtime_gauges} reports plausible numbers of heap objects and allocated bytes, and a C{version} gauge of 1.
+        """
         found = {one.name: one.value for one in runtime_gauges(self.telemetry)}
         self.assertGreater(found["runtime.heap_objects"], 1000)
         self.assertGreater(found["runtime.alloc_bytes"], 1 << 20)
         self.assertEqual(found["version"], 1)
 
     def test_settings(self) -> None:
-        """Prefix, host name and rules are configurable."""
+        """
+        Metrics get the configured C{metrics_prefix}, and the most specific rule of C{prefix_filter} decides which are
+        kept. The first interval starts at a multiple of ten seconds.
+        """
         it = self.load(
             hcl='telemetry { metrics_prefix = "c" prefix_filter = ["-c.a", "+c.a.b"] disable_hostname = true }'
         )

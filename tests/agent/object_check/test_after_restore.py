@@ -23,7 +23,11 @@ class RestoreTests(FaultTestCase):
 
     @slow
     def test_untilRepaired(self):
-        """The finding lasts through a change of the leader, and ends with the last repair."""
+        """
+        After a restore with a broken policy, auth method and proxy, the log names each and the doctor reports them. The
+        finding survives a change of leader, names no object to a token with only C{operator:read}, and goes with the
+        last repair.
+        """
         self.start()
         events = []
         globalLogPublisher.addObserver(events.append)
@@ -45,7 +49,10 @@ class RestoreTests(FaultTestCase):
         self.assertIsNone(self.finding())
 
     def test_anotherRestore(self):
-        """The last snapshot counts. An object that only differs is no finding."""
+        """
+        The finding about broken objects goes when another snapshot is restored whose objects work, even if one behaves
+        differently than in Consul.
+        """
         self.start(1)
         self.restore(State().method("aws-iam"))
         self.assertIsNotNone(self.finding())
@@ -53,13 +60,20 @@ class RestoreTests(FaultTestCase):
         self.assertIsNone(self.finding())
 
     def test_checkComesFirst(self):
-        """The command ends right after the restore. Only then does it warn."""
+        """
+        C{snapshot restore} checks the archive before it sends it: the warning about a broken object appears although
+        the file is deleted during the request.
+        """
         path = Path(self.mktemp())
         path.write_bytes(State().method("aws-iam").archive())
         agent = FakeAgent({"PUT /v1/snapshot": lambda request: path.unlink() or answer()})
         self.assertIn("FAILS: auth method m", invoke("snapshot", "restore", str(path), agent=agent).err)
 
     def test_command(self):
+        """
+        C{snapshot restore} succeeds and warns on standard error about an object that does not work. An object that only
+        behaves differently causes no warning.
+        """
         path = Path(self.mktemp())
         for state, warning in (
             (State().policy('{"acl": "read",}'), ""),

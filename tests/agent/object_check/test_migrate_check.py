@@ -306,6 +306,10 @@ class CheckTests(SynchronousTestCase):
         self.assertEqual(outcome.status, 2 if expected else 0)
 
     def test_files(self):
+        """
+        C{migrate check} reports the findings listed in C{FILES} for each configuration file, and writes nothing into
+        the configuration directory.
+        """
         archive, folder = State().archive(), Path(self.mktemp())
         folder.mkdir()
         for text, expected in FILES.items():
@@ -320,7 +324,10 @@ class CheckTests(SynchronousTestCase):
         self.assertIn('in a record of the type kvs, "shop/colour"', finding["Cause"])
 
     def test_bootstrapMode(self):
-        """Both settings for it are named if there are several servers."""
+        """
+        In a cluster with two servers, C{migrate check} reports C{bootstrap = true} and C{bootstrap_expect = 1}, but not
+        C{bootstrap_expect = 3}.
+        """
         archive = State().service("consul").archive()
         path = Path(self.mktemp() + ".hcl")
         for text, expected in (
@@ -332,7 +339,10 @@ class CheckTests(SynchronousTestCase):
             self.assert_findings(archive, expected, f"-config-file={path}")
 
     def test_overriddenDefault(self):
-        """An overridden intention makes no difference if its action is that of the default policy."""
+        """
+        An C{allow} intention that a wildcard overrides is reported if the default intention policy is C{deny}, and not
+        with the default configuration.
+        """
         archive = wildcards(State(), "deny", "allow").archive()
         path = Path(self.mktemp() + ".hcl")
         for text, expected in (("", ()), ('default_intention_policy = "deny"', (OVERRIDES,))):
@@ -340,7 +350,10 @@ class CheckTests(SynchronousTestCase):
             self.assert_findings(archive, expected, f"-config-file={path}")
 
     def test_roleOfAuthority(self):
-        """An authority that works only in a secondary is reported only with the files of the primary's server."""
+        """
+        CA data that works only in a secondary datacenter is reported as failing only if the configuration file is that
+        of a server in the primary.
+        """
         state = State()
         [row] = state.tables.ca_builtin.rows.values()
         key = state_id(AuthoritySettings(), False)
@@ -356,27 +369,34 @@ class CheckTests(SynchronousTestCase):
             self.assert_findings(archive, expected, f"-config-file={path}")
 
     def test_brokenAuthorityWithClientFile(self):
-        """An authority that fails in both roles is reported with a client agent's file too."""
+        """A CA without any private key is reported as failing even if the configuration file is a client agent's."""
         path = Path(self.mktemp() + ".hcl")
         path.write_text('bind_addr = "127.0.0.1"')
         self.assert_findings(without_key(State()).archive(), ["fails certificate authority"], f"-config-file={path}")
 
     def test_unknownRecord(self):
-        """A snapshot of Consul Enterprise has records of further types."""
+        """
+        A snapshot with a record of an unknown type, as Consul Enterprise writes, is reported as impossible to restore.
+        """
         self.assert_findings(State().archive(pack(65) + pack({})), ["fails snapshot : It cannot be restored"])
 
     def test_legacyToken(self):
+        """A legacy ACL token, which has its rules in the token itself, is reported as failing."""
         token = {"AccessorID": ID, "SecretID": SECRET, "Type": "client", "Rules": 'operator = "read"'}
         archive = State().archive(pack(int(Command.ACL_TOKEN_SET)) + pack(token))
         self.assert_findings(archive, [f"fails legacy token {ID}"])
 
     def test_unknownKind(self):
+        """Config entries of an unknown kind are reported as failing, with the name of that kind."""
         state = State()
         state.tables.preserved[int(Command.CONFIG_ENTRY)] = [pack("newer") + pack({})]
         self.assert_findings(state.archive(), ["fails kind of config entries newer"])
 
     def test_noSecret(self):
-        """Each setting with a secret gets values of wrong types and forms, which an error might quote."""
+        """
+        The output of C{migrate check} contains no secret, even if the setting that holds the secret has a wrong type or
+        form.
+        """
         for value in ([[SECRET]], {"a": SECRET}, f"{SECRET}\0", SECRET * 50):
             for state in (
                 State().method("oidc", **OIDC, OIDCClientSecret=value, Unknown=1),
@@ -392,13 +412,20 @@ class CheckTests(SynchronousTestCase):
                 self.assertNotIn(ID, f"{outcome}")
 
     def test_quotedSecretIsCut(self):
+        """
+        If a finding quotes an invalid value that equals a secret in the same proxy's configuration, it shows
+        C{(hidden)} instead.
+        """
         state = State().sidecar(config={"local_connect_timeout_ms": SECRET, "api_token": SECRET})
         outcome = invoke("migrate", "check", self.save(state.archive()))
         self.assertIn(b"is ignored: '(hidden)", outcome.out)
         self.assertNotIn(SECRET.encode(), outcome.out)
 
     def test_text(self):
-        """Objects with one cause share a paragraph."""
+        """
+        The text output lists failures first, with advice, and groups objects with the same cause in one paragraph that
+        names five of them. Notes and the totals are included.
+        """
         state = State().policy("key {{")
         for number in range(7):
             state.sidecar(f"p{number}", config={"local_connect_timeout_ms": "soon"})
@@ -411,13 +438,17 @@ class CheckTests(SynchronousTestCase):
         self.assertTrue(text.endswith("Objects that fail: 1. Objects that work, but differ: 7.\n"), text)
 
     def test_otherVersion(self):
+        """If the servers run Consul 1.7.3, a note advises moving by a snapshot, and the exit status is still 0."""
         state = State().service("consul", meta={"version": "1.7.3"})
         outcome = invoke("migrate", "check", self.save(state.archive()))
         self.assertIn(b"Note: Servers run 1.7.3. Move by a snapshot", outcome.out)
         self.assertEqual(outcome.status, 0)
 
     def test_transparentProxies(self):
-        """A snapshot is advised if a proxy has that mode, or may get it from a config entry."""
+        """
+        A note advises moving by a snapshot if a proxy or a config entry has the mode C{transparent}, and not for
+        C{direct}. The exit status stays 0.
+        """
         for mode in ("transparent", "direct"):
             for state in (
                 State().sidecar(mode=mode),
@@ -429,7 +460,10 @@ class CheckTests(SynchronousTestCase):
                 self.assertEqual((is_advised, outcome.status), (mode == "transparent", 0))
 
     def test_hostNames(self):
-        """The warning about Unbound is a note, since a snapshot does not show which resolver is used."""
+        """
+        A note about the Unbound resolver names the services whose address, or whose node's address, is a host name.
+        There is no note if all are IP addresses, and the exit status stays 0.
+        """
         state = State().service("v4", address="10.0.0.1").service("v6", address="fd00::1").service("of-node")
         self.assertNotIn(b"Unbound", invoke("migrate", "check", self.save(state.archive())).out)
         state.service("db", address="db.example.com")
@@ -439,12 +473,20 @@ class CheckTests(SynchronousTestCase):
         self.assertEqual(outcome.status, 0)
 
     def test_runningAgent(self):
+        """
+        Without a file, C{migrate check} fetches a snapshot from the agent in one request and reports its findings with
+        the exit status 2.
+        """
         agent = FakeAgent({"GET /v1/snapshot": answer(State().policy("key {{").archive())})
         outcome = invoke("migrate", "check", agent=agent)
         self.assertEqual((outcome.status, len(agent.requests)), (2, 1))
         self.assertIn(b"FAILS: policy p", outcome.out)
 
     def test_noSnapshot(self):
+        """
+        For a truncated snapshot, a missing file or a URL, C{migrate check} exits with 1 and explains the mistake on
+        standard error.
+        """
         for argument, text in (
             (self.save(State().archive()[:-50]), "Error reading snapshot"),
             ("missing.snap", "no such file"),

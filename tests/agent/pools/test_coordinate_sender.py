@@ -38,7 +38,10 @@ class TellPositionTests(SynchronousTestCase):
         return self.answer
 
     def test_again(self) -> None:
-        """One update is sent in each interval, which is extended at random to up to twice its length."""
+        """
+        The agent sends its first coordinate update no earlier than 15 seconds after its start, and 10 to 20 updates in
+        five minutes.
+        """
         self.clock.pump([14.9])
         self.assertEqual(self.sent, [])
         self.clock.pump([0.1] * 3000)
@@ -46,7 +49,10 @@ class TellPositionTests(SynchronousTestCase):
         self.assertTrue(10 <= len(self.sent) <= 20, len(self.sent))
 
     def test_manyMembers(self) -> None:
-        """With more members, each sends fewer updates: 64 a second in total."""
+        """
+        With 3,840 members, the interval between coordinate updates is 60 seconds, which makes 64 updates a second in
+        the whole cluster.
+        """
         self.assertEqual(interval(64 * 60), 60.0)
 
     def test_unknownOrRefused(self) -> None:

@@ -45,7 +45,10 @@ class ResolveTests(SynchronousTestCase):
         self.network: Any = Names(db1=["10.0.0.1", "fd00::1"], **{"db.example.com": ["10.0.0.3"]})
 
     def test_address(self) -> None:
-        """An IP address needs no query."""
+        """
+        L{resolve} returns an IP address without a DNS query, with its own port or the default one, and ignores a node
+        name before a slash.
+        """
         found = self.successResultOf(resolve(self.network, "[FD00::2]:7", 8301))
         self.assertEqual((found, self.network.asked), ([("fd00::2", 7)], []))
         self.assertEqual(self.successResultOf(resolve(self.network, "n/10.0.0.2", 8301)), [("10.0.0.2", 8301)])
@@ -115,7 +118,10 @@ class JoinTests(SynchronousTestCase):
         )
 
     def test_silent(self) -> None:
-        """A silent address delays the next one by a second. A cancelled join tries no more."""
+        """
+        L{join_all} tries the next address after one second if the first does not respond. A cancelled join tries no
+        further address and leaves no delayed call.
+        """
         clock, silent = Clock(), Deferred()
 
         def join(host, port):
@@ -134,7 +140,7 @@ class JoinTests(SynchronousTestCase):
         self.assertEqual((len(self.tried), clock.getDelayedCalls()), (1, []))
 
     def test_none(self) -> None:
-        """Without addresses, there is no failure."""
+        """L{join_all} returns 0 for an empty list of addresses, and does not fail."""
         self.assertEqual(self.successResultOf(join_all(self.network, [], 8301, self.join, Clock())), 0)
 
 
@@ -177,7 +183,7 @@ class NameserverTests(PeerCase):
         self.assertEqual(found, [*(f"10.0.0.{host}" for host in range(1, 6)), "fd00::1"])
 
     async def test_none(self) -> None:
-        """A missing name, and a name that is not valid in DNS."""
+        """L{resolve_over_tcp} returns no addresses for a name that does not exist, or that is not valid in DNS."""
         self.patch(Nameserver, "rcode", NXDOMAIN)
         self.assertEqual(await self.ask(), [])
         self.assertEqual(await self.ask("a..b"), [])
@@ -188,13 +194,19 @@ class ConfigurationTests(SynchronousTestCase):
     """The configured DNS server."""
 
     def test_first(self) -> None:
-        """The first server of resolv.conf; comments and other lines are ignored."""
+        """
+        L{first_nameserver} returns the first server in the text of C{resolv.conf}, ignoring comments and incomplete
+        lines, or C{None} if there is none.
+        """
         text = "# nameserver 10.0.0.1\noptions edns0\nnameserver\nnameserver\t10.0.0.2 # x\nnameserver 10.0.0.3\n"
         self.assertEqual(first_nameserver(text), ("10.0.0.2", 53))
         self.assertIsNone(first_nameserver(""))
 
     def test_file(self) -> None:
-        """The file is read each time; without it, there is no query over TCP."""
+        """
+        L{system_nameserver} returns C{None} while its file is missing, and the server once the file exists, even if it
+        contains invalid bytes.
+        """
         path = self.mktemp()
         self.assertIsNone(system_nameserver(path))
         with open(path, "wb") as file:

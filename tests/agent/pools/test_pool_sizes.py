@@ -85,7 +85,10 @@ class PoolSizeTests(SynchronousTestCase):
         self.assertEqual({name: lines for name, lines in growth.items() if lines > 0.5}, {})
 
     def test_counts(self):
-        """The numbers that the metrics read equal those of the members, until a gone one is forgotten."""
+        """
+        The member counts that a pool maintains always equal a fresh count of its members, while members join, fail,
+        leave and are forgotten.
+        """
         with MemoryCluster() as cluster:
             pool = cluster["server1"].agent.pools.lan
             node = pool.core

@@ -157,7 +157,10 @@ class PoolsTests(PoolsTestCase):
 
     @inlineCallbacks
     def test_cannotListen(self) -> Any:
-        """If the port of a pool is in use, there is a failure with its name."""
+        """
+        If the WAN pool's port is in use, the start fails with L{PoolClosed}, and the message names the pool and its
+        address.
+        """
         one = yield self.open("one")
         host, port = one.wan.address
         late = self.make("two", serf_wan=host)
@@ -180,7 +183,9 @@ class PoolsTests(PoolsTestCase):
 
     @inlineCallbacks
     def test_stoppedAtOnce(self) -> Any:
-        """Pools that are stopped while they open do not listen after that."""
+        """
+        Stopping the pools while they are opening reports no failure, and leaves their address free for other pools.
+        """
         pools = self.make("one")
         pools.startService()
         yield pools.stopService()
@@ -192,7 +197,7 @@ class PoolsTests(PoolsTestCase):
 
     @inlineCallbacks
     def test_networks(self) -> Any:
-        """Members outside the allowed networks are refused."""
+        """An agent that joins from outside C{serf_lan_allowed_cidrs} does not become a member of the pool."""
         one = yield self.open("one", serf_lan_allowed_cidrs=["10.0.0.0/8"])
         two = yield self.open("two")
         yield two.lan.join(*one.lan.address)
@@ -230,7 +235,10 @@ class JoiningTests(PoolsTestCase):
 
     @inlineCallbacks
     def test_join(self) -> Any:
-        """The default port for a join is the pool's own; an unreachable address is named."""
+        """
+        A join without a port uses the pool's default port and returns the number of addresses that worked. If none
+        works, the error names the address and the cause. Only a LAN join calls the C{joined} callback.
+        """
         one = yield self.open("one")
         two = yield self.open("two", datacenter="dc2")
         host = one.lan.address[0]
@@ -250,7 +258,10 @@ class JoiningTests(PoolsTestCase):
 
     @inlineCallbacks
     def test_noWAN(self) -> Any:
-        """An agent without a WAN pool returns an error."""
+        """
+        At a client agent, or a server with the WAN port disabled, a WAN join raises L{InvalidRequest} with the reason.
+        There are no server coordinates and no WAN statistics.
+        """
         for values, why in (
             ({"server": False}, "Must be a server to join WAN cluster"),
             ({"ports": {"serf_wan": -1}}, "WAN Federation is disabled"),
@@ -263,7 +274,10 @@ class JoiningTests(PoolsTestCase):
 
     @inlineCallbacks
     def test_forceLeave(self) -> Any:
-        """A failed server is removed from both pools, or only from the WAN pool; with prune, it is deleted."""
+        """
+        C{force_leave} with C{wan} marks a failed server as left in the WAN pool only, and with C{prune} deletes it from
+        both pools. An unknown name raises L{InvalidRequest}.
+        """
         one = yield self.open("one")
         two = yield self.open("two")
         yield two.join([one.lan.address[0]])
@@ -287,7 +301,7 @@ class JoiningTests(PoolsTestCase):
 
     @inlineCallbacks
     def test_clientForceLeaves(self) -> Any:
-        """A client cannot change the WAN pool."""
+        """At a client agent, C{force_leave} raises L{InvalidRequest} for the WAN pool, and works for the LAN pool."""
         pools = yield self.open("one", server=False)
         error = self.assertRaises(InvalidRequest, pools.force_leave, "two", wan=True)
         self.assertEqual(str(error), "Must be a server to force-leave a node from the WAN cluster")
@@ -346,7 +360,10 @@ class MetricsTests(PoolsTestCase):
 
     @inlineCallbacks
     def test_flapping(self) -> Any:
-        """A member that fails and soon returns is flapping; after a minute, or after a leave, it is not."""
+        """
+        C{serf.member.flap} counts a member that rejoins within a minute after it failed, but not one that rejoins later
+        or after a leave.
+        """
         clock, pools, metrics = Clock(), self.make("one"), Metrics()
         PoolMetrics(pools, metrics, "dc1", clock)
         member = Member("two", bytes(4), 1, {}, MemberStatus.ALIVE, bytes(6))
@@ -422,14 +439,20 @@ class LeavingTests(PoolsTestCase):
 
     @inlineCallbacks
     def test_client(self) -> Any:
-        """A client only leaves its pool."""
+        """
+        A client agent's leave finishes without the steps of a server: no transfer of leadership and no wait for
+        removal.
+        """
         pools = yield self.open("one", server=False)
         leaving, done = self.leaving(pools, Clock())
         yield leaving.leave()
         self.assertEqual(done, [])
 
     def test_signals(self) -> None:
-        """Servers leave after a signal if configured, clients by default; the time is limited."""
+        """
+        By default, a client agent leaves on SIGINT and SIGTERM and a server does not. C{skip_leave_on_interrupt} and
+        C{leave_on_terminate} change that. A server's leave that hangs is given up after 15 seconds.
+        """
         both, none = (True, True), (False, False)
         for values, wanted in (
             ({}, none),
@@ -480,7 +503,10 @@ class EncryptionTests(PoolsTestCase):
 
     @inlineCallbacks
     def test_givenKeys(self) -> Any:
-        """The keys of a secured cluster win over files. They are replaced in open pools, and a tag confirms that."""
+        """
+        Gossip keys that are passed to the pools take precedence over the keyring files. C{replace_keys} changes them in
+        open pools, and other members see a C{ring} tag with the digest of the new keys.
+        """
         directory = self.directory()
         yield (yield self.open("one", directory, encrypt=OTHER_KEY)).stopService()
         one = yield self.open("one", directory, keys=([KEY], [OTHER_KEY]))

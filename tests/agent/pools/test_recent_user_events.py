@@ -84,7 +84,10 @@ class ReadingTests(SynchronousTestCase):
         ).map(pack)
     )
     def test_anything(self, raw: bytes) -> None:
-        """Any bytes are an event or refused."""
+        """
+        For any bytes, L{read_event} returns an event or raises L{BadEvent}, and receiving them from the pool raises
+        nothing.
+        """
         with contextlib.suppress(BadEvent):
             self.assertIsInstance(read_event(raw, 1), UserEvent)
         UserEvents("n1", lambda: SERVICES, str).receive("consul:event:x", raw, 1)
@@ -94,7 +97,10 @@ class MeaningTests(SynchronousTestCase):
     """Filters: patterns that match anywhere in the text."""
 
     def test_filters(self) -> None:
-        """Filters for the node's name, the name of a service, and a tag of the same service."""
+        """
+        An event matches if its node filter matches the node's name, its service filter a service's ID, and its tag
+        filter a tag of that same service. An empty filter matches everything.
+        """
         for node, service, tag, meant in (
             ("", "", "", True),
             ("n1", "", "", True),
