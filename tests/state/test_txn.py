@@ -133,8 +133,8 @@ class KeyTests(SynchronousTestCase):
 
     def test_locks(self) -> None:
         """
-        Transactions can lock a key, check its session and unlock it. Locking with an unknown session fails only that
-        operation's position, and the lock stays held.
+        Transactions can lock a key, check its session and unlock it. If one locks with an unknown session and then
+        unlocks, only its first operation is reported as failed, and the lock stays held.
         """
         self.it.register("n1")
         self.it.session(ID)
