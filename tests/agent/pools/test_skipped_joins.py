@@ -24,17 +24,21 @@ class ClientJoinTests(MemoryPoolCase):
         return self.node.join_count == 2
 
     def test_allAlive(self):
+        """A client agent skips a join through a member that is alive, while its server is alive too."""
         self.assertFalse(self.contacts_member())
 
     def test_serverFailed(self):
+        """A client agent does not skip a join through a known member if its only server is gone."""
         self.node.core.members.mark_gone("n1", 0.0)
         self.assertTrue(self.contacts_member())
 
     def test_memberFailed(self):
+        """A client agent does not skip a join through a member that it considers gone."""
         self.node.core.members.mark_gone("n2", 0.0)
         self.assertTrue(self.contacts_member())
 
     def test_partOfThePool(self):
+        """A client agent that has not fetched the pool's full state does not skip a join through a known member."""
         self.patch(type(self.node), "has_fetched_state", False)
         self.assertTrue(self.contacts_member())
 
@@ -62,41 +66,58 @@ class BlockedPacketsTests(MemoryPoolCase):
         return self.node.join_count - 1
 
     def test_packetsPass(self):
+        """A client agent that has skipped joins makes no further join if its UDP packets reach the servers."""
         self.skip_joins(blocked="")
         self.assertEqual(self.further_joins(), 0)
 
     def test_oneServerSilent(self):
-        """The server that responds spreads the agent's state."""
+        """A client agent that has skipped joins makes no further join if one of its two servers responds over UDP."""
         self.skip_joins(blocked="1")
         self.assertEqual(self.further_joins(), 0)
 
     def test_firstPingsLost(self):
+        """
+        A client agent that has skipped joins makes no further join if UDP to the servers is blocked for only 1.2
+        seconds.
+        """
         self.skip_joins()
         self.advance(1.2)
         self.wire.mend()
         self.assertEqual(self.further_joins(), 0)
 
     def test_agentWasBusy(self):
-        """A pause of the agent itself does not use up the time for responses."""
+        """
+        A client agent that is busy for five seconds after it has skipped joins does not take the servers for silent,
+        and makes no further join.
+        """
         self.skip_joins(blocked="")
         self.clock.advance(5)
         self.assertEqual(self.further_joins(), 0)
 
     def test_allServersSilent(self):
+        """A client agent that has skipped joins makes one join after all if no server responds over UDP."""
         self.skip_joins()
         self.assertEqual(self.further_joins(), 1)
 
     def test_onlyClientSkipped(self):
+        """
+        A client agent that has skipped only a join through another client agent also makes one join if no server
+        responds over UDP.
+        """
         self.skip_joins("3")
         self.assertEqual(self.further_joins(), 1)
 
     def test_joinFails(self):
-        """The next server is joined if the first one cannot be reached at all."""
+        """
+        If no server responds over UDP and the first also cannot be reached over TCP, the client agent joins the other
+        server.
+        """
         self.wire.block("n4", "n1", "TCP", 7946)
         self.skip_joins()
         self.assertEqual(self.further_joins(), 1)
 
     def test_leaving(self):
+        """A client agent that is leaving opens no further connection to join, although no server responds over UDP."""
         self.skip_joins()
         self.node.leave()
         self.advance(15)
@@ -124,8 +145,13 @@ class FloodJoinTests(MemoryPoolCase):
         return self.wan.join_count - before
 
     def test_alive(self):
+        """L{FloodJoin} does not join a server again that is alive in the WAN pool."""
         self.assertEqual(self.joins_in_next_round(), 0)
 
     def test_failed(self):
+        """
+        L{FloodJoin} joins a server again in its next round if that server is alive in the LAN pool but gone in the WAN
+        pool.
+        """
         self.wan.core.members.mark_gone("n1.dc1", self.clock.seconds())
         self.assertEqual(self.joins_in_next_round(), 1)

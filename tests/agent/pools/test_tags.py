@@ -54,7 +54,10 @@ class OwnTagsTests(ConfigurationTestCase):
         return self.load(f"-config-file={self.write('a.json', json.dumps({'server': True, **values}))}")
 
     def test_server(self) -> None:
-        """A server has tags for its ports, its datacenter and its versions; in the WAN pool without the port for it."""
+        """
+        A server's gossip tags give its role, datacenter, ID, versions, features and ports. In the WAN pool, only
+        C{wan_join_port} is left out.
+        """
         tags = server_tags(self.configuration(ports={"grpc": 8502}), ID)
         self.assertEqual(
             tags,
@@ -158,7 +161,7 @@ class ServerPartsTests(SynchronousTestCase):
     """The data of a server from its tags."""
 
     def test_read(self) -> None:
-        """Each tag has its field."""
+        """L{server_of} converts a member's name, address, status and tags into the matching fields of a server."""
         found = server_of(
             member(
                 "a.dc1",
@@ -209,7 +212,10 @@ class ServerPartsTests(SynchronousTestCase):
 
     @given(st.dictionaries(st.sampled_from([*SERVER, "expect", "ft_x", "sl_x", "grpc_port", "raft_vsn"]), st.text()))
     def test_anything(self, tags: dict[str, str]) -> None:
-        """Any tags are a server or not, without an exception."""
+        """
+        For any tags, L{server_of} returns C{None} or a server with the tagged port, and L{LANRules.refuse} raises
+        nothing.
+        """
         found = server_of(member(**tags))
         self.assertTrue(found is None or found.port == int(SERVER["port"] if "port" not in tags else tags["port"]))
         self.assertIsInstance(LANRules("dc1", ID, "a").refuse([member(**tags)]), str)

@@ -65,7 +65,11 @@ class ChangedKeyTests(SynchronousTestCase):
         return pools.lan.keyring.keys, pools.wan.keyring.keys
 
     def test_table(self):
-        """What happened while the agent ran and while it was stopped decides about both keyrings."""
+        """
+        A changed C{encrypt} key replaces the stored keyrings only if the agent created them itself and never used them.
+        The stored keys stay if it has met another member, keys were rotated or copied in, or its record is missing or
+        damaged.
+        """
 
         def nothing(pools=None):
             pass

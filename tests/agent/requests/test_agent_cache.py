@@ -65,7 +65,10 @@ class SubscriptionTests(SynchronousTestCase):
         self.assertEqual(self.server.cache.counts["hit", "health-services"], 2)
 
     def test_blocking(self) -> None:
-        """However many wait, the server sees one; all are answered with one value, in the turn of the change."""
+        """
+        Five equal blocking queries are answered with one shared value as soon as the service changes. The cache then
+        sends only one new query to the server.
+        """
         index = self.first().index
         waiting = [self.server.ask(HEALTH, WEB, min_query_index=index) for _ in range(5)]
         self.server.turn()
@@ -87,7 +90,10 @@ class SubscriptionTests(SynchronousTestCase):
         self.assertNoResult(waiting)
 
     def test_waitEnds(self) -> None:
-        """After the wait time, the current value is returned. The wait time has a default and a maximum."""
+        """
+        A blocking query returns the unchanged index after its wait time, which defaults to 300 seconds and is limited
+        to 600.
+        """
         index = self.first().index
         for wait, seconds in ((8, 8.0), (0, 300.0), (7200, 600.0)):
             waiting = self.server.ask(HEALTH, WEB, min_query_index=index, max_query_time=wait * SECOND)
@@ -99,7 +105,7 @@ class SubscriptionTests(SynchronousTestCase):
             self.assertEqual((answer.index, answer.cached.hit), (index, False))
 
     def test_longPollsFollow(self) -> None:
-        """A poll whose time is up is begun anew."""
+        """The cache sends a new blocking query to the server when the previous one has timed out."""
         self.first()
         self.server.turn()
         asked = len(self.server.counting.asked)
@@ -108,7 +114,10 @@ class SubscriptionTests(SynchronousTestCase):
         self.assertEqual(len(self.server.counting.asked), asked + 1)
 
     def test_distinct(self) -> None:
-        """Filters, tags, tokens and health make questions distinct; consistency, waits and the order of tags do not."""
+        """
+        Requests with another filter, tags, token or C{passing} flag get their own cache entries. Requests that differ
+        only in staleness, wait time or the order of tags share one.
+        """
         self.first()
         self.hit(allow_stale=True)
         self.hit(max_query_time=SECOND)
@@ -149,7 +158,7 @@ class SubscriptionTests(SynchronousTestCase):
         self.assertEqual(len(self.server.cache), 0)
 
     def test_otherMethods(self) -> None:
-        """Services, nodes and instances are cached alike."""
+        """Three catalog methods are cached too, and the cached list of services follows a new registration."""
         node = NodeSpecificRequest(datacenter="dc1", node="n1")
         for method, request in (
             ("Catalog.ListServices", ALL),
@@ -190,7 +199,10 @@ class SubscriptionTests(SynchronousTestCase):
         self.assertEqual((len(hit.value), hit.cached.age), (3, 0.0))
 
     def test_refused(self) -> None:
-        """A refusal ends an entry, and is not remembered; too many requests are no refusal."""
+        """
+        A cache entry survives L{TooManyRequests}, but L{PermissionDenied} removes it and fails the request. The denial
+        itself is not cached.
+        """
         self.first()
         self.server.turn()
         self.server.counting.error = TooManyRequests()
@@ -207,14 +219,16 @@ class SubscriptionTests(SynchronousTestCase):
         self.first()
 
     def test_badFilter(self) -> None:
-        """A mistake in the question is answered with it, each time."""
+        """A request with an invalid filter fails with the filter's error, also when it is repeated."""
         for _ in range(2):
             waiting = self.server.ask(HEALTH, WEB, filter="no ==")
             self.server.turn()
             self.assertIn("Failed", str(self.failureResultOf(waiting).value))
 
     def test_brokenSource(self) -> None:
-        """A mistake of this program is logged, and the asker learns of an internal error."""
+        """
+        If the server's method raises an unexpected exception, that is logged and the caller gets "Internal error".
+        """
         self.server.counting._door = _Broken()
         waiting = self.server.ask(HEALTH, WEB)
         self.server.turn()
@@ -267,7 +281,10 @@ class SubscriptionTests(SynchronousTestCase):
         self.assertEqual(self.server.clock.getDelayedCalls(), [])
 
     def test_limits(self) -> None:
-        """The configured rate holds for an entry, and another one from its change on."""
+        """
+        An entry is refreshed only once in ten seconds with a fetch rate of 0.1, and at each change after the limit is
+        lifted.
+        """
         self.server = CachedServer(FetchLimits(0.1, 1))
         self.server.register("n1")
         self.first()
@@ -286,7 +303,10 @@ class SubscriptionTests(SynchronousTestCase):
         self.assertEqual(len(self.hit().value), 7)
 
     def test_noAnswerInTime(self) -> None:
-        """Without a cached value or an answer of the server, the request fails after its wait time."""
+        """
+        With an empty cache and no leader, a blocking query fails with L{NoCachedResponse} after its wait time. An
+        ordinary request waits longer, and fails with L{NoLeader}.
+        """
         self.server.context.status = self.server.context.status._replace(
             is_leader=False, leader_known=False, caught_up=False
         )
@@ -300,7 +320,10 @@ class SubscriptionTests(SynchronousTestCase):
         self.failureResultOf(waiting, NoLeader)
 
     def test_close(self) -> None:
-        """When the cache is closed, all blocking queries are answered, and no call is scheduled."""
+        """
+        Closing the cache answers a blocking query with the cached value, fails a request that has none, and leaves no
+        delayed call. Later requests bypass the cache.
+        """
         index = self.first().index
         waiting = self.server.ask(HEALTH, WEB, min_query_index=index)
         self.server.context.status = self.server.context.status._replace(
@@ -315,7 +338,10 @@ class SubscriptionTests(SynchronousTestCase):
         self.assertIsNone(self.server.ask(HEALTH, WEB).cached)
 
     def test_everyRowIsAMethod(self) -> None:
-        """The table names methods that there are, and only reads are waited for."""
+        """
+        Each entry of C{CACHED} names an RPC method whose request has options. Only methods that support blocking are
+        marked as blocking or refreshed.
+        """
         for name, kind in CACHED.items():
             method = METHODS[name]
             self.assertIn("options", method.request.__struct_fields__, name)
@@ -427,7 +453,9 @@ class WatchTests(SynchronousTestCase):
         return self.server.cache.watch(asked, lambda: self.called.append("x"))
 
     def test_changed(self) -> None:
-        """A change calls back once."""
+        """
+        A watch calls back once at the first change of its service, and not for another service or a second change.
+        """
         self.keep()
         self.watch((HEALTH, self.kept))
         self.server.register("n9", "db")
@@ -445,7 +473,7 @@ class WatchTests(SynchronousTestCase):
         self.assertEqual(self.called, [])
 
     def test_elsewhere(self) -> None:
-        """Queries that are not cached are watched at the door. The callback is called once for all."""
+        """A watch of one cached and one uncached query calls back only once, although both results change."""
         self.keep()
         self.watch((HEALTH, self.kept), ("Catalog.ListServices", ALL))
         self.server.register("n9", "db")
@@ -453,7 +481,10 @@ class WatchTests(SynchronousTestCase):
         self.assertEqual(self.called, ["x"])
 
     def test_notKept(self) -> None:
-        """Entries that are missing, or that are not refreshed, cannot be watched, nor can others together with them."""
+        """
+        C{watch} returns C{None} and never calls back if one of its cached queries has no entry, or an entry that is not
+        refreshed.
+        """
         self.assertIsNone(self.watch((HEALTH, self.kept)))
         self.keep()
         everywhere = DCSpecificRequest(datacenter="dc1", options=QueryOptions(use_cache=True))
@@ -464,7 +495,10 @@ class WatchTests(SynchronousTestCase):
         self.assertEqual(self.called, [])
 
     def test_expired(self) -> None:
-        """An entry that is not read any more expires, and its watcher is called."""
+        """
+        When a watched entry has not been read for 21 minutes, its watcher is called. The entry is removed after as long
+        again.
+        """
         self.keep()
         self.watch((HEALTH, self.kept))
         self.server.clock.pump([60.0] * 21)

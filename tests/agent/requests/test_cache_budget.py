@@ -56,14 +56,20 @@ class BudgetTests(SynchronousTestCase):
         )
 
     def test_defaults(self) -> None:
-        """Each agent has a budget of its own. That of a server grows with the catalog, unless it is configured."""
+        """
+        By default, a client agent's cache limit is C{CLIENT_BYTES}, and a server's is C{SERVER_BYTES} plus an amount
+        for each service instance.
+        """
         self.start()
         instances = len(self.server.agent.server.store.tables.services.rows)
         self.assertEqual(self.client.agent.budget.limit, CLIENT_BYTES)
         self.assertEqual(self.server.agent.budget.limit, SERVER_BYTES + instances * SERVER_BYTES_PER_INSTANCE)
 
     def test_reload(self) -> None:
-        """A reload switches the caches off, and empties them."""
+        """
+        A reload with C{cache.max_bytes} of 0 empties all caches except that of ACL tokens, and the next cached read is
+        a miss.
+        """
         self.start()
         for agent in (self.client, self.server):
             agent.ask("GET", "/v1/health/service/web?cached")
@@ -85,7 +91,10 @@ class BudgetTests(SynchronousTestCase):
         self.assertLess(self.server.agent.context.blocking, 50)
 
     def test_smallEntriesOfLargeSubscriptions(self) -> None:
-        """An entry keeps its subscription in use, so it is evicted however small it is."""
+        """
+        Cache entries with small filtered results are evicted to stay within the budget, because each keeps a large
+        subscription alive.
+        """
         self.start(max_bytes=2_000_000)
         for number in range(12):
             self.client.ask("GET", f"/v1/health/service/s{number}?cached&filter=Node.Node+matches+x")
@@ -146,7 +155,10 @@ class BudgetTests(SynchronousTestCase):
             self.assertEqual(self.client.ask("GET", "/v1/health/service/web?cached").headers["x-cache"], "HIT")
 
     def test_proxyEnds(self) -> None:
-        """The caches return to their budget when a proxy is deregistered and its queries have ended."""
+        """
+        The caches shrink back to their limit, and no entry stays pinned, after a proxy is deregistered and its queries
+        have ended.
+        """
         self.start(max_bytes=SMALL)
         self.register_proxy()
         reads = [self.read_as_proxy(f"s{number}", index=number % 2 * 1000) for number in range(20)]
@@ -160,7 +172,9 @@ class BudgetTests(SynchronousTestCase):
         self.assertEqual([cache.name for cache in budget.caches if cache._pins], [])
 
     def test_policiesOfToken(self) -> None:
-        """A token has all its policies, also the denying one, although none of them can be cached."""
+        """
+        With caching off, a client agent still applies all of a token's policies, including a denying one from a role.
+        """
         self.start(max_bytes=0)
         for name, rules in (
             ("all", 'agent_prefix "" { policy = "read" }'),

@@ -17,7 +17,10 @@ class CacheMemoryTests(SynchronousTestCase):
 
     @slow
     def test_freed(self) -> None:
-        """A result is freed when the next one replaces it, or when it expires."""
+        """
+        With the garbage collector disabled, no cached response remains in memory after four versions of a result have
+        been replaced or have expired.
+        """
         cluster = MemoryCluster().start()
         self.addCleanup(cluster.stop)
         server = cluster["server1"]

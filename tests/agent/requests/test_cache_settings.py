@@ -22,7 +22,10 @@ class MetricTests(SynchronousTestCase):
     """The metrics of the cache."""
 
     def test_told(self) -> None:
-        """Hits, misses and fetches by kind, all fetches, and the number of entries."""
+        """
+        The cache's metrics count hits, misses and successful and failed fetches for each kind of query, the fetches in
+        total, and the number of entries.
+        """
         server, metrics = CachedServer(), Metrics()
         publish_cache_metrics(server.cache, metrics)
         server.register("n1")

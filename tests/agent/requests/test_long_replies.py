@@ -60,14 +60,19 @@ class FreeingTests(SynchronousTestCase):
         self.assertEqual(self.freed, LONG_ROWS)
 
     def test_decodedListIsKept(self) -> None:
-        """Only the own copy is emptied, not the list that the steps have returned."""
+        """
+        L{LongReplies} frees only its own copy of a long list, and leaves intact the list that the caller passed in.
+        """
         rows = self.rows()
         self.decoded(ReadResponse(1, rows))
         self.clock.advance(LOOK_SECONDS)
         self.assertEqual((len(rows), self.clock.calls), (LONG_ROWS, []))
 
     def test_inSteps(self) -> None:
-        """A list that nothing uses is freed in several turns. No timer remains."""
+        """
+        A long list that nothing refers to is freed 50 rows at a time, in separate turns of the reactor, until no timer
+        remains.
+        """
         self.decoded()
         counts = [self.freed]
         while self.clock.calls:
@@ -100,7 +105,9 @@ class ClusterTests(SynchronousTestCase):
     """Replies of megabytes, which are not copied, and are relayed in pieces."""
 
     def test_everyAgent(self) -> None:
-        """The leader, the followers and a client agent give the same response."""
+        """
+        The leader, the followers and a client agent return the same body for a key/value response of more than 2 MB.
+        """
         cluster = MemoryCluster(3, 1).start()
         self.addCleanup(cluster.stop)
         for number in range(5):

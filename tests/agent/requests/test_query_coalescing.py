@@ -96,7 +96,10 @@ class SharedWaitsTests(SynchronousTestCase):
         self.assertIs(rendered[0], rendered[1])
 
     def test_distinct(self) -> None:
-        """Queries differ by consistency, token and parameters, not by index and wait time."""
+        """
+        Blocking queries share one call to the servers if they differ only in index and wait time. Another consistency
+        mode, filter, service or token needs its own call.
+        """
         for more in ({}, {"allow_stale": True}, {"require_consistent": True}, {"filter": "a == b"}, {"service": "db"}):
             self.ask(**more)  # type: ignore[arg-type]
             self.ask(9, max_query_time=SECOND, **more)  # type: ignore[arg-type]
@@ -126,7 +129,7 @@ class SharedWaitsTests(SynchronousTestCase):
         self.assertNoResult(long)
 
     def test_failure(self) -> None:
-        """Every client gets the failure."""
+        """If the shared call to the servers fails, each waiting query gets that failure."""
         asked = [self.ask(), self.ask()]
         self.clock.advance(0)
         self.servers.calls[0][1].errback(CallLost())
@@ -134,14 +137,14 @@ class SharedWaitsTests(SynchronousTestCase):
             self.failureResultOf(one, CallLost)
 
     def test_refusedAtOnce(self) -> None:
-        """If no server is known, the request fails at once."""
+        """If sending to the servers raises L{NoLeader} immediately, the blocking query fails with that error."""
         self.servers.send = _nobody  # type: ignore[method-assign]
         asked = self.ask()
         self.clock.advance(0)
         self.failureResultOf(asked, NoLeader)
 
     def test_cancelled(self) -> None:
-        """The query at the server is cancelled with that of the last client."""
+        """The shared call to the servers is cancelled only when the last waiting query is cancelled."""
         asked = [self.ask(), self.ask()]
         self.clock.advance(0)
         for one, cancelled in zip(asked, (0, 1), strict=True):
@@ -204,7 +207,10 @@ class ClusterTests(SynchronousTestCase):
             self.assertEqual(self.waiting(), alone)
 
     def test_sameAnswers(self) -> None:
-        """A shared answer has the same bytes as one of its own."""
+        """
+        For each path in C{PATHS}, concurrent blocking queries get the same status, body and index as a further request
+        for that path.
+        """
         self.client.ask("PUT", "/v1/kv/a/b", "one")
         self.client.ask("PUT", "/v1/session/create", {"Node": self.client.name, "Name": "s"})
         self.cluster.advance(30)

@@ -98,7 +98,10 @@ class RoutingTests(SynchronousTestCase):
         return self.successResultOf(deferred)
 
     def test_asks(self) -> None:
-        """A request is sent to a server of the gossip pool, and its answer returns."""
+        """
+        A request raises L{NoKnownServers} until a server joins the gossip pool. Then a write and a read reach that
+        server and return its answers.
+        """
         self.assertRaises(NoKnownServers, self.routing.forwarder.send, NextHop.SERVER, "KVS.Get", KeyRequest(), AT)
         self.pools.say(EventKind.JOIN, member("server1", 1))
         put = KVSRequest(op="set", dir_ent=DirEntry(key=b"a", value=b"v"))
@@ -107,7 +110,7 @@ class RoutingTests(SynchronousTestCase):
         self.assertEqual(answer, self.served[1].call("KVS.Get", KeyRequest(key=b"a")))
 
     def test_leader(self) -> None:
-        """The leader is the member of the gossip pool with the Raft address of the leader."""
+        """A write for the leader goes only to the server whose address is the Raft leader's."""
         for number in (1, 2):
             self.pools.say(EventKind.JOIN, member(f"server{number}", number))
         self.leader = "10.0.0.2:8300"
@@ -131,7 +134,10 @@ class RoutingTests(SynchronousTestCase):
         self.assertEqual(router.locals(), [])
 
     def test_otherDatacenters(self) -> None:
-        """A server of another datacenter that failed may still be there; one that left is not."""
+        """
+        Requests still go to another datacenter's server that gossip reports as failed. Once that server is reaped,
+        there is no path to the datacenter.
+        """
         router = self.routing.router
         wide = member("server1.dc2", 1, "dc2")
         self.pools.say(EventKind.JOIN, wide, wan=True)
@@ -165,7 +171,10 @@ class RoutingTests(SynchronousTestCase):
         self.assertEqual(self.routing.other_datacenters(), ["dc3", "dc2", "dc0"])
 
     def test_oneServer(self) -> None:
-        """One server returns its Raft statistics and the members of its group."""
+        """
+        C{stats} and C{peers} return a given server's Raft statistics and peers. For an absent server, C{stats} fails
+        with L{ServerUnreachable}.
+        """
         server = server_of(member("server1", 1))
         assert server is not None
         self.assertEqual(self.result(self.routing.stats(server)), Stats(0.0, 2, 0))
@@ -177,7 +186,7 @@ class RoutingTests(SynchronousTestCase):
         self.failureResultOf(asked, ServerUnreachable)
 
     def test_rebalances(self) -> None:
-        """After some minutes the order is drawn anew, and a first server that is not there is passed by."""
+        """After 200 seconds, the router prefers the server that responds over one that does not exist."""
         self.pools.say(EventKind.JOIN, member("server1", 1))
         self.pools.say(EventKind.JOIN, member("server7", 7))
         self.pass_time(200)

@@ -89,7 +89,10 @@ class OtherDatacenterTests(SilenceTestCase):
 
     @slow
     def test_oneSilentServer(self):
-        """Reads and blocking queries also go to another server. A write stays where it is, and is carried out once."""
+        """
+        When one server of another datacenter pauses, reads, blocking queries and later writes use another server. A
+        write that was already sent waits and is carried out once. The log records the silence and its end.
+        """
         self.federate()
         silent = self.prefer(self.follower())
         index = self.here.ask("GET", READ).headers["x-consul-index"]
@@ -112,7 +115,10 @@ class OtherDatacenterTests(SilenceTestCase):
 
     @slow
     def test_silentDatacenter(self):
-        """All servers are noticed together. Once they are given up, calls fail at once, until the link returns."""
+        """
+        When another datacenter is cut off, the first read fails within C{BOUND} seconds and later requests fail at
+        once. A write works again 1.5 seconds after the link returns.
+        """
         self.federate(clients=1)
         client = self.cluster["client1"]
         self.prefer(self.here, client)
@@ -134,7 +140,10 @@ class OtherDatacenterTests(SilenceTestCase):
         self.assertServed(0.1, client, "PUT", READ)
 
     def test_keepaliveDuringCall(self):
-        """The time in which a server is noticed does not start again when the keepalive closes the connection."""
+        """
+        A read for a cut-off datacenter fails after about C{BOUND} seconds, even if the keepalive closes the connection
+        in the meantime.
+        """
         for closed_after in (0.9, 1.4, 2.5):
             self.federate(1)
             self.cut()
@@ -146,7 +155,10 @@ class OtherDatacenterTests(SilenceTestCase):
             self.assertLess(took, BOUND + 0.5, closed_after)
 
     def test_shortCut(self):
-        """A blocking query outlasts a cut, and does not wait for the retransmission on its old connection."""
+        """
+        A blocking query for another datacenter survives a cut of eight seconds, and gets the change made meanwhile
+        within 1.5 seconds after the link returns.
+        """
         self.federate(1)
         index = self.here.ask("GET", READ).headers["x-consul-index"]
         blocking = self.here.request("GET", f"{READ}&index={index}&raw")
@@ -158,7 +170,9 @@ class OtherDatacenterTests(SilenceTestCase):
         self.assertEqual(self.cluster.result(blocking, 1.5).body, b"new")
 
     def test_lostWrite(self):
-        """A write that was sent is not repeated. Its error names the datacenter."""
+        """
+        A write that was sent into a cut link fails after 10 to 40 seconds, with an error that names the datacenter.
+        """
         self.federate(1)
         self.cut()
         response, took = self.timed(self.here, "PUT", READ)
@@ -166,7 +180,10 @@ class OtherDatacenterTests(SilenceTestCase):
         self.assertTrue(10 <= took <= 40.1, took)
 
     def test_cancelled(self):
-        """The ping is sent even if the client has given up before. An earlier pause is no slow link."""
+        """
+        A cut-off datacenter is marked as unreachable within about three seconds of a read, even if the client gives up
+        sooner and the server has paused once before.
+        """
         self.federate(1)
         self.there[0].pause(2.8)
         self.assertServed(2.9, self.here, "GET", READ)
@@ -193,7 +210,10 @@ class OtherDatacenterTests(SilenceTestCase):
 
     @slow
     def test_snapshots(self):
-        """A snapshot is saved and restored by another server."""
+        """
+        Saving and restoring a snapshot in another datacenter each succeed within 3.5 seconds while the preferred server
+        there is paused.
+        """
         self.federate()
         for method in ("GET", "PUT"):
             archive = self.here.ask("GET", "/v1/snapshot?dc=dc2").body
@@ -214,7 +234,10 @@ class OtherDatacenterTests(SilenceTestCase):
         self.assertEqual(self.lines("does not respond"), [])
 
     def test_ownPause(self):
-        """A pause of this process, at any stage of a ping, does not count against the other side."""
+        """
+        Pauses of the calling server itself, at any stage of a ping, do not make it suspect the other datacenter's
+        server.
+        """
         self.federate(1)
         self.cluster.wire.between(self.here.name, self.there[0].name, Conditions(delay=0.2))
         self.here.request("GET", f"{READ}&index=99").addErrback(lambda _: None)
@@ -240,7 +263,10 @@ class SlowLinkTests(SilenceTestCase):
 
     @slow
     def test_jump(self):
-        """Each request takes one round trip, and only the first one makes a server suspected."""
+        """
+        After the link to another datacenter suddenly becomes slow, each request succeeds in one round trip, and no
+        request after the first makes the server suspected.
+        """
         for first, round_trip in (("GET", 3.5), ("PUT", 3.5), ("GET", 8), ("PUT", 8)):
             self.federate(1)
             self.slow_down(round_trip)
@@ -251,7 +277,10 @@ class SlowLinkTests(SilenceTestCase):
                 self.assertServed(round_trip + 0.1, self.here, method, READ)
 
     def test_firstConnection(self):
-        """A connection is not dropped while it is made, and a write that waits for it is sent once."""
+        """
+        A write over a link with a round trip of four seconds waits for a new connection, and creates its session
+        exactly once.
+        """
         self.federate(1)
         calls = self.here.agent.routing.calls
         calls.give_up(calls.peers[0])
@@ -260,7 +289,10 @@ class SlowLinkTests(SilenceTestCase):
         self.assertEqual(len(self.there[0].ask("GET", "/v1/session/list").json()), 1)
 
     def test_pause(self):
-        """Requests outlast a pause of the only server, which does not delay the next suspicion."""
+        """
+        Requests succeed after the other datacenter's only server has paused for ten seconds. A later cut is still
+        noticed within 3.1 seconds.
+        """
         self.federate(1)
         self.there[0].pause(10)
         requests = [self.here.request("GET", READ)]
@@ -270,7 +302,7 @@ class SlowLinkTests(SilenceTestCase):
         self.assertNoticed()
 
     def test_quickAgain(self):
-        """When the link is quick again, so is the suspicion."""
+        """After a slow link has become fast again, a cut is noticed within 3.1 seconds, as usual."""
         self.federate(1)
         self.slow_down(3.5)
         self.assertServed(3.6, self.here, "GET", READ)
@@ -288,7 +320,10 @@ class SlowLinkTests(SilenceTestCase):
 
     @slow
     def test_oneSlowServer(self):
-        """The round trip to one server does not delay the failover from another."""
+        """
+        A slow link to one server does not delay the switch away from another server that pauses: the read still takes
+        less than 3.1 seconds.
+        """
         self.federate()
         far, near = (one for one in self.there if not one.leads)
         self.cluster.wire.limit([self.here.name], [self.prefer(far).name], 1000, 3.5)
@@ -301,7 +336,10 @@ class SlowLinkTests(SilenceTestCase):
 
     @slow
     def test_onlyThisServer(self):
-        """If others reach the datacenter, a client agent does not wait at this server. Its own requests do."""
+        """
+        If only one server's link to another datacenter is slow, a client agent's read through it fails within 3.6
+        seconds and the next read is fast. That server's own read waits and succeeds.
+        """
         self.federate(clients=1)
         client = self.cluster["client1"]
         self.prefer(self.here, client)
@@ -314,7 +352,10 @@ class SlowLinkTests(SilenceTestCase):
         self.assertEqual(len(self.lines("A server cannot pass a request on")), 1)
 
     def test_removed(self):
-        """A request waits no longer for a server that was removed, or in an agent that stops."""
+        """
+        A read that waits for a cut-off datacenter fails as unreachable after that server is force-removed, or the
+        agent's routing stops.
+        """
         for end in (
             lambda: self.here.ask("PUT", "/v1/agent/force-leave/dc2-server1.dc2?wan=1&prune=1"),
             lambda: self.here.agent.routing.stopService(),
@@ -328,7 +369,10 @@ class SlowLinkTests(SilenceTestCase):
 
     @slow
     def test_tokens(self):
-        """A cached token does not wait for a suspected primary. A new one does, and is not refused."""
+        """
+        While the primary datacenter's server is paused, a write in the secondary with a cached token succeeds at once.
+        A write with a new token waits for the primary and then succeeds.
+        """
         cluster = self.start(1, 0, ("dc1", "dc2"), primary_datacenter="dc1", acl=acl(token_ttl="2s"))
         cached, new = (self.token('key_prefix "" { policy = "write" }')["SecretID"] for _ in range(2))
         secondary = cluster["dc2-server1"]
@@ -342,7 +386,10 @@ class SlowLinkTests(SilenceTestCase):
 
     @slow
     def test_clientAgent(self):
-        """A client agent whose servers are all far returns to the one that has responded late."""
+        """
+        If all five servers are 3.5 seconds away, a client agent's first read succeeds within 11 seconds, and the next
+        write in one round trip.
+        """
         cluster = self.start(5, 1)
         client = cluster["client1"]
         self.assertServed(0.1, client, "PUT", "/v1/kv/key")
@@ -437,7 +484,10 @@ class GatewayTests(FederationTestCase):
         self.cluster.until(lambda: self.request(here, "GET", "kv/?keys&dc=dc2").status == 200, 10)
 
     def test_frozenServer(self):
-        """A server is noticed on an open connection and in the handshake, and is used again when it responds."""
+        """
+        A read through mesh gateways fails after about C{BOUND} seconds if the remote server is frozen, with or without
+        an open connection. Reads work again when it resumes.
+        """
         self.prepare(servers=1)
         self.federate()
         cluster = self.cluster
@@ -472,7 +522,10 @@ class OwnDatacenterTests(SilenceTestCase):
     """A client agent and its servers."""
 
     def test_silentServer(self):
-        """A read goes to another server, and so do later writes."""
+        """
+        When a client agent's preferred server pauses, a read succeeds through another server within 3.4 seconds, and
+        the next write is fast.
+        """
         cluster = self.start(3, 1)
         client = cluster["client1"]
         silent = self.prefer(next(one for one in cluster.servers if not one.leads), client)
@@ -482,13 +535,16 @@ class OwnDatacenterTests(SilenceTestCase):
         self.assertServed(0.1, client, "PUT", "/v1/kv/key")
 
     def test_onlyServer(self):
-        """Without another server, calls wait."""
+        """A client agent's write waits for its only server during a pause of 3.8 seconds, and then succeeds."""
         cluster = self.start(1, 1)
         cluster["server1"].pause(3.8)
         self.assertServed(3.9, cluster["client1"], "PUT", "/v1/kv/key")
 
     def test_forgottenWrite(self):
-        """A write on a forgotten connection fails soon and is not repeated. Later ones use a new connection."""
+        """
+        A write on a connection that the network has silently dropped fails within seven seconds and is not repeated.
+        The next write succeeds at once.
+        """
         cluster = self.start(1, 1)
         client = cluster["client1"]
         self.assertServed(0.1, client, "PUT", "/v1/kv/key")
@@ -500,7 +556,10 @@ class OwnDatacenterTests(SilenceTestCase):
 
     @slow
     def test_election(self):
-        """While no server has a leader, no reads move. They do when the others have one."""
+        """
+        A client agent keeps its stale blocking query at its server while no server has a leader. Once the other servers
+        elect one, it leaves the server that is still cut off.
+        """
         cluster = self.start(3, 1)
         client = cluster["client1"]
         watch = client.request("GET", "/v1/kv/key?stale&index=99999")
@@ -548,7 +607,7 @@ class OwnDatacenterTests(SilenceTestCase):
             request.addErrback(lambda _: None).cancel()
 
     def test_idle(self):
-        """A blocking query gets one ping, and not one each second."""
+        """A blocking query that waits for a minute causes only one ping to the server."""
         cluster = self.start(1, 1)
         client = cluster["client1"]
         monitor, pings = client.agent.routing.calls.monitor, []
