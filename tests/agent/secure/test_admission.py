@@ -24,7 +24,10 @@ class AdmissionTests(OperatedTestCase):
         self.assertEqual(load.finish(), [])
 
     def test_changes(self):
-        """The leader refuses each change that the server itself does not confirm."""
+        """
+        The leader refuses to remove a running server from Raft, or to add a server at an address that belongs to
+        another agent. The Raft group stays unchanged.
+        """
         cluster = self.start()
         (one, other), client = self.followers(), cluster["client1"]
         before, server = self.raft_addresses(), self.leader().agent.server

@@ -26,7 +26,11 @@ def new_datacenter(name, **body):
 class NewDatacenterTests(SecuredDatacentersTestCase):
     @slow
     def test_threeDatacenters(self):
-        """Each gets its own root and LAN key, and all that the primary shares. Secondaries trust each other."""
+        """
+        A third datacenter joins without warnings, gets its own CA key and LAN gossip key, and shares the WAN key and
+        replication token. All three reach each other, config entries are replicated, and an idle exchange writes
+        nothing.
+        """
         cluster = self.federate(3, started=2)
         self.do("dc1", "PUT", "config", DENY)
         third = cluster["dc3-server1"]
@@ -75,7 +79,10 @@ class NewDatacenterTests(SecuredDatacentersTestCase):
         self.wait_for_links("dc1", "dc2")
 
     def test_primaryLostAtOnce(self):
-        """The tokens of the first server work before anything is replicated."""
+        """
+        A new datacenter's first server registers itself and has a working DNS token, even if it is cut off from the
+        primary right after its admission.
+        """
         cluster = self.federate(started=1)
         far = cluster["dc2-server1"]
         far.invitation = cluster.invite("datacenter", Datacenter="dc2")
@@ -91,7 +98,10 @@ class NewDatacenterTests(SecuredDatacentersTestCase):
         self.wait_for_links("dc1", "dc2")
 
     def test_crashes(self):
-        """The first server repeats its start after each step, also when its invitation has expired."""
+        """
+        A new datacenter's first server that crashes repeatedly during its setup still links up with the primary,
+        although its invitation has expired meanwhile.
+        """
         cluster = self.federate(started=1)
         far = cluster["dc2-server1"]
         far.invitation = cluster.invite("datacenter", Datacenter="dc2", TTL="5s")
@@ -153,7 +163,10 @@ class AdmissionTests(SecuredDatacentersTestCase):
         applicant.redeem(kind=EXCHANGE, report=replace(report_of(applicant.own, (), is_primary=False), **changes))
 
     def test_oneUse(self):
-        """A name is given once. The same key can repeat its request until its datacenter has connected."""
+        """
+        A datacenter's invitation is refused with a wrong role or CA, and a datacenter's name can be taken only once.
+        The same applicant may repeat its request until its first exchange with the primary.
+        """
         self.federate(started=1)
         first, second, thief = self.applicant(), self.applicant(), self.applicant("dc3")
         own = self.stored("dc1").authority
@@ -173,7 +186,8 @@ class AdmissionTests(SecuredDatacentersTestCase):
 
     def test_exchangeNeedsServerOfThatDatacenter(self):
         """
-        Neither a datacenter's client agents nor another's servers can speak for it. A secondary changes no secret.
+        The primary accepts a datacenter's report only from a server with a certificate of that datacenter's CA. A
+        secondary that claims to be the primary changes none of the shared secrets.
         """
         self.federate(started=1)
         second, third, unknown = (self.applicant(name) for name in ("dc2", "dc3", "dc4"))
@@ -221,7 +235,10 @@ class ExchangeTests(SecuredDatacentersTestCase):
         self.assertEqual(self.stored("dc2").replication_token, self.stored("dc1").replication_token)
 
     def test_monthsApart(self):
-        """One datacenter is off and one cut off, while all roots, the WAN's key and the replication token change."""
+        """
+        Three datacenters link up and replicate again after 120 days in which one was off and one cut off, while two of
+        them rotated their roots and the WAN key and replication token changed.
+        """
         cluster = self.federate(3)
         self.kill("dc2")
         cluster.part(["server1"], ["dc3-server1"])
@@ -242,7 +259,10 @@ class ExchangeTests(SecuredDatacentersTestCase):
         self.assertEqual(self.failing_jobs("dc1", "dc2", "dc3"), {})
 
     def test_newAddresses(self):
-        """If one side has moved, it finds the other. If both have, one entry of retry_join_wan is enough."""
+        """
+        Datacenters link up again if one has moved to new addresses. If both have moved, one entry in C{retry_join_wan}
+        is enough.
+        """
         cluster = self.federate()
         self.kill("dc2")
         self.restart("dc1", "10.11")
@@ -287,7 +307,10 @@ class LossTests(SecuredDatacentersTestCase):
         self.assertEqual([self.findings(name) for name in ("dc1", "dc2", "dc3")], [[], [], []])
 
     def test_forget(self):
-        """All datacenters refuse a forgotten one, also one that was off. Its replication token ends."""
+        """
+        After the primary forgets a datacenter, the others refuse it, including one that was off at the time, and its
+        replication token stops working. The primary itself and an unknown name cannot be forgotten.
+        """
         cluster = self.federate(3)
         self.wait_for_links("dc1", "dc2", "dc3")
         token = self.stored("dc3").replication_token

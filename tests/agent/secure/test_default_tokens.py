@@ -37,7 +37,10 @@ class DefaultTokenTests(InvitedTestCase):
         agent.start()
 
     def test_refused(self):
-        """Each agent refuses each token with acl:write, by each name of the route and in a reload."""
+        """
+        Each secured agent refuses a token with C{acl:write} as its default or DNS token, through the API and in a
+        reload. Such a token is accepted as the agent token, and a harmless one as the default.
+        """
         self.begin(2)
         writer = self.token_with('acl = "write"')
         for agent in self.cluster.agents.values():
@@ -69,7 +72,10 @@ class DefaultTokenTests(InvitedTestCase):
 
     @slow
     def test_atStart(self):
-        """A token of the start gives a warning once a server responds, until it is replaced."""
+        """
+        A management token that is the default token at the start causes one warning and a finding once a server
+        responds. After it is cleared, the finding goes and a reload cannot set it again.
+        """
         self.begin()
         self.server.kill()
         self.restart(self.client, default=self.root)
@@ -99,7 +105,7 @@ class DefaultTokenTests(InvitedTestCase):
         self.cluster.until(lambda: "management token" not in self.findings(self.server), 70)
 
     def test_notSecured(self):
-        """Other agents accept a management token, as Consul does."""
+        """An agent without C{secure} accepts a management token as its default token, as Consul does."""
         server = self.start(acl=acl())["server1"]
         self.assertEqual(ask(server, "PUT", "agent/token/default", {"Token": ROOT}).status, 200)
         self.assertEqual(ask(server, "GET", "acl/tokens", secret="").status, 200)

@@ -43,7 +43,10 @@ class OtherDatacenterTests(SecuredDatacentersTestCase):
         self.assertAnswers()
 
     def test_nothingMore(self):
-        """Only a valid token for DNS gets the global one's permissions, and it cannot learn that secret."""
+        """
+        An agent's DNS token may read another datacenter's catalog, but neither its keys nor the secret of the global
+        DNS token. The agent token sees no nodes there, and the DNS token is denied after its agent is removed.
+        """
         self.start()
         self.do("dc2", "PUT", "kv/a", b"x")
         own = self.cluster["client1"].agent.secured.credentials

@@ -37,7 +37,10 @@ class GateTests(OperatedTestCase):
         self.assertEqual((gate["DesiredEnabled"], self.get(client, DNS)["DesiredEnabled"]), (False, True))
 
     def test_bootstrap(self):
-        """The configured gates are written once. Later, the log names one that differs."""
+        """
+        C{feature_gates.bootstrap} sets a gate only at the first start. A later change through the API survives a
+        restart, and the log says that the setting diverges.
+        """
         cluster = self.start(1, 0, configuration={"feature_gates": {"bootstrap": {"localized-dns": True}}})
         server = cluster["server1"]
         self.assertEqual(self.get(server, DNS)["Source"], "bootstrap")
@@ -52,7 +55,10 @@ class GateTests(OperatedTestCase):
 
 class SettingTests(ConfigurationTestCase):
     def test_refused(self):
-        """Only servers have the block, with known names."""
+        """
+        C{feature_gates.bootstrap} is a configuration error at a client agent, and at a server if it names an unknown
+        feature.
+        """
         hcl = 'feature_gates { bootstrap = { "other" = true } }'
         self.assertIn("requires server = true", str(self.assertRaises(ConfigurationError, self.load, hcl=hcl)))
         error = self.assertRaises(ConfigurationError, self.load, "-server", hcl=hcl)

@@ -39,7 +39,10 @@ class InvitationTests(ConfigurationTestCase):
     """The invitation that an agent is given."""
 
     def test_lines(self):
-        """Each kind of damage is named."""
+        """
+        L{parse_invitation} reads an intact invitation, and raises L{BadInvitation} with the cause for one that is
+        empty, foreign, doubled, cut off or incomplete.
+        """
         line = INVITATION.line()
         self.assertEqual(parse_invitation(line), INVITATION)
         for cause, text in (
@@ -58,13 +61,18 @@ class InvitationTests(ConfigurationTestCase):
             self.assertIn(cause, str(self.assertRaises(BadInvitation, parse_invitation, text)))
 
     def test_nodeNames(self):
-        """A name must be fit for a rule and a certificate."""
+        """
+        A node name is refused if it is empty, longer than 128 characters, or contains a space or two dots in a row.
+        """
         for name in ("a" * 129, "a..b", "a b", ""):
             self.assertNotEqual(node_name_problem(name), "", name)
         self.assertEqual(node_name_problem("a.b" + "c" * 125), "")
 
     def test_sources(self):
-        """A pipe is read only if that is allowed. A line in place of a path is refused, and not quoted."""
+        """
+        An invitation is read from the environment or a file, and from a device only with C{may_be_pipe}. Giving the
+        invitation itself in place of a path raises an error that says so.
+        """
 
         def read(path, variables=(), **options):
             return read_invitation(SimpleNamespace(invitation_file=path), dict(variables), **options)
@@ -103,7 +111,10 @@ class InvitationTests(ConfigurationTestCase):
                 check_invitation(invitation, configuration)
 
     def test_ownCluster(self):
-        """An invitation is of the agent's cluster by its root. That for a datacenter also needs its name."""
+        """
+        An invitation belongs to the agent's cluster if its fingerprint is that of a root the agent knows. An invitation
+        for a new datacenter must also name the agent's datacenter.
+        """
         plain, primary = first_file(), founding("dc0").cluster.authority
         copy = ServerCopy(cluster=replace(founding().cluster, datacenters=(KnownDatacenter(authority=primary),)))
         secondary, own = replace(plain, invitation_root="first", server_copy=copy), plain.credentials.authority
@@ -124,7 +135,10 @@ class IdentityTests(ConfigurationTestCase):
     """The agent's file must belong to its directory and its settings."""
 
     def test_identity(self):
-        """Another name, ID, role, datacenter or key stops the start."""
+        """
+        An admitted agent's stored node ID is used, but the start is refused if its name, ID, role or datacenter has
+        changed, or if its files come from different agents.
+        """
         configuration, file = self.load("-server", "-node=s1"), first_file()
         configuration = replace(configuration, data_dir=self.directory())
         files = FilesInDirectory(configuration.data_dir)
@@ -148,7 +162,7 @@ class IdentityTests(ConfigurationTestCase):
         self.assertIn("from different agents", str(self.assertRaises(CannotSetUp, admitted_node_id, configuration)))
 
     def test_noKey(self):
-        """A file without a key is damaged."""
+        """Reading a secured agent's file that has no private key raises L{CannotSetUp}."""
         self.assertRaises(CannotSetUp, read_agent_file, FilesInMemory({SECURED_AGENT_FILE: b"{}"}), "")
 
 
@@ -221,7 +235,7 @@ class CredentialsTests(FoundedTestCase):
         self.assertFalse(self.new_agent(replace(file, server_copy=None)).can_sign)
 
     def test_founded(self):
-        """The management token is written only by the server that has made it."""
+        """C{founded} writes the management token's file at its first call, and not again."""
         self.result(self.agent.founded())
         self.assertIn(self.founding.management_token.encode(), self.files.pop(MANAGEMENT_TOKEN_FILE))
         self.result(self.agent.founded())
@@ -260,7 +274,10 @@ class CredentialsTests(FoundedTestCase):
         self.assertEqual(agent.server_copy.cluster, self.first)
 
     def test_unchanged(self):
-        """An unchanged file is not written again. A certificate has no wildcard address."""
+        """
+        Storing unchanged credentials writes no file. The certificate names the loopback and advertised addresses, but
+        not the bind address 0.0.0.0.
+        """
         self.result(self.agent.store())
         self.files.clear()
         self.result(self.agent.store())

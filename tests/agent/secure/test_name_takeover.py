@@ -50,7 +50,10 @@ class AutoscalingTests(OperatedTestCase):
 
     @slow
     def test_silent(self):
-        """The new agent waits while the old one runs, also after its leave and return, and then for the stated time."""
+        """
+        A new agent does not get a name while the old agent runs, even if that one once left and returned. After the old
+        agent dies, the new one gets the name only when C{TakeOverAfter} has passed.
+        """
         old = self.begin(1)
         self.leave(old)
         old.start()
@@ -64,7 +67,9 @@ class AutoscalingTests(OperatedTestCase):
 
     @slow
     def test_olderFollower(self):
-        """The reports reach the leader although the agent's own server cannot pass them on."""
+        """
+        An agent's leave is recorded at the leader even if its first server does not know C{Operator.ReportPresence}.
+        """
         old, ask = self.begin(3), Forwarder.ask
 
         def ask_others(forwarder, server, method, *arguments):
@@ -84,7 +89,7 @@ class AutoscalingTests(OperatedTestCase):
         self.assertIsNone(old.failure)
 
     def test_ordinaryAgent(self):
-        """An agent with an ordinary invitation sends no reports."""
+        """An agent whose invitation has no C{TakeOverAfter} sends no presence report, even when it leaves."""
         reports = []
         self.patch(NameTakeover, "report", lambda *arguments: reports.append(arguments))
         self.leave(self.start(1, 1)["client1"])

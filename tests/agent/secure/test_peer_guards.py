@@ -30,7 +30,10 @@ class TrustTests(SynchronousTestCase):
     """The certificates of other agents."""
 
     def test_refused(self):
-        """Each of these chains has valid signatures."""
+        """
+        L{Trust.verify} refuses a validly signed chain from an unknown CA, with a removed key, or with the wrong role or
+        domain. Own agents and another trusted datacenter's servers are accepted.
+        """
         own, other = cluster_of("dc1"), cluster_of("dc2", removed_keys=(caller("gone").key,))
         trust = Trust(credentials_of(cluster_of("dc1", others=[other, cluster_of("dc1", "false")])), lambda: NOW)
         trust.refuse([caller("client").key])
@@ -48,7 +51,10 @@ class TrustTests(SynchronousTestCase):
         self.assertEqual(found, [("dc1", True), ("dc1", False), ("dc2", True)])
 
     def test_changes(self):
-        """Listeners hear of each change, and of nothing else."""
+        """
+        Listeners of L{Trust} are called once for each change of the removed keys, and not when the same change is
+        repeated.
+        """
         trust, heard = Trust(credentials_of(cluster_of("dc1")), lambda: NOW), []
         trust.listen(lambda: heard.append(trust.removed_keys))
         for _ in range(2):
@@ -61,7 +67,10 @@ class OpenConnectionTests(SynchronousTestCase):
     """Open connections after a change of the trust."""
 
     def test_closed(self):
-        """A connection stays by a trusted root of its datacenter or by a recorded key, unless the key is removed."""
+        """
+        After the trust changes, a connection stays open only if its peer has a trusted root of its datacenter, or a key
+        recorded for its role and datacenter. A removed key's connection is closed.
+        """
         cluster = cluster_of("dc1", others=[cluster_of("dc2", server_keys=("remote",))], server_keys=("server",))
         credentials, root, clock = credentials_of(cluster), fingerprint(cluster.authority.roots[0]), Clock()
         stays = {
@@ -155,7 +164,7 @@ class UnadmittedMemberTests(SynchronousTestCase):
         self.assertEqual(self.expelled, ["early", "late"])
 
     def test_closedPool(self):
-        """A pool that is not open has no members."""
+        """The leader expels no member if the LAN pool is not open."""
         self.node = None
         self.duty.startService()
         self.assertEqual(self.expelled, [])
@@ -245,7 +254,10 @@ class ExchangeTests(FoundedTestCase):
             self.clock.advance(1)
 
     def test_restoredCopy(self):
-        """A cluster that was restored from a snapshot takes the place of one that has been silent for a while."""
+        """
+        A report from another cluster with a known datacenter's name replaces that datacenter once it has been silent
+        for C{SILENT_SECONDS}. The replacement is logged once.
+        """
         self.start(self.exchange)
         self.fail_for(SILENT_SECONDS + RETRY.longest)
         with capturedLogs() as events:
@@ -255,14 +267,20 @@ class ExchangeTests(FoundedTestCase):
         self.assertEqual(sum("taken the place" in event["log_format"] for event in events), 1)
 
     def test_copyDuringOutage(self):
-        """A copy for a drill stays out during short outages of the datacenter, and while that has no leader."""
+        """
+        A report from another cluster with a known datacenter's name is refused after a short outage of that datacenter,
+        and while it responds without a leader.
+        """
         self.start(self.exchange)
         for seconds, report in ((SILENT_SECONDS - 1, None), (4 * SILENT_SECONDS, self.report(is_leader=False))) * 2:
             self.fail_for(seconds, report)
             self.assertFails(SetupRefused, "still responds", self.serve, self.report(cluster_id="copy"))
 
     def test_responses(self):
-        """A response needs the report of the datacenter that was called."""
+        """
+        A response without a report, or with another datacenter's report, fails the exchange and changes no stored
+        datacenter.
+        """
         third = KnownDatacenter(authority=cluster_of("dc3").authority)
         self.change_cluster(datacenters=(self.known, third))
         self.start(self.exchange)

@@ -13,7 +13,10 @@ NEW_ID = "11111111-1111-4111-8111-111111111111"
 class ClientRemovalTests(OperatedTestCase):
     @slow
     def test_client(self):
-        """A client agent is shut out and says so. No other request fails, and its name is free."""
+        """
+        C{remove-agent} invalidates a client agent's tokens and removes it from the catalog and the gossip pool, while
+        no other agent's request fails. A new machine can then use its name.
+        """
         cluster = self.start(3, 2)
         lost, other = cluster.clients
         credentials = secured(lost).credentials
@@ -141,7 +144,10 @@ class ClientRemovalTests(OperatedTestCase):
         self.assertEqual((secured(server).trust.removed_keys, len(keys)), (keys, 1))
 
     def test_refusals(self):
-        """Each refusal has its status and its cause, also through a client agent."""
+        """
+        C{remove-agent} fails with the cause for an unknown name, the only server, or no name. Removing agents and
+        rotating the CA need C{acl:write}, and listing them is denied without a token.
+        """
         client = self.start(1, 1)["client1"]
         for name, error in (("x", "404 .*no such agent in datacenter dc1"), ("server1", "409 .*is the only server")):
             self.assertRegex(self.command(client, "remove-agent", name, status=1), error)
@@ -173,7 +179,10 @@ class ServerRemovalTests(OperatedTestCase):
             self.assertTrue(self.works(agent))
 
     def test_follower(self):
-        """No request fails. The server never gets the new root's key, and invitations are deleted."""
+        """
+        Removing a follower makes all other agents trust only a new root, which the removed server never gets, and
+        deletes the open invitations. No request fails meanwhile.
+        """
         cluster = self.start()
         (lost, other), client = self.followers(), cluster["client1"]
         old_root = secured(lost).trust.roots[-1]
@@ -199,7 +208,10 @@ class ServerRemovalTests(OperatedTestCase):
         self.assert_removed(lost, old_root)
 
     def test_dead(self):
-        """A dead server must be removed first. Then its name is free, whatever min_quorum says."""
+        """
+        A running server cannot be removed if a dead one would leave the rest without a quorum. The dead server can be
+        removed despite C{min_quorum}, and a new machine can then use its name.
+        """
         cluster = self.start(configuration={"autopilot": {"min_quorum": 3, "server_stabilization_time": "1s"}})
         (lost, other), client = self.followers(), cluster["client1"]
         old_root = secured(lost).trust.roots[-1]
@@ -215,7 +227,7 @@ class ServerRemovalTests(OperatedTestCase):
         self.wait(lambda: lost.name in self.nodes(client), 30)
 
     def test_new_leader_in_each_phase(self):
-        """Each leader goes on where the last one has stopped."""
+        """The removal of a server completes although the leader is restarted after each of its five phases."""
         cluster = self.start(4, 0)
         lost = self.followers()[0]
         old_root, key = secured(lost).trust.roots[-1], self.state().agent(lost.name).key

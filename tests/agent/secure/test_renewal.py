@@ -180,7 +180,10 @@ class RenewalTests(InvitedTestCase):
         cluster.until(lambda: not client.agent.secured.is_due, 120)
 
     def test_failing(self) -> None:
-        """With a full disk the new certificate is used. The doctor reports that, and a refusal too."""
+        """
+        With a full disk, a renewed certificate is still used, and the doctor reports the error until there is room. The
+        doctor also reports a renewal that is refused because the agent's token was deleted.
+        """
         cluster = self.create(clients=1)
         client = cluster["client1"]
         client.files = FullDisk()

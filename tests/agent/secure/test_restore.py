@@ -34,7 +34,10 @@ class RestoreTests(OperatedTestCase):
 
     @slow
     def test_same_cluster(self):
-        """Later agents stay, removed ones stay out, and neither a distrusted root nor an invitation comes back."""
+        """
+        Restoring a snapshot brings back its keys, but leaves the cluster's agents, removals, CA and invitations as they
+        are now. An agent that joined later still works, and a removed one stays out.
+        """
         cluster = self.start(2, 1)
         lost, (follower,) = cluster["client1"], self.followers()
         lost_token = secured(lost).credentials.agent_token

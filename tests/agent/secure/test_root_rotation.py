@@ -22,7 +22,10 @@ class RotationTests(OperatedTestCase):
 
     @slow
     def test_no_request_fails(self):
-        """Not in rotations, at the end of an earlier root, or in a distrust. An earlier invitation still works."""
+        """
+        No request fails during two rotations of the root and a distrust of the old roots. An invitation from before the
+        rotations still admits an agent.
+        """
         cluster = self.start()
         client, invitation = cluster["client1"], cluster.invite()
         load = SteadyLoad(cluster, [client, *self.followers()], 0.5)

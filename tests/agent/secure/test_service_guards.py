@@ -227,7 +227,10 @@ class CallTests(_AgentTestCase):
     """A request to several servers."""
 
     def test_refusals(self):
-        """A final refusal ends the round only if it is trusted. It is the result unless another server responds."""
+        """
+        C{first_response} tries the servers in turn, and stops at a final refusal only with C{trusts_refusals}. If no
+        server responds, it fails with a final refusal if there was one, and otherwise with L{Unavailable}.
+        """
         calls = server_calls.SetupCalls(self.network, first_file().private_key, self.load(), self.environment, Mock())
         self.responses = {"final": SetupRefused("no"), "later": SetupRefused("no", False), "ok": SetupResponse()}
         self.responses["silent"] = Deferred()
@@ -324,7 +327,10 @@ class StartTests(_AgentTestCase):
             self.assertEqual(bool(warnings.codes), warns)
 
     def test_accepted(self):
-        """After a refusal that is not final, an agent starts with what the next response has."""
+        """
+        An invited server retries after a refusal that is not final, and then starts in the datacenter that its
+        invitation is for.
+        """
         signed = first_file()
         certificate = chain_of(signed.founding.cluster)[0].public_bytes(Encoding.PEM).decode()
         report = report_of(signed.founding.cluster, (), is_primary=True)
@@ -392,7 +398,10 @@ class RenewalTests(_AgentTestCase):
             self.assertEqual(self.asks(), not can_sign)
 
     def test_events(self):
-        """Only another server of the LAN pool, or an error of TLS with one, is a reason."""
+        """
+        A TLS error with a server of the own datacenter makes the agent ask for new credentials. WAN events, joins of
+        client agents or of itself, and TLS errors with other datacenters do not.
+        """
         self.begin(self.S2)
         newer = {VERSION_TAG: "2"}
         self.tell(self.pools.wan, MemberEvent(EventKind.JOIN, server_member("s3", **newer)))
@@ -465,7 +474,10 @@ class DefaultTokenTests(FoundedTestCase):
         return ReadResponse(1, ACLTokenResponse(token=ACLToken()))
 
     def test_changes(self):
-        """A change needs a server's word that the token is no management token."""
+        """
+        A new default or DNS token is refused if it is a management token, or if no server can be asked. Ordinary and
+        unknown tokens are accepted.
+        """
         for token, error in (("root", BadRequest), ("down", Unavailable)):
             self.assertFails(error, "the new dns token", self.guard.set, "dns_token", token)
             self.assertFails(ConfigurationError, "acl.tokens.default", self.guard.check_reload, {"default": token})

@@ -35,7 +35,10 @@ class FailingFiles(dict):
 
 class FounderTests(InvitedTestCase):
     def test_ready(self) -> None:
-        """When it is ready, the token works. The log has the next commands, no warning, and no secret."""
+        """
+        As soon as the first server is ready, the management token works and anonymous writes are denied. The log names
+        the next commands and has no warning, and neither the log nor C{agent/self} shows a secret.
+        """
         cluster = self.create(configuration={"ui_config": {"enabled": True}})
         self.server.start()
         cluster.until(lambda: self.server.agent.ready.called, 10)
@@ -205,7 +208,10 @@ class InvitedTests(InvitedTestCase):
             client.kill()
 
     def test_unreachable(self) -> None:
-        """An invited server waits for the servers, with progress in the log. A silent address costs a second."""
+        """
+        An invited server logs its failed attempts while the cluster's server is down, and joins once it is back,
+        although its invitation lists a dead address first.
+        """
         cluster = self.create().start()
         second = self.invited("server", Addresses=["10.9.9.9:8300", "server1:8300"])
         second.configuration["bootstrap"] = True
@@ -219,7 +225,10 @@ class InvitedTests(InvitedTestCase):
         self.assertEqual(len(self.lines("Won the election")), 2)
 
     def test_falseServer(self) -> None:
-        """A server with another root is not asked, and the agent keeps trying."""
+        """
+        If the server's root does not match the invitation's fingerprint, the agent logs that and keeps retrying, and
+        the invitation stays unused.
+        """
         cluster = self.create().start()
         client = self.invited()
         client.invitation = replace(parse_invitation(client.invitation), fingerprint="0" * 64).line()
@@ -233,7 +242,10 @@ class DNSTests(InvitedTestCase):
     resolve = RestartingTestCase.resolve
 
     def test_closed(self) -> None:
-        """DNS answers without further steps, and a setting closes that. The token reads no keys."""
+        """
+        A secured agent answers DNS with a token that cannot read keys, and returns no addresses after a reload with
+        C{disable_dns_token}. A reload that would weaken the ACLs is refused.
+        """
         self.create(clients=1).start().advance(1)
         self.client = client = self.cluster["client1"]
         self.assertEqual(self.resolve("consul.service"), ["10.0.0.1"])

@@ -89,7 +89,10 @@ class HandshakeTests(ConfigurationTestCase):
             self.assertEqual(not self.calls(caller, self.server.of_remote_servers(()))[0], wan)
 
     def test_called(self) -> None:
-        """Only a server of the expected datacenter passes as one."""
+        """
+        A caller refuses the called agent's certificate if it is that of a client agent, or of another datacenter's
+        server.
+        """
         self.assertIn("not that of a server", self.calls(self.server, self.agent(self.dc1, CLIENT).incoming)[0])
         self.assertIn("agent of dc1", self.calls(self.server, self.agent(self.dc2, SERVER).incoming)[0])
 

@@ -27,7 +27,10 @@ class CleanUpTests(OperatedTestCase):
 
     @slow
     def test_observed_time(self):
-        """A wrong clock does not shorten a wait, and a restart keeps its progress."""
+        """
+        Jumps of the clock by 400 days do not trigger the clean-up of gone agents, removed keys and old roots early. The
+        time already waited survives a restart, so all clean-ups happen on schedule.
+        """
         self.patch(removal, "GONE_SECONDS_MAX", WAIT_SECONDS)
         self.patch(removal, "LAST_CERTIFICATE_SECONDS", WAIT_SECONDS)
         self.patch(root_rotation, "LAST_CERTIFICATE_SECONDS", WAIT_SECONDS)
