@@ -295,7 +295,7 @@ class SegmentFileTests(SynchronousTestCase):
         log.compact(5)
         self.assertEqual(open_log(disk).first, 6)
 
-    def test_noPreallocation(self) -> None:
+    def test_preallocation(self) -> None:
         """A segment file has its full size of 64 KiB as soon as its first entry is written."""
         disk, _ = written(entries(1, 1))
         self.assertEqual(len(disk.names[FIRST].durable), 1 << 16)

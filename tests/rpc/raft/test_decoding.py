@@ -284,7 +284,7 @@ class RoundTripTests(SynchronousTestCase):
         self.assertEqual([(answer.error, answer.header) for answer in found[:-1]], [(error, header)] * 4)
         self.assertEqual((found[-1].header, found[-1].reply(TimeoutNow())), (NOBODY, None))
 
-    def test_encodedOnce(self) -> None:
+    def test_repeatedRanges(self) -> None:
         """
         One encoder that is given equal, overlapping and different ranges of entries in turn writes the right entries
         each time.

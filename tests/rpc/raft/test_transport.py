@@ -306,7 +306,7 @@ class AskingTests(TransportTestCase):
         self.assertTrue(wire.lost)
         self.assertEqual(self.heard.missing, [])
 
-    def test_oldestWaitersAreLost(self) -> None:
+    def test_newestWaiterIsSent(self) -> None:
         """Of 29 appends that are sent while the connection is being opened, the newest is the last one written."""
         self.send(*[append(number) for number in range(1, 30)])
         self.assertEqual([m.prev_log_entry for m in asked(self.dialled.connect())][-1], 28)  # type: ignore[union-attr]

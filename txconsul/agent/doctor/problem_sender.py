@@ -190,6 +190,7 @@ class ProblemSender(Service):
         return [server for server in self._routing.router.locals() if PROBLEM_REPORTS in server.flags]
 
     def _find(self, servers: Sequence[RoutableServer]) -> tuple[list[ClientProblem], _Report]:
+        """Return the present problems with their ages, and what decides whether they need a new report."""
         problems, failed_at = self._own.find(self._ahead / SECOND)
         if abs(self._ahead) > CLOCK_MAX:
             problems.insert(0, ClientProblem(code=CLOCK_SKEW, figure=self._ahead * 1000 // SECOND))
