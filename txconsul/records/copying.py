@@ -31,17 +31,17 @@ def copier(target: type[R], *sources: FieldsOf, given: str = "") -> Callable[...
     @raise TypeError: a field has no place in the target, or the same one as another field.
     """
     places = target.__struct_fields__
-    values: dict[str, str] = {}
+    expressions: dict[str, str] = {}
     for number, (record, prefix, without) in enumerate(sources):
         for name in sorted(set(record.__struct_fields__) ^ set(without.split())):
             place = next((one for one in (prefix + name, name, name.removeprefix(prefix)) if one in places), None)
-            if place is None or place in values or name not in record.__struct_fields__:
+            if place is None or place in expressions or name not in record.__struct_fields__:
                 raise TypeError(f"{record.__name__}.{name} has no place in {target.__name__}")
-            values[place] = f"_{number}.{name}"
-    values |= {name: name for name in given.split()}
+            expressions[place] = f"_{number}.{name}"
+    expressions |= {name: name for name in given.split()}
     # Positional arguments are faster.
-    positional: tuple[str, ...] = target.__match_args__ if values.keys() == set(target.__match_args__) else ()
-    arguments = [values[name] for name in positional] or [f"{name}={value}" for name, value in values.items()]
+    positional: tuple[str, ...] = target.__match_args__ if expressions.keys() == set(target.__match_args__) else ()
+    arguments = [expressions[name] for name in positional] or [f"{name}={value}" for name, value in expressions.items()]
     parameters = [f"_{number}" for number in range(len(sources))] + (["*", *given.split()] if given else [])
     namespace: dict[str, Any] = {"_target": target}
     exec(f"def copy({', '.join(parameters)}): return _target({', '.join(arguments)})", namespace)

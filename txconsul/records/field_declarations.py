@@ -95,11 +95,11 @@ def fields_of(record: type[Record]) -> tuple[Field, ...]:
     """
     fields = []
     for info in msgspec.structs.fields(record):
-        remarks: tuple[object, ...] = ()
+        markers: tuple[object, ...] = ()
         hint = info.type
         if typing.get_origin(hint) is typing.Annotated:
             hint, *extra = typing.get_args(hint)
-            remarks = tuple(extra)
+            markers = tuple(extra)
         default = info.default
         if default is msgspec.NODEFAULT and info.default_factory is not msgspec.NODEFAULT:
             default = info.default_factory()  # type: ignore[operator,unused-ignore]
@@ -108,18 +108,18 @@ def fields_of(record: type[Record]) -> tuple[Field, ...]:
                 info.name,
                 info.encode_name,
                 _shape(hint, f"{record.__name__}.{info.name}"),
-                OMIT_JSON in remarks or NEWER in remarks,
-                OMIT_WIRE in remarks or NEWER in remarks,
-                TEXT in remarks,
-                TIME in remarks,
-                UINT in remarks,
-                HIDE_JSON in remarks,
-                HIDE_WIRE in remarks,
-                DURATION_TEXT in remarks,
-                DURATION_INPUT in remarks or DURATION_TEXT in remarks,
+                OMIT_JSON in markers or NEWER in markers,
+                OMIT_WIRE in markers or NEWER in markers,
+                TEXT in markers,
+                TIME in markers,
+                UINT in markers,
+                HIDE_JSON in markers,
+                HIDE_WIRE in markers,
+                DURATION_TEXT in markers,
+                DURATION_INPUT in markers or DURATION_TEXT in markers,
                 default,
-                LOWER_JSON in remarks,
-                NEWER in remarks,
+                LOWER_JSON in markers,
+                NEWER in markers,
             )
         )
     return tuple(fields)
@@ -130,11 +130,11 @@ def _shape(hint: object, where: str) -> Shape:
     if isinstance(hint, typing.TypeAliasType if hasattr(typing, "TypeAliasType") else ()):
         hint = hint.__value__
     if typing.get_origin(hint) in (typing.Union, types.UnionType):
-        rest = [arg for arg in typing.get_args(hint) if arg is not type(None)]
-        optional = len(rest) < len(typing.get_args(hint))
-        if len(rest) != 1:
+        non_none_types = [arg for arg in typing.get_args(hint) if arg is not type(None)]
+        optional = len(non_none_types) < len(typing.get_args(hint))
+        if len(non_none_types) != 1:
             raise TypeError(f"{where}: a union of several types")
-        hint = rest[0]
+        hint = non_none_types[0]
     if typing.get_origin(hint) is typing.Annotated:
         hint = typing.get_args(hint)[0]
     origin = typing.get_origin(hint) or hint

@@ -114,21 +114,21 @@ class Filter:
         @param record: C{row -> record}.
         @raise TooCostly: as L{select}.
         """
-        matches, allowance, spent = self.matches, self._patterns.allowance, 0
+        matches, allowance, work_done = self.matches, self._patterns.allowance, 0
         for group in groups:
             if not self._patterns.all:
                 yield [row for row in group if matches(record(row))]
                 continue
-            rest = group[::-1]
-            while rest:
+            untested_rows = group[::-1]
+            while untested_rows:
                 matching = []
                 with self._patterns:
-                    allowance.spent = spent
-                    while rest and allowance.spent < spent + _PAUSE_WORK:
+                    allowance.spent = work_done
+                    while untested_rows and allowance.spent < work_done + _PAUSE_WORK:
                         allowance.limit_step()
-                        if matches(record(row := rest.pop())):
+                        if matches(record(row := untested_rows.pop())):
                             matching.append(row)
-                    spent = allowance.spent
+                    work_done = allowance.spent
                 yield matching
 
 
@@ -172,13 +172,13 @@ class _Patterns:
 
     def __exit__(self, *_: object) -> None:
         if self.all:
-            kept = sum(pattern.kept for pattern in self.all)
-            if kept > _CACHED_STEPS_MAX:
-                kept = 0
+            cached_steps = sum(pattern.kept for pattern in self.all)
+            if cached_steps > _CACHED_STEPS_MAX:
+                cached_steps = 0
                 for pattern in self.all:
                     pattern.forget()
-            added, self._kept = kept - self._kept, kept
-            self.on_growth(added * _STEP_BYTES)
+            added_steps, self._kept = cached_steps - self._kept, cached_steps
+            self.on_growth(added_steps * _STEP_BYTES)
 
 
 #: A filter depends only on its text, so all agents of a process share this cache.
@@ -284,20 +284,20 @@ def _compile(tree: Expression, record: type[Record], patterns: _Patterns, is_neg
 
 def _compile_match(match: Match, record: type[Record], patterns: _Patterns, is_negated: bool) -> Test:
     path = _resolve_selector(match.selector, record)
-    last = path[-1]
+    selected_field = path[-1]
     selector = quote(".".join(match.selector))
-    if match.operator not in last.operators:
+    if match.operator not in selected_field.operators:
         raise BadExpression(f"Invalid match operator {quote(match.operator.value)} for selector {selector}")
     value: object = None
     if match.value is not None:
         try:
-            value = last.value(match.value)
+            value = selected_field.value(match.value)
         except NumError as error:
             raise BadExpression(
                 f"Failed to coerce value {quote(match.value)} for selector {selector}: {error}"
             ) from None
     operator = _CONTRARY.get(match.operator, match.operator)
-    test = _value_test(operator, last, value, patterns)
+    test = _value_test(operator, selected_field, value, patterns)
     if operator is not match.operator:
         test = _negate(test, operator, value)
     if match.operator is Operator.MATCHES and not is_negated and issubclass(record, LoginFields):
@@ -308,14 +308,14 @@ def _compile_match(match: Match, record: type[Record], patterns: _Patterns, is_n
 def _resolve_selector(selector: tuple[str, ...], record: type[Record]) -> list[Selectable]:
     """Return the selectable for each part of a selector."""
     path: list[Selectable] = []
-    within: Mapping[str, Selectable] = selectable_fields(record)
-    every: Selectable | None = None
+    named_fields: Mapping[str, Selectable] = selectable_fields(record)
+    map_value: Selectable | None = None
     for place, name in enumerate(selector, 1):
-        step = within.get(name, every)
+        step = named_fields.get(name, map_value)
         if step is None:
             raise BadExpression(f"Selector {quote('.'.join(selector[:place]))} is not valid")
-        path.append(step if every is None else step._replace(attribute=name))
-        within, every = step.within, step.every
+        path.append(step if map_value is None else step._replace(attribute=name))
+        named_fields, map_value = step.within, step.every
     return path
 
 
@@ -347,21 +347,21 @@ def _negate(test: Test, operator: Operator, value: object) -> Test:
 
 def _path_test(path: list[Selectable], test: Test, missing: bool) -> Test:
     """Return the test of a record, given the test of the value at the end of C{path}."""
-    fast = test
+    nested_test = test
     for place in reversed(range(len(path))):
-        holder = path[place - 1] if place else None
-        fast = _step_test(path[place], holder, fast, missing)
+        parent = path[place - 1] if place else None
+        nested_test = _step_test(path[place], parent, nested_test, missing)
     through_records = all(step.shape.kind is Kind.RECORD for step in path[:-1])
     if not through_records:
-        return fast
-    slow, read = fast, attrgetter(".".join(step.attribute for step in path))
+        return nested_test
+    stepwise_test, read_path = nested_test, attrgetter(".".join(step.attribute for step in path))
 
     def ask(record: object) -> bool:
         try:
-            value = read(record)
+            value = read_path(record)
         except AttributeError:  # a record on the path is None
-            return slow(record)
-        return test(value) if value is not None else slow(record)
+            return stepwise_test(record)
+        return test(value) if value is not None else stepwise_test(record)
 
     return ask
 

@@ -84,25 +84,25 @@ def _selectable_field(field: Field) -> Selectable:
 
 
 def _selectable_shape(shape: Shape, attribute: str = "", unsigned: bool = False) -> Selectable:
-    nothing = frozenset[Operator]()
+    no_operators = frozenset[Operator]()
     if shape.kind is Kind.SCALAR:
         textual = shape.of in (str, bytes)
         operators = _EQUALITY | _MEMBERSHIP | _PATTERN if textual else _EQUALITY
         return Selectable(operators, _parser_for(shape.of, unsigned), {}, None, attribute, shape)
     if shape.kind is Kind.RECORD:
-        return Selectable(nothing, str, selectable_fields(shape.of), None, attribute, shape)
+        return Selectable(no_operators, str, selectable_fields(shape.of), None, attribute, shape)
     if shape.kind is Kind.LIST:
         item = shape.of
         if item.kind is Kind.SCALAR:
             return Selectable(_EMPTINESS | _MEMBERSHIP, _parser_for(item.of, False), {}, None, attribute, shape)
-        within = {} if item.kind is Kind.ANY else _selectable_shape(item).within
-        return Selectable(_EMPTINESS, str, within, None, attribute, shape)
+        item_fields = {} if item.kind is Kind.ANY else _selectable_shape(item).within
+        return Selectable(_EMPTINESS, str, item_fields, None, attribute, shape)
     if shape.kind is Kind.MAP:
-        every = None if shape.of.kind is Kind.ANY else _selectable_shape(shape.of)
-        return Selectable(_EMPTINESS | _MEMBERSHIP, str, {}, every, attribute, shape)
+        map_value = None if shape.of.kind is Kind.ANY else _selectable_shape(shape.of)
+        return Selectable(_EMPTINESS | _MEMBERSHIP, str, {}, map_value, attribute, shape)
     if shape.kind is Kind.BYTES:  # in Go, a list of small numbers
         return Selectable(_EMPTINESS | _MEMBERSHIP, _parse_byte, {}, None, attribute, shape)
-    return Selectable(nothing, str, {}, None, attribute, shape)
+    return Selectable(no_operators, str, {}, None, attribute, shape)
 
 
 def _parser_for(kind: type, unsigned: bool) -> Callable[[str], object]:

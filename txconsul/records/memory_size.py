@@ -46,21 +46,21 @@ def memory_size(value: object) -> int:
     if not value or value is True:
         return 0
     size = getsizeof(value) + _PADDING_BYTES
-    parts: Sequence[object]
+    sample: Sequence[object]
     if isinstance(value, Struct):
-        parts = astuple(value)
-        count = len(parts)
+        sample = astuple(value)
+        item_count = len(sample)
     elif isinstance(value, dict):
-        parts, count = [*islice(value, SAMPLE_ITEMS), *islice(value.values(), SAMPLE_ITEMS)], 2 * len(value)
+        sample, item_count = [*islice(value, SAMPLE_ITEMS), *islice(value.values(), SAMPLE_ITEMS)], 2 * len(value)
     elif isinstance(value, list | tuple):
-        parts, count = value[:: len(value) // SAMPLE_ITEMS + 1], len(value)
+        sample, item_count = value[:: len(value) // SAMPLE_ITEMS + 1], len(value)
     else:
         return text_size(size)
-    content = 0
-    for part in filter(None, parts):
-        own = getsizeof(part) + _PADDING_BYTES
-        content += own if type(part) in _SCALARS and own < LONG_BYTES else memory_size(part)
-    return size + (content and content * count // len(parts))
+    sample_bytes = 0
+    for part in filter(None, sample):
+        part_bytes = getsizeof(part) + _PADDING_BYTES
+        sample_bytes += part_bytes if type(part) in _SCALARS and part_bytes < LONG_BYTES else memory_size(part)
+    return size + (sample_bytes and sample_bytes * item_count // len(sample))
 
 
 def decoded_size(data: bytes | memoryview, value: object) -> int:

@@ -21,10 +21,10 @@ def newer_settings(entry: ConfigEntry) -> Iterator[str]:
 def _newer_fields(value: object, path: str) -> Iterator[str]:
     if isinstance(value, Record):
         for field in _fields_to_search(type(value)):
-            inner = getattr(value, field.attribute)
+            field_value = getattr(value, field.attribute)
             if not field.newer:
-                yield from _newer_fields(inner, f"{path}{field.wire}.")
-            elif not field.is_empty(inner):
+                yield from _newer_fields(field_value, f"{path}{field.wire}.")
+            elif not field.is_empty(field_value):
                 yield path + field.wire
     elif isinstance(value, tuple | dict):
         for element in value.values() if isinstance(value, dict) else value:

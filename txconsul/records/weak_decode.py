@@ -213,10 +213,10 @@ class _Reader:
 
     def match_fields(self, record: type[Record], raw: Mapping[str, object], where: str) -> list[tuple[Field, object]]:
         """The fields that are present, with their values."""
-        names = fields_by_name(record)
-        pairs = [(names.get(name) or names.get(folded(name)), value) for name, value in raw.items()]
+        known_fields = fields_by_name(record)
+        pairs = [(known_fields.get(name) or known_fields.get(folded(name)), value) for name, value in raw.items()]
         if None in [field for field, _ in pairs] or len({field and field.attribute for field, _ in pairs}) < len(raw):
-            pairs = self._present_fields(names, raw, where)
+            pairs = self._present_fields(known_fields, raw, where)
         return [(field, value) for field, value in pairs if field is not None and value is not None]
 
     def _present_fields(
@@ -266,9 +266,9 @@ class _Reader:
         return shape.of()
 
     def map(self, field: Field, shape: Shape, raw: object, where: str) -> Steps[object]:
-        parts = raw if isinstance(raw, list) else [raw]  # repeated blocks are one map
+        blocks = raw if isinstance(raw, list) else [raw]  # repeated blocks are one map
         decoded = {}
-        for part in parts:
+        for part in blocks:
             yield from self.count()
             if not isinstance(part, dict):
                 self.errors.append(f"'{where}' expected a map, got '{go_kind(part)}'")
@@ -350,8 +350,8 @@ class _ConfigReader(_Reader):
     def match_fields(self, record: type[Record], raw: Mapping[str, object], where: str) -> list[tuple[Field, object]]:
         fields = _fields_by_spelling(record, self._name_of)
         present: dict[str, tuple[Field, object]] = {}
-        exact = {field.wire for field in fields.values()}
-        for name in sorted(raw, key=lambda name: (name not in exact, name)):  # all agents choose the same spelling
+        wire_names = {field.wire for field in fields.values()}
+        for name in sorted(raw, key=lambda name: (name not in wire_names, name)):  # all agents choose the same spelling
             field = fields.get(self._name_of(name))
             if field is None or present.setdefault(field.wire, (field, raw[name]))[1] != raw[name]:
                 self.unknown.append(f"{where}.{name}" if where else name)
@@ -371,8 +371,8 @@ def _convert_text(raw: str | float) -> str:
 def _convert_number(expected: type, raw: str | float, unsigned: bool) -> object:
     """@raise ValueError: the text is not a number; C{OverflowError}: the number does not fit into 64 bits."""
     if isinstance(raw, str):
-        integer = parse_uint if unsigned else parse_int
-        return {bool: parse_bool, float: parse_float, int: integer}[expected](raw or "0")
+        parse_integer = parse_uint if unsigned else parse_int
+        return {bool: parse_bool, float: parse_float, int: parse_integer}[expected](raw or "0")
     if expected is not int:
         return expected(raw)
     number = int(raw)

@@ -41,13 +41,13 @@ class ArrivingReplies:
             call.is_postponed = True
 
     def remove(self, call: PendingCall) -> None:
-        """Forget a call that has ended, and let others continue."""
+        """Forget a call that has ended, and resume the postponed replies that may now continue."""
         self._total -= self._sizes.pop(call, 0)
         if self._postponed:
             is_full = self._total > ARRIVING_BYTES_MAX
-            for one in [call, *(islice(self._sizes, CONTINUING_MAX) if is_full else self._postponed)]:
-                for open_window in self._postponed.pop(one, ()):
-                    one.is_postponed, one.is_arriving = False, True
+            for resumed_call in [call, *(islice(self._sizes, CONTINUING_MAX) if is_full else self._postponed)]:
+                for open_window in self._postponed.pop(resumed_call, ()):
+                    resumed_call.is_postponed, resumed_call.is_arriving = False, True
                     open_window()
 
     def clear(self) -> None:

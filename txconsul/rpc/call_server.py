@@ -127,14 +127,14 @@ class CallServer:
 
     async def finish(self, seconds: float) -> None:
         """
-        The server stops: refuse new calls, so that clients send them to another server, and wait until all responses
-        are complete and sent, but not longer than this.
+        Prepare to stop: refuse new calls, so that clients send them to another server, and wait up to C{seconds} until
+        all responses are complete and sent.
         """
         self.serve = _refuse
-        until = self.clock.seconds() + seconds
+        deadline = self.clock.seconds() + seconds
         if self.active:  # calls may be on their way
             await deferLater(self.clock, REFUSING_SECONDS)
-        while (self._pending or self.unread.taken or self.queue.has_waiting) and self.clock.seconds() < until:
+        while (self._pending or self.unread.taken or self.queue.has_waiting) and self.clock.seconds() < deadline:
             await deferLater(self.clock, _POLL_SECONDS)
 
     def register(self, port: ServerPort) -> None:
@@ -313,11 +313,11 @@ class _StreamHandler:
 
     def _count_buffered(self) -> None:
         """Count the data of requests that cannot be handled yet, also behind a pending call."""
-        held = self._reader.held
-        more, self._held = held - self._held, held
-        if more < 0:
-            self._server.held.give(self._origin.host, -more)
-        elif not self._server.held.take(self._origin.host, more):
+        buffered_bytes = self._reader.held
+        growth, self._held = buffered_bytes - self._held, buffered_bytes
+        if growth < 0:
+            self._server.held.give(self._origin.host, -growth)
+        elif not self._server.held.take(self._origin.host, growth):
             self._refuse_over_limit("held", "too much data in requests that cannot be handled yet")
 
     def _write(self, data: bytes) -> None:
@@ -404,9 +404,9 @@ class _StreamHandler:
     def _pump(self) -> None:
         """Send more of a long response, as far as flow control and the time limit of a turn allow."""
         pieces, clock = self._pieces, self._server.clock
-        until = clock.seconds() + RESPONSE_SLICE_SECONDS
+        deadline = clock.seconds() + RESPONSE_SLICE_SECONDS
         while pieces is not None and not self._over and not self._channel.is_congested:
-            if clock.seconds() > until:
+            if clock.seconds() > deadline:
                 self._queue_pump(later=True)
                 return
             try:
@@ -477,10 +477,10 @@ class _Connection:
 
     def _count(self, streams: int) -> bool:
         """Update the count of streams. Streams end without notice, so they are counted when a new one starts."""
-        more, self._streams = streams - self._streams, streams
-        if more < 0:
-            self._server.streams.give(self._origin.host, -more)
-        return not streams or self._server.streams.take(self._origin.host, max(more, 0))
+        growth, self._streams = streams - self._streams, streams
+        if growth < 0:
+            self._server.streams.give(self._origin.host, -growth)
+        return not streams or self._server.streams.take(self._origin.host, max(growth, 0))
 
     def _on_closed(self, why: str) -> None:
         self._server.active.discard(self)

@@ -42,10 +42,10 @@ class CallDeadlines:
     def add(self, timed: Timed, seconds: float) -> None:
         """Call C{timed.on_timeout} after this many seconds, if it is not over by then."""
         heap = self._heap
-        added = (self._clock.seconds() + seconds, next(self._number), timed)
-        heappush(heap, added)
-        if heap[0] is added:
-            self._alarm.set(added[0])
+        new_entry = (self._clock.seconds() + seconds, next(self._number), timed)
+        heappush(heap, new_entry)
+        if heap[0] is new_entry:
+            self._alarm.set(new_entry[0])
         if len(heap) > self._room:
             heap[:] = [entry for entry in heap if not entry[2].over]
             heapify(heap)
@@ -59,12 +59,12 @@ class CallDeadlines:
     def _expire(self) -> None:
         now = self._clock.seconds()
         heap = self._heap
-        due: list[Timed] = []
+        expired: list[Timed] = []
         while heap and (heap[0][0] <= now or heap[0][2].over):
             timed = heappop(heap)[2]
             if not timed.over:
-                due.append(timed)
+                expired.append(timed)
         self._alarm.set(heap[0][0] if heap else None)
-        for timed in due:
-            if (seconds := timed.on_timeout()) and not timed.over:
-                self.add(timed, seconds)
+        for timed in expired:
+            if (extension_seconds := timed.on_timeout()) and not timed.over:
+                self.add(timed, extension_seconds)

@@ -151,29 +151,29 @@ class Dialer:
         host = host.removeprefix("[").removesuffix("]")
         if not separator or not host or not port.isdigit():
             return fail(ServerUnreachable(f"failed to get conn: address {peer.address}: missing port in address"))
-        creator = self._secure(peer.datacenter)
+        tls_settings = self._secure(peer.datacenter)
         secured: _Secured | None = None
-        first: _Announcing
-        if creator is None:
+        outer_protocol: _Announcing
+        if tls_settings is None:
             if kind in _OUTSIDE_TLS:
                 return fail(ServerUnreachable("failed to get conn: TLS is not configured"))
-            first = _Plain(bytes([kind]), protocol, self._forget)
-            self._plain[first] = peer.datacenter, on_tls_required
+            outer_protocol = _Plain(bytes([kind]), protocol, self._forget)
+            self._plain[outer_protocol] = peer.datacenter, on_tls_required
         else:
-            outer, inner = (kind, b"") if kind in _OUTSIDE_TLS else (FirstByte.TLS, bytes([kind]))
-            secured = _Secured(inner, protocol, self._network.clock, self._on_refused, peer, self.on_tls_error)
-            first = _Announcing(bytes([outer]), TLSTransport(creator, secured, is_client=True))
+            outer_byte, inner_byte = (kind, b"") if kind in _OUTSIDE_TLS else (FirstByte.TLS, bytes([kind]))
+            secured = _Secured(inner_byte, protocol, self._network.clock, self._on_refused, peer, self.on_tls_error)
+            outer_protocol = _Announcing(bytes([outer_byte]), TLSTransport(tls_settings, secured, is_client=True))
         description = f"tcp:host={escape_argument(host)}:port={port}:timeout={DIAL_TIMEOUT:g}"
         if self._bind_address:
             description += f":bindAddress={escape_argument(self._bind_address)}"
         with names_of_members():
-            connecting: Deferred[object] = network.connect(description, factory_for(lambda: first))
+            connecting: Deferred[object] = network.connect(description, factory_for(lambda: outer_protocol))
         connecting.addCallback(lambda _: on_progress(False))
-        if isinstance(first, _Plain):
-            connecting.addErrback(self._on_plain_failed, first)
+        if isinstance(outer_protocol, _Plain):
+            connecting.addErrback(self._on_plain_failed, outer_protocol)
         if secured is not None:
-            ready = secured.ready
-            connecting.addErrback(secured.on_connect_failed).addCallback(lambda _: ready)
+            handshake_done = secured.ready
+            connecting.addErrback(secured.on_connect_failed).addCallback(lambda _: handshake_done)
             connecting.addCallback(lambda _: on_progress(True))
         return connecting.addCallbacks(lambda _: None, _raise_unreachable, errbackArgs=(f"tcp {peer.address}", host))
 
@@ -251,14 +251,14 @@ class _Secured(TimeoutMixin, _Announcing):
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
         self.setTimeout(None)
-        why = tls_error(reason, self.transport)
-        if why is not None:
+        tls_problem = tls_error(reason, self.transport)
+        if tls_problem is not None:
             self._on_tls_error(self._peer)
         if not self.ready.called:
-            self.ready.errback(reason if why is None else Failure(PeerMisbehaved(why)))
-        elif why is not None:
+            self.ready.errback(reason if tls_problem is None else Failure(PeerMisbehaved(tls_problem)))
+        elif tls_problem is not None:
             # In TLS 1.3, the remote side checks our certificate after this side has finished the handshake.
-            self._on_refused(self._peer, why)
+            self._on_refused(self._peer, tls_problem)
         super().connectionLost(reason)
 
     def timeoutConnection(self) -> None:

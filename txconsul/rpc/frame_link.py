@@ -76,16 +76,16 @@ class FrameLink(Link):
         return True
 
     def _on_frame(self, kind: int, number: int, payload: bytes) -> None:
-        """Frames of unknown calls are ignored: they were on their way when the call was cancelled."""
+        """Handle a frame from the server. Frames of unknown calls are ignored, since those calls were cancelled."""
         if kind == REPLY or kind == frames.ERROR or kind == frames.RESET:
             pending_call = self._calls.pop(number, None)
             if pending_call is None:
                 return
-            if (earlier := self._pieces.pop(number, None)) is not None:
+            if (earlier_pieces := self._pieces.pop(number, None)) is not None:
                 self._arriving.remove(pending_call)
             self._on_call_ended()
             if kind == REPLY:
-                pending_call.end(payload if earlier is None else _complete_body(earlier, payload))
+                pending_call.end(payload if earlier_pieces is None else _complete_body(earlier_pieces, payload))
             elif kind == frames.ERROR:
                 pending_call.fail(RemoteError(payload.decode("utf-8", "replace")))
             else:
@@ -111,8 +111,8 @@ class FrameLink(Link):
             self.abandon(pending_call)
             pending_call.fail(PeerMisbehaved(f"{self.peer.address} sent a response of more than {limit} bytes"))
             return
-        steps = len(body) // WINDOW_STEP - confirmed_steps
-        self._arriving.add(pending_call, len(piece), partial(self._confirm, number, steps) if steps else None)
+        new_steps = len(body) // WINDOW_STEP - confirmed_steps
+        self._arriving.add(pending_call, len(piece), partial(self._confirm, number, new_steps) if new_steps else None)
 
     def _confirm(self, number: int, steps: int) -> None:
         for _ in range(steps):

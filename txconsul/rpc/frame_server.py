@@ -211,7 +211,7 @@ class _ServerConnection(FrameConnection):
             self._queue_pieces(reply)
 
     def _send_last(self, kind: int, number: int, payload: bytes) -> None:
-        """End a call with a frame. If that must wait, it is counted until it is sent."""
+        """Send a call's last frame. While the connection is congested, its payload counts as unread data."""
         self._calls.pop(number, None)
         if self.is_congested and payload and not self.is_closed:
             if not self._server.unread.take(self._host, len(payload)):
@@ -249,12 +249,12 @@ class _ServerConnection(FrameConnection):
         """Send more of a reply, as far as flow control and the time limit of a turn allow."""
         reply.is_queued = False
         number = reply.number
-        until = self._seconds() + RESPONSE_SLICE_SECONDS
+        deadline = self._seconds() + RESPONSE_SLICE_SECONDS
         while self._calls.get(number) is reply and reply.window > 0:
             if self.is_congested:
                 self._stalled[number] = reply
                 return
-            if self._seconds() > until:
+            if self._seconds() > deadline:
                 self._queue_pieces(reply, later=True)
                 return
             try:
@@ -275,23 +275,23 @@ class _ServerConnection(FrameConnection):
 
     def _count_calls(self) -> bool:
         """Update the count of calls, and return whether another one is within the limits."""
-        quota, more = self._server.streams, len(self._calls) - self._counted_calls
-        if more < 0:
-            quota.give(self._host, -more)
-        elif not quota.take(self._host, more) or len(self._calls) >= SESSION_STREAMS_MAX:
-            quota.give(self._host, more)
+        quota, growth = self._server.streams, len(self._calls) - self._counted_calls
+        if growth < 0:
+            quota.give(self._host, -growth)
+        elif not quota.take(self._host, growth) or len(self._calls) >= SESSION_STREAMS_MAX:
+            quota.give(self._host, growth)
             return False
-        self._counted_calls += more
+        self._counted_calls += growth
         return True
 
     def _count_queued(self) -> None:
         """Update the size of queued calls. Above the limit, nothing more is read until they have run."""
-        quota, more = self._server.held, self._queued_bytes - self._counted_queued
-        self._counted_queued += more
-        if more < 0:
-            quota.give(self._host, -more)
+        quota, growth = self._server.held, self._queued_bytes - self._counted_queued
+        self._counted_queued += growth
+        if growth < 0:
+            quota.give(self._host, -growth)
             self._is_queue_full &= self._queued_bytes > 0
-        elif more and not quota.take(self._host, more):
+        elif growth and not quota.take(self._host, growth):
             self._is_queue_full = True
         self.update_reading()
 

@@ -162,24 +162,24 @@ class FrameConnection(TimeoutMixin, Protocol):
         if self._next_turn is not None:  # TLS may still pass on what it has read before the pause
             self._buffer = data
             return
-        started = self.received_at = self._seconds()
-        position = count = 0
+        started_at = self.received_at = self._seconds()
+        position = frame_count = 0
         size = len(data)
         try:
             while size - position >= _HEADER_BYTES and not self.is_closed:
                 kind, number, length = HEADER.unpack_from(data, position)
                 if length > PAYLOAD_BYTES_MAX:
                     raise BadFrame(f"a frame of {length} bytes")
-                start = position + _HEADER_BYTES
-                if start + length > size:
+                payload_start = position + _HEADER_BYTES
+                if payload_start + length > size:
                     break
-                count += 1
-                if not count % _FRAMES_UNTIMED and self._seconds() - started > SLICE_SECONDS:
+                frame_count += 1
+                if not frame_count % _FRAMES_UNTIMED and self._seconds() - started_at > SLICE_SECONDS:
                     self._next_turn = self._clock.callLater(0, self._continue)
                     self.update_reading()
                     break
-                position = start + length
-                self.on_frame(kind, number, data[start:position])
+                position = payload_start + length
+                self.on_frame(kind, number, data[payload_start:position])
         except BadFrame as error:
             self.close(str(error))
         self._buffer = b"" if self.is_closed else data[position:]
@@ -220,8 +220,8 @@ class FrameConnection(TimeoutMixin, Protocol):
         """See L{TimeoutMixin}: nothing could be sent in time."""
         if self.is_closed:
             self.transport.abortConnection()
-        elif (left := WRITE_TIMEOUT - stalled_seconds(self.transport)) > 0:
-            self.setTimeout(left)
+        elif (seconds_left := WRITE_TIMEOUT - stalled_seconds(self.transport)) > 0:
+            self.setTimeout(seconds_left)
         else:
             self.close("the other side does not read")
 

@@ -274,10 +274,10 @@ class Link(ABC):
         """Move all calls to a new connection, except those that were sent and will soon end."""
         if self._has_ended:
             return
-        blocking = [one for one in (self._sent_calls() if self.is_ready else ()) if one.blocks]
+        blocking_calls = [call for call in (self._sent_calls() if self.is_ready else ()) if call.blocks]
         self.set_aside(resends=True)
         self.retire()
-        TimeSlicer(self._pool.clock).run(map(PendingCall.abort, blocking))
+        TimeSlicer(self._pool.clock).run(map(PendingCall.abort, blocking_calls))
 
     def yield_to(self, other: Link) -> None:
         """Retire a link that is not ready, and send its calls on another one."""
@@ -316,9 +316,9 @@ class Link(ABC):
         Return whether the server has responded on another link since this link's ping. If this link has no TCP
         connection yet, it is enough that another link has got one since then.
         """
-        since = self._silence.pinged_at
+        pinged_at = self._silence.pinged_at
         return any(
-            other.received_at > since or (self._connected_at == -inf and other._connected_at > since)
+            other.received_at > pinged_at or (self._connected_at == -inf and other._connected_at > pinged_at)
             for other in self._pool.links_to(self.peer)
             if other is not self
         )
@@ -379,11 +379,11 @@ class Link(ABC):
             self._monitor.on_slow(self)
 
     def on_still_stalled(self, seconds: float) -> None:
-        """Close the connection in the end. Its ping may wait behind a large request, which gets the time it needs."""
+        """Close a connection that stays silent. Large requests extend the limit, as the ping may wait behind them."""
         limit = LOST_SECONDS if self._is_overtaken() else SILENT_SERVER_SECONDS
         overdue = LATE_SECONDS + seconds - limit
-        sent = self._sent_calls() if self.is_ready else ()
-        if overdue >= 0 and all(len(one.body) // SLOWEST_RATE <= overdue for one in sent):
+        sent_calls = self._sent_calls() if self.is_ready else ()
+        if overdue >= 0 and all(len(call.body) // SLOWEST_RATE <= overdue for call in sent_calls):
             self.close("no response to a ping" if self._has_calls() else "")
 
     def _is_overtaken(self) -> bool:
@@ -427,11 +427,11 @@ class Link(ABC):
         self._monitor.on_round_trip(self, self._pool.clock.seconds() - sent_at)
 
     def _on_progress(self, is_handshake: bool) -> None:
-        since, self._connected_at = max(self._opened_at, self._connected_at), self._pool.clock.seconds()
+        step_started_at, self._connected_at = max(self._opened_at, self._connected_at), self._pool.clock.seconds()
         if is_handshake:
             self._handshake_at = self._connected_at
-        if self._connected_at - since > LATE_SECONDS and self._silence.is_waiting and not self._has_ended:
-            self._monitor.on_round_trip(self, self._connected_at - since)
+        if self._connected_at - step_started_at > LATE_SECONDS and self._silence.is_waiting and not self._has_ended:
+            self._monitor.on_round_trip(self, self._connected_at - step_started_at)
         self._silence.on_progress()
 
     # ---- the connection ----

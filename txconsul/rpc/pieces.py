@@ -102,10 +102,10 @@ class PieceWriter:
             return
         self._pumping = True
         bytes_written = 0
-        until = self._clock.seconds() + RESPONSE_SLICE_SECONDS
+        deadline = self._clock.seconds() + RESPONSE_SLICE_SECONDS
         try:
             while not (self._paused or self._over or self._awaited is not None):
-                if bytes_written >= TURN_BYTES_MAX or (bytes_written and self._clock.seconds() > until):
+                if bytes_written >= TURN_BYTES_MAX or (bytes_written and self._clock.seconds() > deadline):
                     self._soon = self._clock.callLater(0, self._resume)
                     return
                 try:

@@ -192,7 +192,7 @@ class ConnectionPool:
         self._retired[link] = None
 
     def restore(self, link: Link) -> bool:
-        """Send new calls on a retired connection again, unless its successor is ready. Return whether they are."""
+        """Send new calls on a retired connection again and return True; return False if its successor is ready."""
         successor = self._links.get(link.key)
         if successor is not None and successor.is_ready:
             return False

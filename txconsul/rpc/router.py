@@ -176,16 +176,16 @@ class Router:
     # ---- events from gossip ----
 
     def lan_changed(self, server: RoutableServer, is_present: bool, now: float) -> None:
-        """A server of this datacenter was added or updated, or it has left or failed."""
-        known = next((present for present in self._local.servers if present.name == server.name), None)
-        if known is not None and self._by_address.get(known.address) is known:
-            del self._by_address[known.address]
+        """Add or update a server of this datacenter, or remove it if it has left or failed."""
+        previous = next((present for present in self._local.servers if present.name == server.name), None)
+        if previous is not None and self._by_address.get(previous.address) is previous:
+            del self._by_address[previous.address]
             for other in self._local.servers:  # gossip may have named two servers for one address
-                if other is not known and other.address == known.address:
+                if other is not previous and other.address == previous.address:
                     self._by_address[other.address] = other
-        if known is not None:
-            self.clear_suspicion(known)
-            self._drop_alternative(known)
+        if previous is not None:
+            self.clear_suspicion(previous)
+            self._drop_alternative(previous)
         self._skipped.pop(server.name, None)
         if is_present:
             self._schedule_first_rebalance(self._local, now)
@@ -195,7 +195,7 @@ class Router:
             self._local.remove(server.name)
 
     def wan_changed(self, server: RoutableServer, is_present: bool, now: float) -> None:
-        """A server of another datacenter was added, or has left. Failed ones are kept: see L{failed}."""
+        """Add a server of another datacenter, or remove one that has left. Failed ones are kept: see L{failed}."""
         area = self._wide.get(server.datacenter)
         if is_present:
             if area is None:
@@ -215,7 +215,7 @@ class Router:
         self._nodes[pool] = nodes
 
     def failed(self, server: RoutableServer) -> None:
-        """A server did not respond, or gossip reports it as failed."""
+        """Move back a server that did not respond or that gossip reports as failed; skip a local one for reads."""
         self._local.failed(server.name)
         local = self._by_address.get(server.address)
         if local is not None and local.name == server.name:  # its name in the WAN pool would never be removed
@@ -356,7 +356,7 @@ class Router:
     # ---- shuffling ----
 
     def pinged(self, number: int, responded: bool, now: float) -> None:
-        """The result of a L{PingServer}. Late results are ignored."""
+        """Handle the result of a L{PingServer}: end the shuffle, or ping the next server. Ignore late results."""
         area = next((area for area in self._areas() if area.trying and area.number == number), None)
         if area is None:
             return
@@ -408,9 +408,9 @@ class Router:
             area.use_new_order()
             self.alternatives = {key: server for key, server in self.alternatives.items() if key.datacenter}
         area.trying = []
-        nodes = self._nodes["lan" if area is self._local else "wan"]
-        least = REBALANCE_SECONDS + self._random.random() * REBALANCE_JITTER_SECONDS
-        area.deadline = now + max(least, nodes * SECONDS_PER_NODE / max(1, len(area.servers)))
+        node_count = self._nodes["lan" if area is self._local else "wan"]
+        min_interval = REBALANCE_SECONDS + self._random.random() * REBALANCE_JITTER_SECONDS
+        area.deadline = now + max(min_interval, node_count * SECONDS_PER_NODE / max(1, len(area.servers)))
 
 
 def unreachable_error(datacenter: str) -> DatacenterUnreachable:

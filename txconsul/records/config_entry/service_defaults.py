@@ -57,12 +57,12 @@ class PassiveHealthCheck(Record, frozen=True):
         """The problem with the settings; empty if there is none."""
         if self.interval < 0:
             return "passive health check interval cannot be negative"
-        for name, share in (
+        for name, percentage in (
             ("enforcing_consecutive_5xx", self.enforcing_consecutive_5xx),
             ("enforcing_consecutive_gateway_failure", self.enforcing_consecutive_gateway_failure),
             ("max_ejection_percent", self.max_ejection_percent),
         ):
-            if share is not None and share > 100:
+            if percentage is not None and percentage > 100:
                 return f"passive health check {name} must be a percentage between 0 and 100"
         negative = self.base_ejection_time is not None and self.base_ejection_time < 0
         return "passive health check base_ejection_time cannot be negative" if negative else ""
@@ -126,15 +126,15 @@ class UpstreamConfiguration(Record, frozen=True):
     overrides: Annotated[tuple[UpstreamConfig | None, ...] | None, OMIT_JSON] = None
 
     def problems(self) -> list[str]:
-        """Return the problems."""
-        named = [
+        """Return one message for each override that has problems, and one for the defaults if they have any."""
+        labelled_problems = [
             (f"override for {override.name}:{override.peer}", override.problems(True))
             for override in self.overrides or ()
             if override is not None
         ]
         if self.defaults is not None:
-            named.append(("defaults", self.defaults.problems(False)))
-        return [f"error in upstream {which}: {several(problems)}" for which, problems in named if problems]
+            labelled_problems.append(("defaults", self.defaults.problems(False)))
+        return [f"error in upstream {which}: {several(problems)}" for which, problems in labelled_problems if problems]
 
 
 class ServiceConfigEntry(ConfigEntry, frozen=True):
@@ -173,11 +173,11 @@ class ServiceConfigEntry(ConfigEntry, frozen=True):
         """Return the entry as it is stored: protocols in lower case."""
         upstreams = self.upstream_config
         if upstreams is not None:
-            named = upstreams.overrides and tuple(
+            overrides = upstreams.overrides and tuple(
                 [override and override.normalize() for override in upstreams.overrides]
             )
             defaults = upstreams.defaults and upstreams.defaults.normalize()
-            upstreams = replace(upstreams, overrides=named, defaults=defaults)
+            upstreams = replace(upstreams, overrides=overrides, defaults=defaults)
         return lower_limits(replace(self, kind=self.KIND, protocol=self.protocol.lower(), upstream_config=upstreams))
 
     def validate(self) -> None:

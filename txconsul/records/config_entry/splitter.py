@@ -46,16 +46,16 @@ _DIGITS_MAX = 9
 
 
 def _round_to_float32(value: float) -> float:
-    """The shortest decimal number with the same 32 bits; infinity if the value is too large."""
+    """Return the shortest decimal number that is the same 32-bit float; infinity if the value is too large."""
     try:
         bits = _FLOAT.pack(value)
     except OverflowError:
         return inf if value > 0 else -inf
     exact: float = _FLOAT.unpack(bits)[0]
     for digits in range(1, _DIGITS_MAX):
-        short = float(f"{exact:.{digits}g}")
-        if abs(short) < _SINGLE_END and _FLOAT.pack(short) == bits:
-            return short
+        rounded = float(f"{exact:.{digits}g}")
+        if abs(rounded) < _SINGLE_END and _FLOAT.pack(rounded) == bits:
+            return rounded
     return float(f"{exact:.{_DIGITS_MAX}g}")
 
 
@@ -97,16 +97,16 @@ class ServiceSplitterConfigEntry(ConfigEntry, frozen=True):
         super().validate()
         seen = set()
         for split in self.splits:
-            goal = (split.service or self.name, split.service_subset, split.namespace, split.partition)
+            destination = (split.service or self.name, split.service_subset, split.namespace, split.partition)
             # Consul compares pointers to the headers, which are always different
             if split.request_headers is None and split.response_headers is None:
-                if goal in seen:
-                    service, subset, namespace, partition = map(quote, goal)
+                if destination in seen:
+                    service, subset, namespace, partition = map(quote, destination)
                     raise InvalidRequest(
                         f"split destination occurs more than once: service={service}, subset={subset},"
                         f" namespace={namespace}, partition={partition}"
                     )
-                seen.add(goal)
+                seen.add(destination)
         total = sum(_scale_weight(split.weight) for split in self.splits)
         if total != 100 * 100:
             raise InvalidRequest(

@@ -18,8 +18,8 @@ class KeySet(NamedTuple):
         """The keys in both sets, or None."""
         prefix = max(self.prefix, other.prefix, key=len)
         exclude = {*self.exclude, *other.exclude}
-        for replication in (self, other):
-            if not prefix.startswith(replication.prefix) or prefix.startswith(replication.exclude):
+        for key_set in (self, other):
+            if not prefix.startswith(key_set.prefix) or prefix.startswith(key_set.exclude):
                 return None
         return KeySet(prefix, tuple(sorted(name for name in exclude if name.startswith(prefix))))
 

@@ -21,9 +21,9 @@ def open_permissions(intentions: Iterable[Intention]) -> list[Intention]:
     by_names = {(one.source_peer, one.source_name, one.destination_name): one for one in intentions}
 
     def is_denied_otherwise(peer: str, source: str, destination: str) -> bool:
-        others = [(peer, name, to) for to in (destination, ANY) for name in (source, ANY)]
-        found = [by_names[key] for key in others if key in by_names and key != (peer, source, destination)]
-        return bool(found) and found[0].action == "deny"
+        matching_keys = [(peer, name, to) for to in (destination, ANY) for name in (source, ANY)]
+        fallbacks = [by_names[key] for key in matching_keys if key in by_names and key != (peer, source, destination)]
+        return bool(fallbacks) and fallbacks[0].action == "deny"
 
     return [
         one
@@ -35,9 +35,9 @@ def open_permissions(intentions: Iterable[Intention]) -> list[Intention]:
 def open_permissions_in_steps(intentions: Iterable[Intention]) -> Steps[list[Intention]]:
     """Return the same as L{open_permissions}, for intentions that may be many."""
     relevant = []
-    for count, one in enumerate(intentions, 1):
-        if one.permissions or ANY in (one.source_name, one.destination_name):
-            relevant.append(one)
+    for count, intention in enumerate(intentions, 1):
+        if intention.permissions or ANY in (intention.source_name, intention.destination_name):
+            relevant.append(intention)
         if not count % _STEP_INTENTIONS:
             yield
     return open_permissions(relevant)

@@ -52,18 +52,18 @@ def without_unneeded_gateways(
 
 def _are_represented(instances: Sequence[CheckServiceNode], in_mesh: Sequence[CheckServiceNode]) -> bool:
     """Return whether each instance is native or has a proxy. A proxy that names no instance is for one of its node."""
-    missing = {_key(one) for one in instances}
-    spare: Counter[str] = Counter()
-    for one in in_mesh:
-        assert one.service is not None
-        node, id = _key(one)
-        if one.service.kind == "connect-proxy":
-            id = one.service.proxy.destination_service_id.lower()
+    unrepresented = {_key(instance) for instance in instances}
+    unassigned_proxies: Counter[str] = Counter()
+    for instance in in_mesh:
+        assert instance.service is not None
+        node, id = _key(instance)
+        if instance.service.kind == "connect-proxy":
+            id = instance.service.proxy.destination_service_id.lower()
         if id:
-            missing.discard((node, id))
+            unrepresented.discard((node, id))
         else:
-            spare[node] += 1
-    return not Counter(node for node, _ in missing) - spare
+            unassigned_proxies[node] += 1
+    return not Counter(node for node, _ in unrepresented) - unassigned_proxies
 
 
 def _key(instance: CheckServiceNode) -> tuple[str, str]:

@@ -186,13 +186,13 @@ class AppendPipeline:
         if not self._in_flight:
             self._fail("a response without a request")
             return
-        request, sent, _ = self._in_flight.popleft()
+        request, sent_at, _ = self._in_flight.popleft()
         self._progress_at = now = self._clock.seconds()
         self._learn(max(2 * (now - self.waits_since), self._extra_seconds / 2))
         if self._failures:
             self._failures = 0
             self.log.info("{name}: connected again address={address}", name=self._name, address=self.address)
-        self._on_response(self, request, response, now - sent)
+        self._on_response(self, request, response, now - sent_at)
         if connection is self._connection:
             self._send_queued(True)
 
@@ -203,19 +203,19 @@ class AppendPipeline:
 
     def _send_queued(self, progress: bool) -> None:
         """Send queued requests. With C{progress}, the timeout for the next response starts again."""
-        waiting, in_flight, connection = self._waiting, self._in_flight, self._connection
+        queue, in_flight, connection = self._waiting, self._in_flight, self._connection
         assert connection is not None
         if self._is_retired and not in_flight:
-            queued = [*waiting]
+            unsent = [*queue]
             self.close()
-            for message in queued:
+            for message in unsent:
                 self.send(self.address, message)
             return
         if not in_flight:
             progress = True
-        now, room = self._clock.seconds(), 0 if self._is_retired else IN_FLIGHT_MAX
-        while waiting and len(in_flight) < room and not (in_flight and now < in_flight[-1][1] + self._spacing):
-            message = waiting.popleft()
+        now, in_flight_max = self._clock.seconds(), 0 if self._is_retired else IN_FLIGHT_MAX
+        while queue and len(in_flight) < in_flight_max and not (in_flight and now < in_flight[-1][1] + self._spacing):
+            message = queue.popleft()
             data = self._encode(message)
             in_flight.append((message, now, len(data)))
             connection.write(data)

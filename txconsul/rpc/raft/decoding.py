@@ -425,22 +425,22 @@ class Requests:
             body = self._values.value()
         except msgpack.OutOfData:
             return None
-        number, self._type = self._type, None
+        request_kind, self._type = self._type, None
         if type(body) is not dict:
             raise BadRaft("a request is not a map")
         try:
-            message = _READERS[number](body)
+            message = _READERS[request_kind](body)
             header = _read_header(body)
-            legacy = None
+            unsupported_version = None
             if isinstance(message, InstallSnapshot):
                 self.snapshot_left = message.size
                 version = _int(body, b"SnapshotVersion")
-                legacy = None if version == 1 else version
+                unsupported_version = None if version == 1 else version
         except BadRaft:
             raise
         except BadMessage as error:
             raise BadRaft(str(error)) from None
-        return RaftRequest(message, header, legacy)
+        return RaftRequest(message, header, unsupported_version)
 
 
 class Responses:

@@ -77,7 +77,7 @@ class RequestEncoder:
             case AppendEntries():
                 return self._encode_append(message)
             case RequestVote():
-                number, fields = (
+                request_kind, fields = (
                     RaftRequestKind.REQUEST_VOTE,
                     {
                         "Candidate": pack(message.candidate.encode()),
@@ -88,7 +88,7 @@ class RequestEncoder:
                     },
                 )
             case RequestPreVote():
-                number, fields = (
+                request_kind, fields = (
                     RaftRequestKind.REQUEST_PRE_VOTE,
                     {
                         "LastLogIndex": pack(message.last_log_index),
@@ -99,7 +99,7 @@ class RequestEncoder:
             case InstallSnapshot():
                 servers = message.configuration.servers
                 voters = [server.address for server in servers if server.suffrage == Suffrage.VOTER]
-                number, fields = (
+                request_kind, fields = (
                     RaftRequestKind.INSTALL_SNAPSHOT,
                     {
                         "Configuration": pack(gomsgpack.encode(message.configuration)),
@@ -114,10 +114,10 @@ class RequestEncoder:
                     },
                 )
             case TimeoutNow():
-                number, fields = RaftRequestKind.TIMEOUT_NOW, {"Term": pack(message.term)} if message.term else {}
+                request_kind, fields = RaftRequestKind.TIMEOUT_NOW, {"Term": pack(message.term)} if message.term else {}
             case _:
                 raise TypeError(f"{type(message).__name__} is not a request")
-        return bytes([number]) + _map({**self._header, **fields})
+        return bytes([request_kind]) + _map({**self._header, **fields})
 
     def _encode_append(self, message: AppendEntries) -> bytes:
         pack = gomsgpack.pack

@@ -117,12 +117,12 @@ class SnapshotSender(Protocol):
     # ---- the data ----
 
     def _read_pieces(self) -> Iterator[bytes]:
-        left = self._message.size
-        while left:
-            data = self._stream.read(min(PIECE_BYTES, left))
+        bytes_left = self._message.size
+        while bytes_left:
+            data = self._stream.read(min(PIECE_BYTES, bytes_left))
             if not data:
                 raise Unavailable("the snapshot is shorter than it should be")
-            left -= len(data)
+            bytes_left -= len(data)
             self._alarm.set(self._clock.seconds() + self._timeout)
             yield data
 

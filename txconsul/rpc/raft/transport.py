@@ -150,8 +150,8 @@ class RaftTransport:
         peers, self._peers = self._peers, {}
         for peer in peers.values():
             peer.close()
-        for sending in list(self._sendings):
-            sending.end(Failure(ConnectionAborted()))
+        for snapshot_sender in list(self._sendings):
+            snapshot_sender.end(Failure(ConnectionAborted()))
         for responder in list(self.responders):
             responder.abort()
 
@@ -228,7 +228,7 @@ class RaftTransport:
             if self.consensus is not None:
                 self.consensus.receive(to, reply)
 
-        sending = SnapshotSender(
+        snapshot_sender = SnapshotSender(
             message,
             self._encoder.encode(message),
             stream,
@@ -237,9 +237,9 @@ class RaftTransport:
             on_response=on_response,
             ended=self._sendings.discard,
         )
-        self._sendings.add(sending)
-        sending.start(self._dial, self._locate(to) or address)
-        return sending.done
+        self._sendings.add(snapshot_sender)
+        snapshot_sender.start(self._dial, self._locate(to) or address)
+        return snapshot_sender.done
 
     # ---- responding ----
 
