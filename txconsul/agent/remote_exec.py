@@ -125,9 +125,9 @@ class RemoteExec(Service):
         except (TxconsulError, _SessionEnded) as error:
             self._log.error("failed to read or acknowledge remote exec job: error={error}", error=error)
             return
-        code = await self._execute(job, spec)
+        exit_code = await self._execute(job, spec)
         try:
-            await self._write(job, EXIT, str(code).encode())
+            await self._write(job, EXIT, str(exit_code).encode())
         except (TxconsulError, _SessionEnded) as error:
             self._log.error("failed to write exit code for remote exec job: error={error}", error=error)
 
@@ -147,10 +147,10 @@ class RemoteExec(Service):
 
     async def _execute(self, job: CommandEvent, spec: CommandSpec) -> int:
         """Run a command until it ends. @return: its exit code."""
-        script = ""
+        script_path = ""
         try:
-            script = await self._worker.run(_write_script, spec.script) if spec.script else ""
-            args = list(spec.args or ()) or _shell_arguments(script or spec.command)
+            script_path = await self._worker.run(_write_script, spec.script) if spec.script else ""
+            args = list(spec.args or ()) or _shell_arguments(script_path or spec.command)
             self._log.info("running remote exec job: args={args}", args=ascii(args))
             pieces = Pieces(self._clock)
             program = self._start(args, pieces)
@@ -159,8 +159,8 @@ class RemoteExec(Service):
             self._log.debug("failed to start remote exec: error={error}", error=error)
             return FAILED
         finally:
-            if script:
-                self._worker.run(os.unlink, script).addErrback(lambda reason: reason.trap(OSError))
+            if script_path:
+                self._worker.run(os.unlink, script_path).addErrback(lambda reason: reason.trap(OSError))
 
     async def _upload_output(self, job: CommandEvent, spec: CommandSpec, program: Program, pieces: Pieces) -> int:
         pieces.hold = program.hold
@@ -168,19 +168,19 @@ class RemoteExec(Service):
         number = 0
         try:
             while (piece := await pieces.next(max(spec.wait / SECOND, FLUSH_SECONDS))) is not None:
-                due_at = self._clock.seconds()
+                write_started_at = self._clock.seconds()
                 await self._write(job, f"{OUTPUT}/{number:05x}", piece)
                 number += 1
         except (TxconsulError, _SessionEnded) as error:
             self._log.error("failed to write output for remote exec job: error={error}", error=error)
             # Later, consul exec may have ended its session only because this agent was silent.
-            if isinstance(error, _SessionEnded) and self._clock.seconds() - due_at < OVERDUE_SECONDS:
+            if isinstance(error, _SessionEnded) and self._clock.seconds() - write_started_at < OVERDUE_SECONDS:
                 program.end()
             return FAILED
         finally:
             pieces.discard()
-        code = await program.ended
-        return -1 if code is None else code
+        exit_code = await program.ended
+        return -1 if exit_code is None else exit_code
 
     async def _write(self, job: CommandEvent, name: str, value: bytes | None) -> None:
         """Write one key of this node's result. @raise _SessionEnded: the session cannot lock it."""

@@ -129,10 +129,10 @@ class ServerContact(Service):
             self._on_checked("", datacenter)
             return
         request = DCSpecificRequest(datacenter=datacenter)
-        asking: Deferred[Any] = maybeDeferred(self._door.call, status.leader.name, request, Context())
-        self._pending[datacenter] = asking
-        asking.addTimeout(RESPONSE_SECONDS, self._clock).addErrback(lambda _: "")
-        asking.addCallback(self._on_checked, datacenter)
+        leader_call: Deferred[Any] = maybeDeferred(self._door.call, status.leader.name, request, Context())
+        self._pending[datacenter] = leader_call
+        leader_call.addTimeout(RESPONSE_SECONDS, self._clock).addErrback(lambda _: "")
+        leader_call.addCallback(self._on_checked, datacenter)
 
     def _on_checked(self, leader: str, datacenter: str) -> None:
         if not self.running:

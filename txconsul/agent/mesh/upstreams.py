@@ -74,8 +74,8 @@ def _outside_of_mesh(queries: Queries, chain: CompiledDiscoveryChain) -> str:
         return f"the servers know no datacenter {' or '.join(sorted(names))}"
     for target in (chain.targets or {}).values():
         name, datacenter = target.service, target.datacenter
-        in_mesh = None if target.peer else known_instances(queries, name, target.subset, datacenter)
-        if in_mesh is None or in_mesh.nodes:
+        mesh_instances = None if target.peer else known_instances(queries, name, target.subset, datacenter)
+        if mesh_instances is None or mesh_instances.nodes:
             continue
         if service_instances(queries, name, ServiceResolverSubset(), datacenter, connect=False).has_healthy:
             if target.subset.filter:
@@ -87,7 +87,7 @@ def _outside_of_mesh(queries: Queries, chain: CompiledDiscoveryChain) -> str:
 def compiled_chain(
     queries: Queries, upstream: Upstream, settings: UpstreamSettings | None = None
 ) -> CompiledDiscoveryChain | None:
-    """The discovery chain of a service of this cluster."""
+    """Return the discovery chain of an upstream service in this cluster, or None if its query has no result."""
     request = DiscoveryChainRequest(
         datacenter=queries.datacenter,
         name=upstream.destination_name,
@@ -111,7 +111,7 @@ def _peer_chain(queries: Queries, upstream: Upstream, settings: UpstreamSettings
 
 
 def resolve_target(queries: Queries, target: DiscoveryTarget, trust_domain: str, protocol: str = "") -> UpstreamTarget:
-    """A target, with the instances to which a proxy connects: the service's own, or the gateways on the way."""
+    """Return a target with the instances to which a proxy connects: the service's own, or the gateways on the way."""
     here, mode, healthy_behind = queries.datacenter, target.mesh_gateway.mode, None
     if target.peer:
         trust, meta, instances = _imported_service(queries, target)
@@ -147,12 +147,12 @@ def _gateways(queries: Queries, datacenter: str, behind: Instances | None, last:
     @param last: the datacenter of the last gateway on the way; empty for a peer's.
     """
     gateways = mesh_gateways(queries, datacenter)
-    missing = datacenter if gateways == () else ""
-    if not missing and last and lacks_mesh_gateways(queries, last):
-        missing = last
+    datacenter_without_gateway = datacenter if gateways == () else ""
+    if not datacenter_without_gateway and last and lacks_mesh_gateways(queries, last):
+        datacenter_without_gateway = last
     return Instances(
         nodes=gateways or (),
-        missing_gateway=missing,
+        missing_gateway=datacenter_without_gateway,
         use_wan=datacenter != queries.datacenter,
         lead_nowhere=behind is not None and not behind.has_healthy,
         choose_instance=bool(last),

@@ -163,12 +163,12 @@ class _Envoy:
         try:
             self._count(len(message) + _REQUEST_BYTES)
             request = read_request(message)
-            names = (
+            name_lists = (
                 request.resource_names_subscribe,
                 request.resource_names_unsubscribe,
                 request.initial_resource_versions,
             )
-            self._count(sum(map(len, names)) * _NAME_BYTES)
+            self._count(sum(map(len, name_lists)) * _NAME_BYTES)
         except TokenUnresolved as unresolved:
             return unresolved.known.addCallback(lambda _: None if self._is_stopped else self.received(message))
         self._handle(request)
@@ -185,11 +185,11 @@ class _Envoy:
         self._allowance = inf
 
     def _handle(self, request: Any) -> None:
-        secrets = self._deltas.earlier_secrets
-        problem = _redact(self._deltas.handle_request(request))
-        if problem and problem not in self._rejections:
-            self._rejections.append(problem)
-            self._log.warn(None, "Envoy rejected its configuration proxy={id}: {error}", id=self._id, error=problem)
+        secrets_before = self._deltas.earlier_secrets
+        rejection = _redact(self._deltas.handle_request(request))
+        if rejection and rejection not in self._rejections:
+            self._rejections.append(rejection)
+            self._log.warn(None, "Envoy rejected its configuration proxy={id}: {error}", id=self._id, error=rejection)
         if not self._id:
             self._id = request.node.id
             if not self._id:
@@ -198,7 +198,7 @@ class _Envoy:
             self._updates = XDSStream(request.node, token, self._context, self._send, self._refuse, self._deltas)
             self._log.info(None, "Envoy connected proxy={id}", id=self._id)
         elif self._updates is not None and (
-            self._deltas.earlier_secrets != secrets or self._deltas.lacks_rules_for(request)
+            self._deltas.earlier_secrets != secrets_before or self._deltas.lacks_rules_for(request)
         ):
             self._updates.schedule_update()
         if self._updates is not None:
@@ -242,10 +242,10 @@ class _Envoy:
         self._stream.end()
 
     def stop(self) -> None:
-        """The connection was lost."""
+        """Cancel the timer and the updates of a stream whose connection was lost."""
         self._is_stopped = True
         cancel(self._replacing)
-        self._replacing = None  # one that has fired still refers to this object
+        self._replacing = None  # a timer that has fired still refers to this object
         self._metrics.streams.value -= 1
         self._metrics.without_token.value -= not self._has_token
         if self._updates is not None:

@@ -142,7 +142,7 @@ class XDSStream:
         self._authorizing = context.sources.clock.callLater(0, self._resolve_token)
 
     def stop(self) -> None:
-        """Envoy has disconnected."""
+        """Stop the timers, queries and updates of this stream, because Envoy has disconnected."""
         self._is_stopped = True
         self._entrance.requests -= 1
         self._entrance.forget(self)
@@ -150,7 +150,7 @@ class XDSStream:
         self._rate.withdraw(self._update)
         for timer in (self._waiting, self._resuming, self._loading, self._changing, self._authorizing):
             cancel(timer)
-        self._changing = None  # one that has fired still refers to this object
+        self._changing = None  # a timer that has fired still refers to this object
         if self._updating is not None:
             self._updating.cancel()
         if self._has_taken_over:
@@ -177,8 +177,8 @@ class XDSStream:
         except TxconsulError as error:
             self._on_token_error(error)
         else:
-            before, self._authorizer = self._authorizer, authorizer
-            if before is None or before.decision is not authorizer.decision:
+            previous_authorizer, self._authorizer = self._authorizer, authorizer
+            if previous_authorizer is None or previous_authorizer.decision is not authorizer.decision:
                 self.schedule_update()
 
     def _on_token_error(self, error: BaseException) -> None:
@@ -216,7 +216,7 @@ class XDSStream:
         sent.addErrback(self._update_failed).addCallback(self._on_update_done)
 
     def _send(self, config: ProxyResources | None) -> bool:
-        """Return whether the configuration has changed."""
+        """Pass a configuration on to Envoy, log its problems, and return whether it has changed."""
         if config is None:
             return False
         is_changed = self._configured(self._for_open_connections(config))
@@ -232,9 +232,9 @@ class XDSStream:
         now = clock.seconds()
         self._called = self._called or CalledClusters(self._envoy.earlier_clusters)
         resources = self._called.apply(self._renewals.apply(config.resources, now), config.called, now)
-        due = min(self._called.next_change(), self._renewals.next_change())
+        next_change_at = min(self._called.next_change(), self._renewals.next_change())
         cancel(self._changing)
-        self._changing = clock.callLater(due - now, self.schedule_update) if due < inf else None
+        self._changing = clock.callLater(next_change_at - now, self.schedule_update) if next_change_at < inf else None
         return config._replace(resources=resources)
 
     def _store_refusal(self, reason: Failure) -> Failure | Deferred[Failure]:
@@ -299,11 +299,11 @@ class XDSStream:
         return self._envoy.subscribed_rules() - config.resources[FILTER].keys()
 
     def _waits_for(self, snapshot: ConfigSnapshot) -> bool:
-        """Whether it is better to send nothing yet than to send this incomplete data."""
+        """Return whether it is better to send Envoy nothing yet than to send this snapshot's incomplete data."""
         clock = self._sources.clock
         is_incomplete = snapshot.proxy.lacks_defaults or snapshot.proxy.options.envoy_api is LOADING
         if snapshot.lacks_intentions() and self._envoy.has_earlier_listeners():
-            return True  # its listener has the last known ones
+            return True  # Envoy's listener has the last known intentions
         if is_incomplete and self._envoy.has_earlier_listeners():
             if self._resuming is None:
                 self._resuming = clock.callLater(RESUME_SECONDS, self.schedule_update)
@@ -324,26 +324,26 @@ class XDSStream:
         clock = self._sources.clock
         now = clock.seconds()
         self._loading_since = min(self._loading_since, now)
-        end = min(self._queries.last_progress() + PROGRESS_SECONDS, self._loading_since + LOADING_SECONDS)
+        deadline = min(self._queries.last_progress() + PROGRESS_SECONDS, self._loading_since + LOADING_SECONDS)
         cancel(self._loading)
-        self._loading = clock.callLater(end - now, self.schedule_update) if now < end else None
+        self._loading = clock.callLater(deadline - now, self.schedule_update) if now < deadline else None
         return self._loading is not None
 
     # ---- the doctor and the log ----
 
     def update_entrance(self) -> None:
         """Note whether the proxy has a configuration that works, and log the values that Envoy newly rejects."""
-        values, logs = dict.fromkeys(self._envoy.rejected_values()), dict.fromkeys(self._envoy.rejected_logs())
-        for value in sorted({*values, *logs} - self._logged_values):
+        bad_values, bad_logs = dict.fromkeys(self._envoy.rejected_values()), dict.fromkeys(self._envoy.rejected_logs())
+        for value in sorted({*bad_values, *bad_logs} - self._logged_values):
             self._log.error(
                 "Envoy's configuration has an invalid value proxy={id}: {detail}", id=self._id, detail=value
             )
-        self._logged_values = {*values, *logs}
-        rejected = (FAULT, "Envoy has rejected a part of its configuration") if self._envoy.has_rejected() else None
-        failure = self._failure or rejected
-        if named := [*self._denied, *values, *logs, *self._skipped]:
-            cause = FAULT if failure or self._denied or values else EXTENSION
-            failure = cause, "; ".join([failure[1], *named] if failure else named)[:_REPORTED_CHARACTERS_MAX]
+        self._logged_values = {*bad_values, *bad_logs}
+        rejection = (FAULT, "Envoy has rejected a part of its configuration") if self._envoy.has_rejected() else None
+        failure = self._failure or rejection
+        if details := [*self._denied, *bad_values, *bad_logs, *self._skipped]:
+            cause = FAULT if failure or self._denied or bad_values else EXTENSION
+            failure = cause, "; ".join([failure[1], *details] if failure else details)[:_REPORTED_CHARACTERS_MAX]
         if self._is_stopped or failure is None:
             self._entrance.forget(self)
         else:
@@ -351,16 +351,16 @@ class XDSStream:
 
     def _log_failures(self) -> None:
         failures = self._queries.failures()
-        new = sorted(failures.keys() - self._logged_failures)
-        for query in new[:LOGGED_QUERIES_MAX]:
+        new_failures = sorted(failures.keys() - self._logged_failures)
+        for query in new_failures[:LOGGED_QUERIES_MAX]:
             self._log.warn(
                 "A query for {query} failed and is repeated proxy={id}: {error}",
                 query=query,
                 id=self._id,
                 error=failures[query],
             )
-        if more := len(new[LOGGED_QUERIES_MAX:]):
-            self._log.warn("More queries failed and are repeated proxy={id} count={count}", id=self._id, count=more)
+        if omitted := len(new_failures[LOGGED_QUERIES_MAX:]):
+            self._log.warn("More queries failed and are repeated proxy={id} count={count}", id=self._id, count=omitted)
         self._logged_failures = {*failures}
 
     def _log_problems(self, config: ProxyResources) -> None:

@@ -199,10 +199,10 @@ class _Sink:
             reopening = self._worker.run(self._output.reopen)
             reopening.addErrback(self._log_error, "Cannot reopen the audit log").addCallback(self._on_reopened)
         elif self._batches:
-            taken, bytes_left = [], self._bytes - FLUSH_BYTES
-            while self._batches and self._bytes > bytes_left and self._before_reopening != 0:
-                taken.append(self._take())
-            self._is_working, lines = True, b"".join(taken)
+            batches, bytes_to_keep = [], self._bytes - FLUSH_BYTES
+            while self._batches and self._bytes > bytes_to_keep and self._before_reopening != 0:
+                batches.append(self._take())
+            self._is_working, lines = True, b"".join(batches)
             writing = self._worker.run(self._output.put, lines)
             writing.addCallbacks(self._on_written, self._on_failure, (lines,), errbackArgs=(lines,))
 
@@ -271,14 +271,14 @@ class AuditSinks:
         return [sink.job for sink in self._sinks.values()]
 
     def change(self, settings: Iterable[AuditSink]) -> None:
-        """Write to these sinks from now on. One that stays keeps its events and its thread, and is reopened."""
+        """Write to these sinks from now on. A sink that stays keeps its events and its thread, and is reopened."""
         self.reopen()
-        old = self._sinks
+        old_sinks = self._sinks
         self._sinks = {
-            one: old.pop(one) if one in old else _Sink(one, self._facility, self._clock, self._new_worker)
+            one: old_sinks.pop(one) if one in old_sinks else _Sink(one, self._facility, self._clock, self._new_worker)
             for one in settings
         }
-        for sink in old.values():
+        for sink in old_sinks.values():
             sink.close()
             sink.thread.close()
 

@@ -19,7 +19,7 @@ from txconsul.system.processes import own_memory
 
 
 def runtime_gauges(telemetry: Telemetry, memory_blocks: Callable[[], int] = sys.getallocatedblocks) -> Iterator[Gauge]:
-    """Memory, objects and threads of this process."""
+    """Yield the gauges for the memory, objects, threads and garbage collections of this process."""
     try:
         resident, virtual = own_memory()
         yield Gauge("runtime.alloc_bytes", resident)

@@ -114,13 +114,13 @@ class TurnTimer:
         self._sample_timer.start()
         if self._seconds() - started < SAMPLE_SECONDS / 2:
             return
-        sampled, stacks = self._samples
+        sampled_turn_start, stacks = self._samples
         with reading_frames():
             stack = _format_stack(sys._current_frames().get(self._thread))
-        self._samples = started, Counter([stack]) + (stacks if sampled == started else Counter())
+        self._samples = started, Counter([stack]) + (stacks if sampled_turn_start == started else Counter())
 
     def _log_long_turn(self, started: float) -> None:
-        sampled, stacks = self._samples
+        sampled_turn_start, stacks = self._samples
         self._long_turns.add()
         _log.warn(
             "A turn of the reactor took long, and all other work waited: duration={duration}ms cpu={cpu}ms"
@@ -128,7 +128,7 @@ class TurnTimer:
             duration=round((self._seconds() - started) * 1000),
             cpu=round((self._cpu_seconds() - self._cpu) * 1000),
             # There is no sample if the whole process was suspended.
-            running=stacks.most_common(1)[0][0] if sampled == started else "unknown",
+            running=stacks.most_common(1)[0][0] if sampled_turn_start == started else "unknown",
         )
 
 

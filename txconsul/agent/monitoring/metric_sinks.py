@@ -119,9 +119,9 @@ def sinks_for(settings: TelemetrySection, network: INetwork, plugins: Iterable[o
     @raise ValueError: an entry of C{telemetry.sinks} cannot be used. A wrong address in Consul's own settings is only
         logged later, as in Consul.
     """
-    kind = METRIC_EXPORTERS.including(plugins)
+    exporters = METRIC_EXPORTERS.including(plugins)
     sinks = [
-        MetricSink(kind.get(name), options, network, f"sink={name} address={options['address']}")
+        MetricSink(exporters.get(name), options, network, f"sink={name} address={options['address']}")
         for name, options in _consul_sinks(settings)
     ]
     for number, entry in enumerate(settings.sinks, 1):
@@ -130,7 +130,7 @@ def sinks_for(settings: TelemetrySection, network: INetwork, plugins: Iterable[o
         try:
             name, options = parse_choice(entry, "metric sink")
             place += f" ({name})"
-            sink = MetricSink(kind.get(name), options, network, f"sink={name} entry={number}")
+            sink = MetricSink(exporters.get(name), options, network, f"sink={name} entry={number}")
             sink.load()
         except (ValueError, TxconsulError) as error:
             raise ValueError(f"{place}: {hide_secrets(str(error), options)}") from None
@@ -139,7 +139,7 @@ def sinks_for(settings: TelemetrySection, network: INetwork, plugins: Iterable[o
 
 
 def _consul_sinks(settings: TelemetrySection) -> Iterator[tuple[str, dict[str, str]]]:
-    """The plugins and options that Consul's settings stand for."""
+    """Yield the plugin name and options of each sink that Consul's own telemetry settings configure."""
     if settings.statsite_address:
         yield "statsite", {"address": settings.statsite_address}
     if settings.statsd_address:

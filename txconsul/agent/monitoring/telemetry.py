@@ -125,17 +125,17 @@ class Telemetry(Service):
 
     def _end_interval(self) -> None:
         now = self._now_utc()
-        start = round(now / INTERVAL_SECONDS) * INTERVAL_SECONDS  # the two clocks may differ a little
-        self._schedule(start + INTERVAL_SECONDS - now)  # first, in case an error occurs below
+        next_start = round(now / INTERVAL_SECONDS) * INTERVAL_SECONDS  # the two clocks may differ a little
+        self._schedule(next_start + INTERVAL_SECONDS - now)  # first, in case an error occurs below
         if self._sinks:
             reported = tuple(self.metrics.statsd_metrics())
             for sink in self._sinks:
                 sink.send(reported)
         for listener in self.listeners:
-            listener(start)
-        finished = self.metrics.roll(start)
+            listener(next_start)
+        finished_interval = self.metrics.roll(next_start)
         if self._followers:
-            text = (json.indent(json.encode(finished)) + b"\n").decode()
+            text = (json.indent(json.encode(finished_interval)) + b"\n").decode()
             for follower in list(self._followers):
                 follower.put(lambda: text)
 

@@ -46,17 +46,17 @@ def _tokens(context: CheckContext) -> Iterator[tuple[str, Callable[[], list[str]
         if service.kind == "connect-proxy" and service.id == service.proxy.destination_service_id + SUFFIX:
             sidecars[service.proxy.destination_service_name] = service.service
         yield None
-    denied = cache(partial(_denied_sidecars, sidecars, context.default_allow))
+    denied_sidecars = cache(partial(_denied_sidecars, sidecars, context.default_allow))
     for token in [*context.store.tables.acl.tokens.rows.values()] if sidecars else ():
         if token.policies or token.roles:  # a service identity has the sidecar too
             policies = policies_of(token, lambda id: acl.role(id)[1], lambda id: acl.policy(id)[1], context.datacenter)
-            yield token.accessor_id, partial(denied, *[policy.rules for policy in policies])
+            yield token.accessor_id, partial(denied_sidecars, *[policy.rules for policy in policies])
         else:
             yield None
 
 
 def _denied_sidecars(sidecars: Mapping[str, str], default_allow: bool, *rules: str) -> list[str]:
-    """Return the sidecars that some rules do not cover, although they name their services and may write them."""
+    """Return the sidecars that the rules may not write, although they name and may write the sidecars' services."""
     try:
         policies = [*map(read_stored, rules)]
     except InvalidRequest:  # that is a problem of the policy
@@ -116,7 +116,7 @@ async def _check_binding_rule(context: CheckContext, rule: ACLBindingRule) -> Pr
         return []
     try:
         identity = await context.auth_methods.empty_identity(method)
-    except InvalidRequest:  # so is this
+    except InvalidRequest:  # this is a problem of the method too
         return []
     validate_binding_rule(rule, identity)
     return []

@@ -87,14 +87,14 @@ class RestoredObjects(Service):
             if not await server.slices.queue(self._needs_repairs()):
                 break
         find_problems = await self._plugins.worker.run(self._load)
-        index, broken = server.consensus.applied_index, self._keep(await find_problems())
+        checked_index, broken = server.consensus.applied_index, self._keep(await find_problems())
         for problem in self._failures[:LOGGED_MAX]:
             message = "A restored {kind} does not work: name={name}: {cause}"
             self._log.warn(message, kind=problem.kind, name=quote(problem.name), cause=quote(problem.cause))
         while broken:
             await deferLater(server.clock, REPEAT_SECONDS)
-            if index != server.consensus.applied_index:
-                index, broken = server.consensus.applied_index, self._keep(await find_problems(only=broken))
+            if checked_index != server.consensus.applied_index:
+                checked_index, broken = server.consensus.applied_index, self._keep(await find_problems(only=broken))
 
     def _needs_repairs(self) -> Steps[bool]:
         for repair in repairs(self._server.store, is_primary=not self._server.primary, may_skip_validation=False):

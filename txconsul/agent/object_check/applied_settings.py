@@ -22,12 +22,12 @@ _DEFAULT_SKEW_SECONDS = 30
 def of_route(entry: HTTPRouteConfigEntry, store: Store) -> Iterator[ObjectProblem]:
     """Yield the differences in where an API gateway sends the requests of a route."""
     rules = entry.rules or ()
-    named = {service.name for rule in rules for service in rule.services or ()}
-    for name in sorted(named):
+    route_services = {service.name for rule in rules for service in rule.services or ()}
+    for name in sorted(route_services):
         router = store.config_entries.get(ServiceRouterConfigEntry.KIND, name)
         if not isinstance(router, ServiceRouterConfigEntry) or not router.routes:
             continue
-        others = {route.destination.service for route in router.routes if route.destination} - {"", *named}
+        others = {route.destination.service for route in router.routes if route.destination} - {"", *route_services}
         published = f" So it publishes {', '.join(sorted(others))}, which this route does not name." * bool(others)
         yield differs(
             f"The gateway follows the service-router of {name}, which Consul ignores there.{published}",
@@ -46,12 +46,12 @@ def of_chain(chain: CompiledDiscoveryChain) -> Iterator[ObjectProblem]:
     """Yield a difference for each resolver whose C{RequestTimeout} applies behind a router or a splitter."""
     nodes = chain.nodes or {}
     start = nodes[chain.start_node]
-    firsts = [start] if start.splits else []
+    first_nodes = [start] if start.splits else []
     for route in start.routes or ():
         destination = route.definition and route.definition.destination
         if not (destination and destination.request_timeout):
-            firsts.append(nodes[route.next_node])
-    ends = [end for node in firsts for end in [nodes[split.next_node] for split in node.splits or ()] or [node]]
+            first_nodes.append(nodes[route.next_node])
+    ends = [end for node in first_nodes for end in [nodes[split.next_node] for split in node.splits or ()] or [node]]
     targets = {end.resolver.target for end in ends if end.resolver and end.resolver.request_timeout}
     for name in sorted({(chain.targets or {})[target].service for target in targets}):
         yield differs(

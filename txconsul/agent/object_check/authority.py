@@ -15,7 +15,7 @@ from txconsul.records.mesh.ca import CAConfiguration, CARequest
 
 
 async def _check_authority(context: CheckContext, configuration: CAConfiguration) -> Problems:
-    """Try it in its role. If that is not known, it is enough that it works in one."""
+    """Try the CA as that of a primary or secondary datacenter. If the role is unknown, either one is enough."""
     errors = []
     for is_primary in (True, False) if context.is_primary is None else (context.is_primary,):
         try:

@@ -51,10 +51,10 @@ async def find_problems(
     proxies = ProxyBuilder(context)
     for kind in (*_KINDS, proxies.kind()):
         objects = await context.run(_select(context, kind, only))
-        for done, (name, one) in enumerate(objects, 1):
+        for done, (name, stored_object) in enumerate(objects, 1):
             await context.run(_no_steps())  # a server does other work between two objects
-            for problem in await _problems_of(context, kind, one):
-                cause = _without_secrets(problem.cause, one)[:_CAUSE_CHARACTERS_MAX]
+            for problem in await _problems_of(context, kind, stored_object):
+                cause = _without_secrets(problem.cause, stored_object)[:_CAUSE_CHARACTERS_MAX]
                 problems.append(replace(problem, kind=kind.name, name=name[:_NAME_CHARACTERS_MAX], cause=cause))
             progress(kind.name, done, len(objects))
     await context.run(proxies.stop())
@@ -67,8 +67,8 @@ def _select(
     selected: list[tuple[str, object]] = []
     for batch in in_steps(kind.objects(context)):
         selected += [
-            (name, one)
-            for name, one in filter(None, batch)
+            (name, stored_object)
+            for name, stored_object in filter(None, batch)
             if only is None or (kind.name, name[:_NAME_CHARACTERS_MAX]) in only
         ]
         yield

@@ -70,10 +70,10 @@ def _extension_problems(extensions: Sequence[EnvoyExtension]) -> Iterator[Object
 
 
 def _intention_differences(entry: ServiceIntentionsConfigEntry) -> Iterator[ObjectProblem]:
-    permissions = [one for source in entry.sources or () if source for one in source.permissions or () if one]
-    if entry.jwt is not None or any(one.jwt is not None for one in permissions):
+    permissions = [rule for source in entry.sources or () if source for rule in source.permissions or () if rule]
+    if entry.jwt is not None or any(rule.jwt is not None for rule in permissions):
         yield differs("A request without the required JWT is refused.", "Make sure that all its callers send one.")
-    denials = [one.http for one in permissions if one.action == "deny" and one.http is not None]
+    denials = [rule.http for rule in permissions if rule.action == "deny" and rule.http is not None]
     if any(header.invert and not header.present for http in denials for header in http.header or ()):
         cause = "Its 'deny' with Invert also refuses requests without that header."
         yield differs(cause, "To let those pass, add a condition with Present = true to that permission.")
@@ -84,16 +84,16 @@ def _precedence_differences(entry: ServiceIntentionsConfigEntry, context: CheckC
     Yield a difference if the source C{*} of an entry overrides intentions for the destination C{*}. Against its own
     precedence, Consul's Envoy follows the latter, unless their action is that of the default policy.
     """
-    own = {(source.peer, source.name): source.action for source in entry.sources or () if source}
-    for_all = context.store.config_entries.get(entry.KIND, "*")
-    if not isinstance(for_all, ServiceIntentionsConfigEntry):
+    action_by_source = {(source.peer, source.name): source.action for source in entry.sources or () if source}
+    wildcard_entry = context.store.config_entries.get(entry.KIND, "*")
+    if not isinstance(wildcard_entry, ServiceIntentionsConfigEntry):
         return
     overridden = {
         source.action: source.name
-        for source in for_all.sources or ()
+        for source in wildcard_entry.sources or ()
         if source
-        and (source.peer, source.name) not in own
-        and source.action not in (own.get((source.peer, "*"), source.action), context.intention_policy)
+        and (source.peer, source.name) not in action_by_source
+        and source.action not in (action_by_source.get((source.peer, "*"), source.action), context.intention_policy)
     }
     servers = context.store.catalog.service_nodes(SERVERS_SERVICE)[1] if overridden else ()
     if any(_BEFORE_1_9.match((server.service_meta or {}).get("version", "")) for server in servers):
@@ -107,8 +107,8 @@ def _gateway_differences(
     entry: APIGatewayConfigEntry | IngressGatewayConfigEntry, store: Store
 ) -> Iterator[ObjectProblem]:
     mesh = store.config_entries.get(MeshConfigEntry.KIND, "mesh")
-    rules = mesh.request_normalization if isinstance(mesh, MeshConfigEntry) else None
-    if not (rules and rules.insecure_disable_path_normalization) and any(
+    normalization = mesh.request_normalization if isinstance(mesh, MeshConfigEntry) else None
+    if not (normalization and normalization.insecure_disable_path_normalization) and any(
         listener.protocol != "tcp" for listener in entry.listeners or ()
     ):
         cause = "The gateway normalizes paths: /a/../b becomes /b."

@@ -92,7 +92,7 @@ class _Sources:
         return result
 
     async def respond(self) -> bool:
-        """Respond to all that waits, and return whether anything did."""
+        """Run the work of all waiting requests, fire their Deferreds, and return whether there were any."""
         waiting, self._waiting = self._waiting, []
         for result, work in waiting:
             try:
@@ -185,11 +185,11 @@ def _proxies(context: CheckContext) -> Iterator[tuple[str, NodeService]]:
 
 
 def _without_instance(service: NodeService) -> tuple[object, ...]:
-    """Return what decides whether a proxy has problems. Its ports count only if they are unusual."""
+    """Return the fields that decide whether a proxy has problems. Its ports count only if they are unusual."""
     proxy = service.proxy
-    taken = {0, *[one.local_bind_port for one in proxy.upstreams or ()]}
-    taken.update(path.listener_port for path in proxy.expose.paths or ())
-    is_ordinary = service.port not in taken and 0 < service.port < 65536 and 0 <= proxy.local_service_port < 65536
+    taken_ports = {0, *[upstream.local_bind_port for upstream in proxy.upstreams or ()]}
+    taken_ports.update(path.listener_port for path in proxy.expose.paths or ())
+    is_ordinary = service.port not in taken_ports and 0 < service.port < 65536 and 0 <= proxy.local_service_port < 65536
     if is_ordinary:
         proxy = replace(proxy, local_service_port=min(proxy.local_service_port, 1))
     address = "" if is_ip(service.address) else service.address
@@ -200,9 +200,9 @@ def _without_instance(service: NodeService) -> tuple[object, ...]:
 def _differences(context: CheckContext, service: NodeService) -> Problems:
     own = of_service(service)
     if any(own):  # an agent registers a proxy with the values of config entries, which need no permission there
-        central = of_service(merge_service(without_customizations(service), context.store.config_entries.get))
-        extensions = [one for one in own.extensions if one.name not in {other.name for other in central.extensions}]
-        own = Customizations(extensions, [one for one in own.settings if one not in central.settings])
+        inherited = of_service(merge_service(without_customizations(service), context.store.config_entries.get))
+        extensions = [one for one in own.extensions if one.name not in {other.name for other in inherited.extensions}]
+        own = Customizations(extensions, [one for one in own.settings if one not in inherited.settings])
     problems = [*needs_mesh_write(context, own), *_overriding_spellings(service)]
     problems += applied_settings.of_sidecar(merge_service(service, context.store.config_entries.get))
     if context.uses_acls and service.kind == "mesh-gateway" and service.service != "mesh-gateway":

@@ -32,8 +32,8 @@ def load_state(state: BinaryIO, progress: Progress) -> Store:
     @raise Corrupt: a server would refuse the snapshot.
     """
     store = Store()
-    for share in load(store, state):
-        progress("", round(100 * share), 100)
+    for fraction_loaded in load(store, state):
+        progress("", round(100 * fraction_loaded), 100)
     finish(apply_repairs(store))  # what it cannot repair is found with the objects
     return store
 

@@ -67,9 +67,9 @@ async def resolve_over_tcp(network: INetwork, name: str, nameserver: Nameserver)
         return []
     addresses: dict[str, None] = {}
     for record in records:
-        data = record.data[0] if record.data else b""
-        if record.type == A and isinstance(data, bytes) and len(data) == 4:
-            addresses[str(IPv4Address(data))] = None
-        elif record.type == AAAA and isinstance(data, bytes) and len(data) == 16:
-            addresses[str(IPv6Address(data))] = None
+        packed_address = record.data[0] if record.data else b""
+        if record.type == A and isinstance(packed_address, bytes) and len(packed_address) == 4:
+            addresses[str(IPv4Address(packed_address))] = None
+        elif record.type == AAAA and isinstance(packed_address, bytes) and len(packed_address) == 16:
+            addresses[str(IPv6Address(packed_address))] = None
     return list(addresses)

@@ -53,9 +53,9 @@ async def resolve(
     @raise BadAddress, CannotResolve: there are none.
     """
     _, host, port = parse(address, default_port)
-    literal = address_of(host)
-    if literal is not None:
-        return [(literal, port)]
+    literal_ip = address_of(host)
+    if literal_ip is not None:
+        return [(literal_ip, port)]
     ips = [] if nameserver is None else await resolve_over_tcp(network, host, nameserver)
     if not ips:
         with names_of_members():

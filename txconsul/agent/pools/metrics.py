@@ -133,7 +133,7 @@ class PoolMetrics(PeriodicService):
                     sample.add(count)
 
     def gauges(self) -> Iterator[Gauge]:
-        """The number of members by state, and the health score of this node."""
+        """Yield the number of members by state, the size of the exchanged state, and this node's health score."""
         for network, pool in self._networks.items():
             if pool.node is None:
                 continue
@@ -145,10 +145,10 @@ class PoolMetrics(PeriodicService):
             for state, label in _STATES.items():
                 yield Gauge("memberlist.node.instances", counts[state], (("network", network), ("node_state", label)))
         lan = self._pools.lan.node
-        alive = 0 if lan is None else lan.members.alive_count
-        servers = 0 if lan is None else sum(one.status is MemberStatus.ALIVE for one in lan.members.servers())
+        alive_count = 0 if lan is None else lan.members.alive_count
+        servers = 0 if lan is None else sum(server.status is MemberStatus.ALIVE for server in lan.members.servers())
         yield Gauge("members.servers", servers, self._labels)
-        yield Gauge("members.clients", alive - servers, self._labels)
+        yield Gauge("members.clients", alive_count - servers, self._labels)
 
 
 def _node_counter(pool: GossipPool, name: str) -> int:

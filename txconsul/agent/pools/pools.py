@@ -365,12 +365,12 @@ class Pools(ReportingMultiService):
         configuration, pool = self._configuration, self.lan
         if pool.core.is_leaving or configuration.bootstrap or configuration.bootstrap_expect == 1:
             return False
-        others = (
+        other_servers = (
             member
             for member in pool.core.members.servers()
             if member.status is MemberStatus.ALIVE and member.name != pool.core.name
         )
-        return all(server is None or server.read_replica for server in map(server_of, others))
+        return all(server is None or server.read_replica for server in map(server_of, other_servers))
 
     # ---- commands ----
 
@@ -484,10 +484,10 @@ class Pools(ReportingMultiService):
         for pool, keys in ((self.lan, lan), (self.wan, wan)):
             if pool is None or pool.keyring is None or not keys:
                 continue
-            known = pool.keyring.keys
+            old_keys = pool.keyring.keys
             pool.keyring.replace([*map(b64decode, keys)])
             self._change_tags(pool, {**pool.tags, RING_TAG: ring_digest(keys)})
-            if pool.keyring.primary not in known:  # the agent has missed a change, so its joins have failed
+            if pool.keyring.primary not in old_keys:  # the agent has missed a change, so its joins have failed
                 pool.rejoin()
 
     def change_tls(self, configuration: AgentConfiguration) -> None:

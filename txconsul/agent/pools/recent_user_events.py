@@ -75,10 +75,10 @@ def matches_filters(event: UserEvent, node: str, services: Mapping[str, NodeServ
         return False
     if not event.service_filter:
         return True
-    of_service = Pattern(event.service_filter, allowance)
-    of_tag = Pattern(event.tag_filter, allowance) if event.tag_filter else None
+    service_pattern = Pattern(event.service_filter, allowance)
+    tag_pattern = Pattern(event.tag_filter, allowance) if event.tag_filter else None
     return any(
-        of_service.search(id) and (of_tag is None or any(map(of_tag.search, service.tags or ())))
+        service_pattern.search(id) and (tag_pattern is None or any(map(tag_pattern.search, service.tags or ())))
         for id, service in services.items()
     )
 
@@ -118,11 +118,11 @@ class UserEvents:
 
     def watch(self, callback: Callable[[], object]) -> Callable[[], None]:
         """Call C{callback} for each new event. @return: a function that ends this."""
-        waiting = object()
-        self._waiting[waiting] = callback
+        watch_key = object()
+        self._waiting[watch_key] = callback
 
         def stop() -> None:
-            self._waiting.pop(waiting, None)
+            self._waiting.pop(watch_key, None)
 
         return stop
 

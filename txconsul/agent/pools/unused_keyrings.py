@@ -89,7 +89,7 @@ class UnusedKeyrings:
             return bool(keyrings)
 
     def _has_met_others(self) -> bool:
-        """Serf's snapshots are checked too: an earlier release may have run since, and has left the record."""
+        """Return whether Serf's snapshots name another member. An earlier release may have run and left the record."""
         for pool in _POOLS:
             snapshot = Snapshot(rejoin_after_leave=True)
             with suppress(FileNotFoundError), self._files.reader(f"{self._directory}/{pool}.snapshot") as reader:

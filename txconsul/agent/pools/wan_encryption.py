@@ -43,7 +43,7 @@ class WANEncryption:
             pools.when_open().addCallback(lambda _: self._warn())
 
     def unencrypted(self) -> tuple[str, ...]:
-        """The traffic to other datacenters that is not encrypted; empty if there is no other datacenter."""
+        """Return the kinds of traffic to other datacenters that are not encrypted; none without such a datacenter."""
         if self._wan is None or self._wan.node is None:
             return ()
         if self._configuration.connect.enable_mesh_gateway_wan_federation:

@@ -19,7 +19,7 @@ class WANServers:
         return self._by_address.get((host, port))
 
     def on_event(self, event: Event) -> None:
-        """Update the index."""
+        """Update the index of server names by address for the members of a gossip event."""
         if not isinstance(event, MemberEvent | MembersChanged):
             return
         for member in (event.member,) if isinstance(event, MemberEvent) else event.members:

@@ -59,11 +59,11 @@ def trusted_authorities(configuration: AgentConfiguration) -> dict[str, tuple[st
 
     @raise TLSUnusable: a file is invalid.
     """
-    found = {}
+    fingerprints = {}
     for name in ("internal_rpc", "https", "grpc"):
         protocol = getattr(configuration.tls, name)
         if protocol.verify_incoming or (name == "internal_rpc" and protocol.verify_outgoing):
             trusted = identity("", "", protocol.ca_file, protocol.ca_path).trusted
             keys = {crypto.dump_publickey(crypto.FILETYPE_ASN1, authority.get_pubkey()) for authority in trusted}
-            found[f"tls.{name}"] = tuple(sorted(sha256(key).hexdigest()[:16] for key in keys))
-    return found
+            fingerprints[f"tls.{name}"] = tuple(sorted(sha256(key).hexdigest()[:16] for key in keys))
+    return fingerprints

@@ -400,11 +400,11 @@ class AgentCache:
         Return the cache key of a request: its method, its encoded fields, and its token if the response depends on
         that. Query options other than the filter are left out, and tags are sorted.
         """
-        plain = msgspec.structs.replace(request, options=QueryOptions(filter=request.options.filter))
+        normalized = msgspec.structs.replace(request, options=QueryOptions(filter=request.options.filter))
         tags = getattr(request, "service_tags", None)
         if tags:
-            plain = msgspec.structs.replace(plain, service_tags=tuple(sorted(tags)))
-        return method, encode(plain), token if self._kinds[method].by_token else ""
+            normalized = msgspec.structs.replace(normalized, service_tags=tuple(sorted(tags)))
+        return method, encode(normalized), token if self._kinds[method].by_token else ""
 
     def _wait(
         self, waiter: WaitingRequest, options: QueryOptions, fallback_after: float | None
@@ -498,10 +498,10 @@ class AgentCache:
         response, size = self._with_view(fetch.entry, as_response(result))
         entry, now = fetch.entry, self._clock.seconds()
         # Changed permissions or a restore of a snapshot can change a response without changing its index.
-        before = entry.value
-        is_changed = isinstance(before, ReadResponse) and _is_amended(before, response)
+        previous = entry.value
+        is_changed = isinstance(previous, ReadResponse) and _is_amended(previous, response)
         # For a method with poll_seconds, the core delays the next fetch if only the index has changed.
-        if entry.kind.poll_seconds and isinstance(before, ReadResponse) and before.value == response.value:
+        if entry.kind.poll_seconds and isinstance(previous, ReadResponse) and previous.value == response.value:
             self._core.on_same_value(entry, fetch.number, response.index)
         self._core.on_fetched(entry, fetch.number, response.index, response, size, now, is_changed)
         self._driver.drain()

@@ -79,11 +79,11 @@ class LongReplies:
 
     def _free_unused_lists(self) -> None:
         lists, self._lists, unused = self._lists, [], []
-        for shared, copy in lists:
-            if shared() is None:
+        for shared_ref, copy in lists:
+            if shared_ref() is None:
                 unused.append(copy)
             else:
-                self._lists.append((shared, copy))
+                self._lists.append((shared_ref, copy))
         if self._lists:
             self._alarm.start(LOOK_SECONDS)
         self._freeing.run(_clear_in_steps(unused))

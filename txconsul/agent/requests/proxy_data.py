@@ -40,8 +40,8 @@ class ProxyData:
             if not self._by_token[token]:
                 del self._by_token[token]
         for cache in self._budget.caches:
-            for name, key in keys:
-                if name == cache.name:
+            for cache_name, key in keys:
+                if cache_name == cache.name:
                     (cache.pin if is_needed else cache.unpin)(key)
 
     def release(self, token: str) -> Steps[None]:

@@ -98,8 +98,8 @@ class Routing(Service):
         self._configuration = configuration
         self._pools = pools
         self._clock = network.clock
-        own = (configuration.node_name,) if configuration.server else ()
-        self.router = Router(configuration.datacenter, random, own, network.clock.seconds)
+        own_names = (configuration.node_name,) if configuration.server else ()
+        self.router = Router(configuration.datacenter, random, own_names, network.clock.seconds)
         self.calls = ConnectionPool(
             network.clock,
             dialer,
@@ -209,7 +209,7 @@ class Routing(Service):
     # ---- known servers ----
 
     def other_datacenters(self) -> list[str]:
-        """All datacenters but this one, the nearest first."""
+        """Return the names of all datacenters but this one, the nearest first."""
         node = None if self._pools.wan is None else self._pools.wan.node
         if node is None:
             return []
@@ -219,9 +219,9 @@ class Routing(Service):
             return float("inf") if seconds is None else seconds
 
         servers = [server_of(member) for member in node.members if member.status is not MemberStatus.LEFT]
-        own = self._configuration.datacenter
-        nearest = by_distance([server for server in servers if server is not None], own, seconds_to)
-        return [name for name in nearest if name != own]
+        own_datacenter = self._configuration.datacenter
+        nearest_first = by_distance([server for server in servers if server is not None], own_datacenter, seconds_to)
+        return [name for name in nearest_first if name != own_datacenter]
 
     def _distance_to(self, server: RoutableServer) -> float | None:
         """The seconds of a round trip to a server of the WAN pool, by the coordinates; None if one is not known."""
@@ -246,12 +246,12 @@ class Routing(Service):
             if is_new_leader(event) and not self._configuration.server:
                 self.calls.probe_all()
             return
-        local = pool is self._pools.lan
-        self.router.resized("lan" if local else "wan", len(pool.core.members))
+        is_lan = pool is self._pools.lan
+        self.router.resized("lan" if is_lan else "wan", len(pool.core.members))
         for member in members:
             server = server_of(member)
             if server is not None and not server.segment:
-                (self._on_local_server if local else self._on_wan_server)(server, event.kind)
+                (self._on_local_server if is_lan else self._on_wan_server)(server, event.kind)
         self._driver.schedule_drain()
 
     def _on_local_server(self, server: ServerParts, kind: EventKind) -> None:
@@ -262,7 +262,9 @@ class Routing(Service):
                 self.calls.give_up(_peer_of(server))
 
     def _on_wan_server(self, server: ServerParts, kind: EventKind) -> None:
-        """A server of another datacenter that is reported as failed may be reachable from here, so it is pinged."""
+        """
+        Tell the router about a remote server's event. A failed server is pinged, as it may be reachable from here.
+        """
         if server.datacenter == self._configuration.datacenter:
             return  # its port in the WAN pool may be only for other datacenters
         if kind is EventKind.FAILED:

@@ -13,11 +13,11 @@ from txconsul.serf.server_members import LOAD_REPORTS
 
 
 def ask_servers(agent: DoorContext, routing: Routing, datacenter: str) -> list[Deferred[bool]]:
-    """Ask the next servers on the way to a datacenter. Older ones and those of Consul have no report."""
+    """Ask the next servers on the way to a datacenter whether they are busy. Skip those without load reports."""
     request = LoadRequest(destination=datacenter)
     return [
         routing.forwarder.ask(server, status.load.name, request).addCallback(lambda report: report.is_busy)
-        for server in {one.address: one for one in _next_servers(agent, routing, datacenter) if one}.values()
+        for server in {hop.address: hop for hop in _next_servers(agent, routing, datacenter) if hop}.values()
         if LOAD_REPORTS in server.flags and not routing.router.is_suspected(server)
     ]
 

@@ -41,10 +41,10 @@ def read_for_client(
     def sort(shared: Execution) -> Execution | Deferred[Execution]:
         if not shared.value.near_client or is_closed():
             return shared
-        own_kind = replace(kind, retention_seconds=SORTED_RETENTION_SECONDS)
-        max_age = cache_options(own_kind, request.options, True).max_age or 0.0
+        sorted_kind = replace(kind, retention_seconds=SORTED_RETENTION_SECONDS)
+        max_age = cache_options(sorted_kind, request.options, True).max_age or 0.0
         is_outdated = _age(shared) > (max_age or DEFAULT_MAX_AGE_SECONDS)  # so the servers were awaited in vain
-        own = read(own_kind, request, context, 0.0 if is_outdated else SORTING_SECONDS)
+        for_client = read(sorted_kind, request, context, 0.0 if is_outdated else SORTING_SECONDS)
 
         def choose(result: Execution) -> Execution:
             return result if _age(result) <= _age(shared) + max_age else shared
@@ -52,7 +52,7 @@ def read_for_client(
         def on_failure(failure: Failure) -> Execution | Failure:
             return shared if failure.check(TxconsulError) and not failure.check(PermissionDenied, NotFound) else failure
 
-        return own.addCallbacks(choose, on_failure) if isinstance(own, Deferred) else choose(own)
+        return for_client.addCallbacks(choose, on_failure) if isinstance(for_client, Deferred) else choose(for_client)
 
     shared = read(kind, replace(request, source=replace(request.source, ip="")), context, None)
     return shared.addCallback(sort) if isinstance(shared, Deferred) else sort(shared)

@@ -92,7 +92,7 @@ class EntryStorage:
         self._on_loaded(entry, loaded)
 
     def fetch(self, entry: CacheEntry, request: ReadRequest) -> Deferred[Any]:
-        """Send a request. The result, also a refusal, comes when the disk has no older response any more."""
+        """Send a request. Its response or refusal is returned only once the disk has no older response any more."""
         method, _, context = entry.request
         response: Deferred[Any] = maybeDeferred(self._ask, method, request, context)
         if key := _key_of(entry):
@@ -103,11 +103,11 @@ class EntryStorage:
     async def _store(self, response: ReadResponse[object], entry: CacheEntry, key: ResponseKey) -> ReadResponse[object]:
         method, request, context = entry.request
         if self.responses.is_behind(key, response.index, is_first=entry.value is None):
-            at_leader = replace(request, options=QueryOptions(filter=request.options.filter))
-            response = as_response(await maybeDeferred(self._ask, method, at_leader, context))
+            leader_request = replace(request, options=QueryOptions(filter=request.options.filter))
+            response = as_response(await maybeDeferred(self._ask, method, leader_request, context))
         cancel(self._loading.get(entry))
-        before = None if entry.is_stored else entry.value
-        if written := self.responses.store(key, request, response, before, self._is_roots(method, request)):
+        previous = None if entry.is_stored else entry.value
+        if written := self.responses.store(key, request, response, previous, self._is_roots(method, request)):
             await written
         if not entry.kind.refreshes:
             self.responses.on_fetched_once(key)
@@ -119,7 +119,7 @@ class EntryStorage:
             cancel(self._loading.get(entry))
             deleted = self.responses.delete(key, entry.request[1], is_token_unknown=is_acl_not_found(error))
             return deleted.addCallback(lambda _: failure)
-        if entry.fetch and not entry.index and entry not in self._loading:  # a cancelled fetch may have stored one
+        if entry.fetch and not entry.index and entry not in self._loading:  # a cancelled fetch may have stored data
             self.on_added(entry)
         if isinstance(error, TxconsulError) and self.responses.on_failure(key):
             return Failure(StoredDataDropped())

@@ -6,7 +6,7 @@ from txconsul.records.catalog.requests import ServiceSpecificRequest
 
 
 def may_stream(request: ServiceSpecificRequest) -> bool:
-    """Whether a subscription has all that a request needs. It has no coordinates and no config entries."""
+    """Return whether a subscription can serve a request. Subscriptions have no coordinates and no config entries."""
     return not (
         request.options.require_consistent
         or request.source.node

@@ -89,13 +89,13 @@ class DatacenterExchange(StateWatcher):
         cluster = self._writer.state.cluster
         if cluster is None:
             return
-        known = {other.name: other for other in cluster.datacenters}
+        known = {datacenter.name: datacenter for datacenter in cluster.datacenters}
         for name, link in [*self._links.items()]:
             if name not in known or known[name].generation != link.generation:
                 self._links.pop(name).stop()
-        for name, other in known.items():
+        for name, datacenter in known.items():
             if name not in self._links:
-                self._links[name] = _Link(other, self._writer, self._exchange)
+                self._links[name] = _Link(datacenter, self._writer, self._exchange)
             elif cluster.authority.version != self._version:
                 self._links[name].wake()
         self._version = cluster.authority.version

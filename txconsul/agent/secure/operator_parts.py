@@ -94,7 +94,7 @@ def _expel(name: str, node: SerfNode, now: float) -> None:
 
 
 def _outdated_agents(pools: Pools, admission: Admission, version: int) -> list[str]:
-    """The names of the alive agents whose tag has another version."""
+    """Return the names of the alive, admitted agents whose gossip tag has another version than C{version}."""
     members = () if pools.lan.node is None else pools.lan.core.members
     return [
         member.name

@@ -72,8 +72,8 @@ class PresenceSender(Service):
                 failures += 1
             else:
                 failures = 0
-            usual = self._secured.credentials.take_over_after / REPORTS * self._rng.uniform(0.7, 1.0)
-            await deferLater(self._clock, RETRY.pause(failures, self._rng) if failures else usual)
+            interval = self._secured.credentials.take_over_after / REPORTS * self._rng.uniform(0.7, 1.0)
+            await deferLater(self._clock, RETRY.pause(failures, self._rng) if failures else interval)
 
     def _send(self, seconds: float, *, is_leaving: bool) -> Deferred[object]:
         """Send a report to the leader. Other servers are tried too, since one of an older release cannot pass it on."""

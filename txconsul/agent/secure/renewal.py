@@ -330,13 +330,13 @@ class CredentialsRenewal(Service):
             self._join()
 
     async def _addresses(self) -> list[str]:
-        """The server ports to try: first those of alive servers with the newest version."""
+        """Return the RPC addresses of servers to try, first those of alive servers with the newest version."""
         alive, stored = list(self._alive.values()), [server.rpc for server in self._stored_servers()]
         self._rng.shuffle(alive)
         self._rng.shuffle(stored)
         addresses = [server.rpc for server, _ in sorted(alive, key=lambda entry: -entry[1])] + stored
         if self._attempts:
-            known = [*stored, *self._secured.file.invitation_addresses, *self._given_addresses]
-            addresses += await configured_servers(self._configuration, self._network, known)
+            known_addresses = [*stored, *self._secured.file.invitation_addresses, *self._given_addresses]
+            addresses += await configured_servers(self._configuration, self._network, known_addresses)
         own = str(self._configuration.rpc_advertise) if self._configuration.server else ""
         return [address for address in addresses if address != own]

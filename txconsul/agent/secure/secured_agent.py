@@ -180,8 +180,8 @@ class SecuredAgent:
                 return file
             if _is_older(authority, old.authority):
                 return replace(file, server_copy=copy)
-            earlier = file.server_copy.servers if file.server_copy is not None else ()
-            removed = {server.name for server in earlier} - {server.name for server in copy.servers}
+            earlier_servers = file.server_copy.servers if file.server_copy is not None else ()
+            removed = {server.name for server in earlier_servers} - {server.name for server in copy.servers}
             old = replace(old, servers=tuple(server for server in old.servers if server.name not in removed))
             new = credentials_for(
                 copy.cluster,
@@ -301,7 +301,7 @@ class SecuredAgent:
         )
 
     def _with_own_certificate(self, file: AgentFile) -> AgentFile:
-        """On a server that can sign: replace a certificate that is due, of an earlier root, or for other addresses."""
+        """Return the file with a new certificate if this server can sign, and its own is missing, due or outdated."""
         credentials, copy, now = file.credentials, file.server_copy, self._environment.now_utc()
         if credentials is None or copy is None or not _can_sign(file):
             return file

@@ -29,10 +29,10 @@ def identify(dialer: Dialer, clock: IReactorTime, datacenter: str, address: str)
     Ask the server at an address for its identity, on a new connection. TLS verifies that the server belongs to
     C{datacenter}.
     """
-    row, request = CALLED[status.identity.name], DCSpecificRequest(datacenter=datacenter)
-    peer, body = Peer(address, address, datacenter), row.request.encode(request, "")
-    call = one_shot_call(dialer, clock, peer, row.wire_name, body, RESPONSE_SECONDS, FirstByte.RPC)
-    return call.addCallback(row.reply.decode, request)
+    method, request = CALLED[status.identity.name], DCSpecificRequest(datacenter=datacenter)
+    peer, body = Peer(address, address, datacenter), method.request.encode(request, "")
+    call = one_shot_call(dialer, clock, peer, method.wire_name, body, RESPONSE_SECONDS, FirstByte.RPC)
+    return call.addCallback(method.reply.decode, request)
 
 
 class ConfirmedAddresses(Service):

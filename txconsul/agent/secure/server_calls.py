@@ -152,4 +152,4 @@ async def wan_gossip_addresses(configuration: AgentConfiguration, network: INetw
     """
     start = program_starter(network.clock)
     joins = await resolve_entries(configuration.retry_join_wan, configuration, network, start, keep_ports=True)
-    return [join_address(split_address(one)[0], configuration.ports.serf_wan) for one in (*known, *joins)] + joins
+    return [join_address(split_address(entry)[0], configuration.ports.serf_wan) for entry in (*known, *joins)] + joins

@@ -173,7 +173,7 @@ class SetupService(Service):
         return () if node is None else node.members
 
     def _is_of_other_datacenter(self, caller: SetupCaller) -> bool:
-        """Anybody can cause this, so the chain is verified for only one datacenter: the first that it names."""
+        """Verify the caller's chain for only the first other datacenter that it names, since anybody can cause this."""
         cluster = self.writer.state.cluster
         if cluster is None or not caller.chain:
             return False
@@ -194,7 +194,7 @@ class SetupService(Service):
         return SetupResponse(credentials=self.issuer.renew(request, caller))
 
     async def _redeem(self, request: SetupRequest, caller: SetupCaller) -> SetupResponse:
-        """Only the leader decides, so that no server with an outdated state accepts an invitation."""
+        """Redeem an invitation, or relay it to the leader, so that no server with an outdated state accepts it."""
         self.redemption.check_rate(request, caller)
         if self._server.context.status.is_leader:
             return await self.redemption.redeem(request, caller)

@@ -172,7 +172,7 @@ class SecuredStart:
         return replace(with_founding(file, founding, configuration.datacenter), is_founder=True)
 
     async def _found_secondary(self, file: AgentFile, invitation: Invitation) -> AgentFile:
-        """Make the authority of a new datacenter, and store it. Then the primary learns it with the redemption."""
+        """Make and store the authority of a new datacenter, and send it to the primary with the invitation."""
         name = invitation.new_datacenter
         founding = self._new_founding(file, name, invitation.domain)
         if file.founding is not None and file.founding.cluster.authority.datacenter == name:
@@ -215,7 +215,7 @@ class SecuredStart:
         return file
 
     async def _redeem(self, file: AgentFile, invitation: Invitation, request: SetupRequest) -> SetupResponse:
-        """Ask the servers until one has decided. @raise CannotSetUp: it has refused."""
+        """Present the invitation to the servers until one has decided. @raise CannotSetUp: a server has refused it."""
         configuration, network = self._configuration, self._network
         tls = InternalTLS(configuration)
         links = make_links(configuration, network, tls, Metrics(), services=self.services)

@@ -77,10 +77,10 @@ class SecuredTLS(InternalTLS):
     def _update_options(self) -> None:
         secured = self._secured
         chain = ordinary_chain(secured.credentials.certificate, secured.credentials.authority)
-        own = pair("".join(chain).encode(), secured.file.private_key.encode())
-        self._issued = own._replace(trusted=certificates("".join(self._trust.roots).encode()))
-        others = [certificates(root.encode())[0] for roots in self._trust.other_roots.values() for root in roots]
-        self._trusted = (*self._issued.trusted, *others)
+        own_identity = pair("".join(chain).encode(), secured.file.private_key.encode())
+        self._issued = own_identity._replace(trusted=certificates("".join(self._trust.roots).encode()))
+        other_roots = [certificates(root.encode())[0] for roots in self._trust.other_roots.values() for root in roots]
+        self._trusted = (*self._issued.trusted, *other_roots)
         self._contexts.clear()
         self._notify()
 
@@ -143,7 +143,7 @@ class SecuredTLS(InternalTLS):
     # ---- the check ----
 
     def _verify(self, connection: SSL.Connection, certificate: crypto.X509, error: int, depth: int, good: int) -> bool:
-        """OpenSSL calls this for each certificate of the chain, from the root down to the peer's own."""
+        """Collect a chain's certificates, which OpenSSL passes from the root down, and verify the peer at the last."""
         if not good:
             return verify_callback(connection, certificate, error, depth, good)
         try:

@@ -164,7 +164,7 @@ class WANMembers:
             return succeed(None)
         addresses = [server.wan for server in primary.servers if server.wan]
         joining = self._pools.when_open().addCallback(lambda _: self._pools.join(addresses, wan=True))
-        # The exchange repeats it, and reports a failure.
+        # The exchange repeats the join, and reports a failure.
         return joining.addTimeout(FIRST_JOIN_SECONDS, self._network.clock).addBoth(lambda _: None)
 
     def prune(self, datacenter: str, kept: Collection[str]) -> None:

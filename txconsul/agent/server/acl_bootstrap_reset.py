@@ -36,7 +36,7 @@ class BootstrapReset:
         self._worker = LimitedWorker(worker)
 
     async def index(self) -> int:
-        """The index in the file; 0 without one."""
+        """Return the index in the reset file, or 0 if the file is missing, unreadable or has no index."""
         if self._path is None:
             return 0
         try:

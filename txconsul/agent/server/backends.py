@@ -184,22 +184,22 @@ class OpenBackend:
         return RaftData(self._directory, self.log, self.stable, self.snapshots, self._last_entry)
 
     def _check(self, node_id: str, stored_id: str | None) -> None:
-        data = self.raft_data()
-        file, raft = ProgressFile(self._directory.path), self._directory.raft
-        if data.is_empty:
-            file.delete()
+        raft_data = self.raft_data()
+        progress_file, raft = ProgressFile(self._directory.path), self._directory.raft
+        if raft_data.is_empty:
+            progress_file.delete()
             with DiskErrors(str(raft)):
                 (raft / GROUP_ID_NAME).unlink(missing_ok=True)
             return
-        progress = file.read()
-        data.check(node_id, stored_id, progress)
-        if data.erases_log:
-            set_aside(raft, data.snapshot.id)
-        if data.group_id != read_group_id(raft):
-            with suppress(DiskFull):  # the leader tells it again
-                FilesInDirectory(str(raft)).write(GROUP_ID_NAME, encode_group_id(data.group_id))
+        progress = progress_file.read()
+        raft_data.check(node_id, stored_id, progress)
+        if raft_data.erases_log:
+            set_aside(raft, raft_data.snapshot.id)
+        if raft_data.group_id != read_group_id(raft):
+            with suppress(DiskFull):  # the leader sends the ID again
+                FilesInDirectory(str(raft)).write(GROUP_ID_NAME, encode_group_id(raft_data.group_id))
         if progress.node_id not in ("", node_id):
-            file.write(replace(progress, node_id=node_id))
+            progress_file.write(replace(progress, node_id=node_id))
 
     def publish_metrics(self, metrics: IMetricSink) -> None:
         """@raise PluginError: the plugin failed."""

@@ -62,7 +62,7 @@ class Verdict(NamedTuple):
 
 
 def check_servers(expect: int, datacenter: str, servers: Iterable[ServerParts]) -> Verdict:
-    """Whether the servers in the pool can form a group. Read replicas are added later, by its leader."""
+    """Decide whether the servers in the pool can form a Raft group. Its leader adds read replicas later."""
     local_servers = [
         server
         for server in servers
@@ -175,8 +175,8 @@ class BootstrapExpect(Service):
 
     async def _ask(self, server: ServerParts) -> bool | None:
         """
-        Return whether a server has a group; None if that is not known yet. One that does not respond counts as one
-        without a group at last, unless there was a sign that it has data.
+        Return whether a server has a Raft group; None if that is not known yet. A server that responds to no attempt
+        counts as having no group, unless there was a sign that it has data.
         """
         for attempt in range(ATTEMPTS):
             try:
@@ -198,7 +198,7 @@ class BootstrapExpect(Service):
         return False
 
     def _wait_for(self, server: ServerParts) -> None:
-        """Begin again soon, with the servers that are in the pool then."""
+        """Warn that a server may have a cluster's data, and try again soon with the servers in the pool then."""
         self._warnings.warn(
             server.id,
             "No cluster is bootstrapped while {server} may have the data of one: it is starting, or does not respond."

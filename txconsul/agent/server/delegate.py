@@ -331,7 +331,7 @@ class ServerDelegate(ReportingMultiService):
             self._replica.member_changed(event.member)
 
     def _check_acl_setting(self, event: MemberEvent) -> None:
-        """Log an error if this server has ACLs, and another one has none: that may be a server that cannot warn."""
+        """Log an error if this server has ACLs, and a joining server has none. That server may be unable to warn."""
         member = event.member
         is_open_server = member.tags.get("role") == "consul" and member.tags.get("acls") != "1"
         if event.kind is EventKind.JOIN and is_open_server and self._configuration.acl.enabled:
@@ -394,7 +394,7 @@ def _remote_tokens(
     metrics: Metrics,
     budget: Budget,
 ) -> Callable[[Ask, Store], RemoteTokenResolver] | None:
-    """Makes the resolver that asks the primary datacenter; None in that datacenter."""
+    """Return a factory of the token resolver that asks the primary datacenter; None in the primary itself."""
     if configuration.datacenter == configuration.primary_datacenter:
         return None
 

@@ -97,23 +97,23 @@ class GatewayFederation(ReportingMultiService):
         datacenter, also its gateways: those in its federation state, then the configured ones. Without these, a new
         datacenter could not start its own gateways, or learn that the primary's have moved.
         """
-        kinds = [_addresses(self._store.catalog.instances_of_kind("mesh-gateway"), wan=False)]
+        address_groups = [_addresses(self._store.catalog.instances_of_kind("mesh-gateway"), wan=False)]
         if datacenter == self._primary:
             state = self._store.tables.federation_states.rows.get(datacenter)
-            kinds.append(_addresses((state and state.mesh_gateways) or (), wan=True))
-            kinds.append([address for addresses in self._configured.values() for address in addresses])
+            address_groups.append(_addresses((state and state.mesh_gateways) or (), wan=True))
+            address_groups.append([address for addresses in self._configured.values() for address in addresses])
         chosen: list[HostPort] = []
-        for kind in kinds:
-            others = sorted(set(kind) - set(chosen))
-            chosen += self._random.sample(others, min(len(others), GATEWAYS_TRIED_MAX))
+        for group in address_groups:
+            candidates = sorted(set(group) - set(chosen))
+            chosen += self._random.sample(candidates, min(len(candidates), GATEWAYS_TRIED_MAX))
         return chosen
 
     async def _look_up(self, entry: str) -> None:
         """Find the addresses for an entry of C{primary_gateways}. Earlier ones stay if there are none now."""
         try:
-            texts = await self._find(entry) if is_discovered(entry) else [entry]
+            address_texts = await self._find(entry) if is_discovered(entry) else [entry]
             addresses = sorted(
-                (address.host, address.port) for address in (parse(text, DEFAULT_PORT) for text in texts)
+                (address.host, address.port) for address in (parse(text, DEFAULT_PORT) for text in address_texts)
             )
         except (CannotDiscover, BadAddress) as error:
             if self.running:

@@ -19,7 +19,7 @@ from txconsul.state.schema.usage import MESH
 
 
 def server_gauges(server: ServerService) -> Iterable[Gauge]:
-    """The role of a server, and its Raft indexes."""
+    """Return the gauges for a server's role, Raft indexes, sessions, blocking queries and Autopilot's health."""
     consensus = server.consensus
     health = server.autopilot.health if consensus.is_leader else None  # only the leader knows this
     return (
@@ -61,7 +61,7 @@ def log_age_gauge(server: ServerService, now: float) -> Gauge:
 
 
 def authority_gauges(server: ServerService, now: float) -> Iterator[Gauge]:
-    """Seconds until the mesh's certificates expire. @param now: in seconds since 1970."""
+    """Yield gauges of the seconds until the mesh's CA certificates expire. @param now: in seconds since 1970."""
     root = next((root for root in server.store.tables.ca_roots.rows.values() if root.active), None)
     root_expiry = signing_expiry = nan
     if root is not None:
@@ -73,7 +73,7 @@ def authority_gauges(server: ServerService, now: float) -> Iterator[Gauge]:
 
 
 def state_gauges(server: ServerService, datacenter: str) -> Iterator[Gauge]:
-    """The number of objects in the replicated state, by type."""
+    """Yield a gauge with the number of objects of each type in the replicated state."""
     tables = server.store.tables
     labels = (("datacenter", datacenter),)
     yield from (

@@ -45,10 +45,10 @@ class EventRecorder(Service):
         self._store = log = stores.kv_events
         self._clock = clock
         # The history's time goes on from its last entry, so a wrong time of day neither deletes nor keeps entries.
-        last, opened = wall_ns(), clock.seconds()
+        last_ns, opened_at = wall_ns(), clock.seconds()
         with suppress(KeyError, TxconsulError):  # it is empty, or damaged, which must not stop the server
-            last = unpack_time(log.entry(log.last).appended_at)
-        history = EventHistory(log, limits, lambda: last + int((clock.seconds() - opened) * SECOND))
+            last_ns = unpack_time(log.entry(log.last).appended_at)
+        history = EventHistory(log, limits, lambda: last_ns + int((clock.seconds() - opened_at) * SECOND))
         snapshot = next((meta.index for meta in stores.snapshots.list()), 0)
         if history.last > max(stores.log.last, snapshot):  # it is of another Raft log, or the end of the log was lost
             history.start_after(snapshot)
@@ -88,7 +88,7 @@ class EventRecorder(Service):
         return written.addCallbacks(lambda _: self._report(), self._on_write_failure)
 
     def _report(self) -> None:
-        """A write may succeed only because the feed has dropped the events that did not fit."""
+        """Report the feed's problem, if any. A write may succeed only because the feed has dropped events."""
         problem = self.feed.problem
         if not problem:
             self._job.succeeded()

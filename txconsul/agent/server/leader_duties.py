@@ -172,7 +172,7 @@ class LeaderDuties(ReportingMultiService):
         )
 
     def startService(self) -> None:
-        """Leadership was gained. The results of an earlier term are outdated: another leader has done the jobs."""
+        """Start the duties of a new leader. Reset their jobs' results, since another leader has done the jobs since."""
         for duty in self:
             for job in duty.jobs:
                 job.reset()
@@ -224,7 +224,7 @@ class LeaderDuties(ReportingMultiService):
             yield Federation(server, datacenter, self._settings.federation_state_interval)
 
     def _acl_duties(self) -> Iterator[Service]:
-        """The duties for ACLs. The primary datacenter owns policies and roles; the others replicate them."""
+        """Yield the duties for ACLs. The primary datacenter owns policies and roles; the others replicate them."""
         settings, server = self._settings, self._server
         if not settings.access:
             return

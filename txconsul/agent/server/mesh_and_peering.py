@@ -73,9 +73,9 @@ def make_mesh(
     authority = tokens = None
     peers: Peers | None = None
     if settings.authority is not None:
-        kind: Callable[..., CertificateAuthority]
+        make_authority: Callable[..., CertificateAuthority]
         if settings.primary:
-            kind = partial(
+            make_authority = partial(
                 SecondaryAuthority,
                 ask,
                 settings.primary,
@@ -86,8 +86,8 @@ def make_mesh(
             )
         else:
             distribution = RootDistribution(store, ask, agreement, lambda: peers.disconnected() if peers else 0, clock)
-            kind = partial(PrimaryAuthority, agreement, distribution)
-        authority = kind(
+            make_authority = partial(PrimaryAuthority, agreement, distribution)
+        authority = make_authority(
             store,
             propose,
             datacenter=settings.datacenter,

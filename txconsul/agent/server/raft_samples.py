@@ -55,9 +55,9 @@ class RaftSamples(PeriodicService):
     def _act(self) -> None:
         for seconds in self._consensus.follower_delays():
             self._contacts.add(seconds * 1000)
-        started, busy, applying = self._before
-        self._before = now = self._clock.seconds(), self._busy_seconds(), self._machine.applying_seconds
-        elapsed = now[0] - started
+        started, busy_before, applying_before = self._before
+        self._before = readings = self._clock.seconds(), self._busy_seconds(), self._machine.applying_seconds
+        elapsed = readings[0] - started
         if elapsed > 0:
-            self._main.add(min(1.0, (now[1] - busy) / elapsed))
-            self._fsm.add(min(1.0, (now[2] - applying) / elapsed))
+            self._main.add(min(1.0, (readings[1] - busy_before) / elapsed))
+            self._fsm.add(min(1.0, (readings[2] - applying_before) / elapsed))

@@ -96,15 +96,15 @@ class ReadReplica(Service):
         """
         if leader == self._accepted_leader:
             return True
-        known = {server.id for server in self._consensus.configuration.servers}
-        if known and leader not in known:
-            alive = {
+        configured_ids = {server.id for server in self._consensus.configuration.servers}
+        if configured_ids and leader not in configured_ids:
+            alive_ids = {
                 server.id
                 for server in self._servers()
                 if server.status is MemberStatus.ALIVE and not server.read_replica
             }
-            if alive.isdisjoint({*known, self._accepted_leader}):
-                if leader in alive:  # otherwise gossip has only just started
+            if alive_ids.isdisjoint({*configured_ids, self._accepted_leader}):
+                if leader in alive_ids:  # otherwise gossip has only just started
                     self._warnings.warn(
                         "another cluster",
                         "This read replica refuses the leader {leader}: none of the servers that it knows is left. It"
@@ -128,18 +128,18 @@ class ReadReplica(Service):
         if node is None or node.is_leaving:
             return
         servers = list(self._servers())
-        older = ", ".join(without_replica_support(servers))
+        outdated_servers = ", ".join(without_replica_support(servers))
         if node.tags["role"] == "consul":
-            if older:
+            if outdated_servers:
                 self._log.warn(
                     "These servers do not support read replicas: {older}. While one of them leads, this replica"
                     " forwards its reads and is reported as unhealthy",
-                    older=older,
+                    older=outdated_servers,
                 )
-        elif older:
+        elif outdated_servers:
             self._log.warn(
                 "This read replica waits until all servers support read replicas. Upgrade or remove: {older}",
-                older=older,
+                older=outdated_servers,
             )
             self._check_within(REMIND_SECONDS)
         elif not any(server.status is MemberStatus.ALIVE and not server.read_replica for server in servers):

@@ -70,7 +70,7 @@ class SeparateClusters(Service):
             cancel(asking)
 
     def may_add(self, server: ServerParts) -> bool:
-        """Whether a server is known to have no other group. If it is not, it is asked in the background."""
+        """Return whether a server is known to have no other Raft group. If not, ask that server in the background."""
         name = server.name
         if name == self._pool.name or self._accepted.pop(name, None) == server:
             return True
@@ -150,15 +150,15 @@ class SeparateClusters(Service):
         @param leader: its ID; its address if the server does not tell the ID.
         @raise TxconsulError: it does not confirm that.
         """
-        group = {known.id for known in self._consensus.configuration.servers}
-        if leader in group:
+        group_ids = {member.id for member in self._consensus.configuration.servers}
+        if leader in group_ids:
             return False
         alive = (server for server in self._servers() if server.status is MemberStatus.ALIVE)
-        named = next((server for server in alive if leader in (server.id, server.address)), None)
-        if named is not None:
-            if named.id in group:
+        leading_server = next((server for server in alive if leader in (server.id, server.address)), None)
+        if leading_server is not None:
+            if leading_server.id in group_ids:
                 return False
-            stats = await self._routing.forwarder.ask(named, status.raft_stats.name, DCSpecificRequest())
-            if stats.leader_id == named.id or stats.last_contact == "0":
+            stats = await self._routing.forwarder.ask(leading_server, status.raft_stats.name, DCSpecificRequest())
+            if stats.leader_id == leading_server.id or stats.last_contact == "0":
                 return True
         raise Unavailable(f"it names {leader} as its leader, which is not known to lead")

@@ -515,7 +515,7 @@ class ServerService(ReportingMultiService, Observer):
     # ---- changes of its role ----
 
     def role_changed(self, role: Role, term: int) -> None:
-        """This server became the leader, or is no longer."""
+        """Establish leadership if this server has become the leader, and otherwise step down."""
         if role is not Role.LEADER:
             self._step_down()
             return
@@ -560,14 +560,14 @@ class ServerService(ReportingMultiService, Observer):
         self.context.term = Term(self.context)
         for listener in self.on_restore:
             listener()
-        here = self._settings.datacenter
+        own_datacenter = self._settings.datacenter
         origins = {node.datacenter.lower() for node in self.store.catalog.service_nodes(SERVERS_SERVICE)[1]} - {""}
-        if origins and here not in origins:
+        if origins and own_datacenter not in origins:
             self._log.warn(
                 "The restored snapshot is from another datacenter, with its nodes, services, keys and certificate"
                 " authority: snapshot_datacenter={origin!r} datacenter={here}",
                 origin=min(origins),
-                here=here,
+                here=own_datacenter,
             )
         if self.duties.running:
             self.duties.restart()
@@ -586,9 +586,9 @@ class ServerService(ReportingMultiService, Observer):
                 self._log.warn("Leadership is lost")
 
     def leader_changed(self, leader: str, address: str) -> None:
-        """There is another leader, or none."""
-        known = bool(leader) and leader != self._settings.id
-        if known:
+        """Note whether a leader is known, and tell the door if another server has become the leader."""
+        is_other_server = bool(leader) and leader != self._settings.id
+        if is_other_server:
             self.context.status = self.context.status._replace(leader_known=True)
             self.door.leader_changed()
             self._report_ready()

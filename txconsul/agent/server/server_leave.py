@@ -90,10 +90,10 @@ class ServerLeave:
         """
         if self._leads:
             return
-        end = self._clock.seconds() + REMOVAL_SECONDS
+        deadline = self._clock.seconds() + REMOVAL_SECONDS
         while any(server.id == self._id for server in self._consensus.configuration.servers):
-            if self._clock.seconds() >= end:
+            if self._clock.seconds() >= deadline:
                 self._log.warn("The leader did not remove this server from the Raft group in time")
                 return
-            waiting: Deferred[None] = deferLater(self._clock, _CHECK_SECONDS)
-            await waiting
+            pause: Deferred[None] = deferLater(self._clock, _CHECK_SECONDS)
+            await pause

@@ -143,7 +143,7 @@ def server_settings(configuration: AgentConfiguration, node_id: str, registratio
 
 
 def _authority(configuration: AgentConfiguration) -> CAConfiguration | None:
-    """The first configuration of the certificate authority; None without a mesh."""
+    """Return the initial configuration of the certificate authority, or None if the service mesh is disabled."""
     if not configuration.connect.enabled:
         return None
     return CAConfiguration(
@@ -154,7 +154,7 @@ def _authority(configuration: AgentConfiguration) -> CAConfiguration | None:
 
 
 def _autopilot(configuration: AgentConfiguration) -> AutopilotConfig:
-    """The first autopilot settings of a new group."""
+    """Return the initial Autopilot settings of a new Raft group."""
     autopilot = configuration.autopilot
     return AutopilotConfig(
         cleanup_dead_servers=autopilot.cleanup_dead_servers,

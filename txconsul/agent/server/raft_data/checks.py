@@ -131,16 +131,16 @@ class RaftData:
 
     def _check_snapshot_against_log(self, node_id: str) -> None:
         log, snapshot = self._log, self.snapshot
-        in_log = entry_checksum(log, snapshot.index, snapshot.term)
-        is_compared = bool(in_log and self._last_entry)
+        log_checksum = entry_checksum(log, snapshot.index, snapshot.term)
+        is_compared = bool(log_checksum and self._last_entry)
         # A recovery writes a snapshot with any group, then erases the log, and then deletes its file.
-        is_recovering = self._has_peers_file and bool(in_log) and snapshot.index == log.last
+        is_recovering = self._has_peers_file and bool(log_checksum) and snapshot.index == log.last
         group = _ids(snapshot.configuration)
         is_known = is_compared or bool(self._snapshots_id and self._folders_id)
-        high = 0 if is_known or is_recovering or self._may_have_strangers(node_id) else log.last
-        if others := _strangers(group, _groups_in(log, 1, high)):
+        scan_end = 0 if is_known or is_recovering or self._may_have_strangers(node_id) else log.last
+        if others := _strangers(group, _groups_in(log, 1, scan_end)):
             raise self._foreign_snapshot(f"its servers are {_names(group)}, and those of the log {_names(others)}")
-        if is_compared and in_log != self._last_entry:
+        if is_compared and log_checksum != self._last_entry:
             raise self._foreign_snapshot(f"it ends with another entry {snapshot.index} than the log has")
         if self.erases_log and self._last_entry and group == {node_id} and self._earlier_groups() == {group}:
             # No leader sends a snapshot to a single server, and that of a restore ends with no entry of a log.
@@ -148,8 +148,8 @@ class RaftData:
 
     def _may_have_strangers(self, node_id: str) -> bool:
         """
-        Return whether the files look as if this server had missed a change of all others, and crashed when it had
-        stored their leader's snapshot.
+        Return whether the files look as if this server had missed the replacement of all other servers, and had crashed
+        after storing the snapshot of their leader.
         """
         log, snapshot = self._log, self.snapshot
         is_received = self.erases_log and not self._last_entry and _ids(snapshot.configuration) != {node_id}
@@ -167,10 +167,10 @@ class RaftData:
         The snapshot alone shows nothing: all its servers may have been replaced since. The log then has these changes.
         """
         log, in_snapshot = self._log, _ids(self.snapshot.configuration)
-        older = [meta for meta in self._older_snapshots if continues_snapshot(log, meta.index, meta.term)]
-        for group in filter(None, [progress.group, *[_ids(meta.configuration) for meta in older]]):
-            in_log = _groups_in(log, 1, 0 if self.erases_log else log.last)
-            others = _strangers({*group, node_id}, chain([in_snapshot], in_log))
+        older_snapshots = [meta for meta in self._older_snapshots if continues_snapshot(log, meta.index, meta.term)]
+        for group in filter(None, [progress.group, *[_ids(meta.configuration) for meta in older_snapshots]]):
+            groups_in_log = _groups_in(log, 1, 0 if self.erases_log else log.last)
+            others = _strangers({*group, node_id}, chain([in_snapshot], groups_in_log))
             if others and not self.snapshot.index:
                 raise self._other_than_before(
                     f"the log is from another cluster: its servers are {_names(others)}", f"the group {_names(group)}"
@@ -197,13 +197,13 @@ class RaftData:
 
     def _check_applied_entry(self, progress: RaftProgress) -> None:
         index, term = progress.entry_index, progress.entry_term
-        in_log = entry_checksum(self._log, index, term) if index else ""
+        log_checksum = entry_checksum(self._log, index, term) if index else ""
         entry = f"entry {index} of term {term}"
-        if in_log and progress.entry_checksum not in ("", in_log):
+        if log_checksum and progress.entry_checksum not in ("", log_checksum):
             raise self._other_than_before("the log is from another cluster", f"another {entry}")
         if (self.snapshot.term, self.snapshot.index) >= (term, index):
             return
-        if not in_log:
+        if not log_checksum:
             raise self._other_than_before(
                 "acknowledged writes are missing, because the log is older, damaged or from another server, or a"
                 " snapshot is gone",

@@ -64,12 +64,12 @@ class ForeignDirectory:
         if inodes[0] != self._own[0]:  # otherwise only raft/ was replaced
             with suppress(TxconsulError):  # a damaged file proves nothing
                 node_id = load_node_id(self._directory.node_id, is_quiet=True) or node_id
-        found = inodes, node_id, group_id
+        identity = inodes, node_id, group_id
         with self._lock:
-            if found != self._proved[0]:
+            if identity != self._proved[0]:
                 if not (reason := self._difference(node_id, group_id)):
                     return ""
-                self._proved = found, reason
+                self._proved = identity, reason
                 _log.warn(_WARNING, path=str(self._directory.path), reason=reason)
             return self._proved[1]
 
@@ -84,9 +84,9 @@ class ForeignDirectory:
         """Return device and inode of the data directory and of C{raft/}, as the paths lead to them now."""
         inodes: list[tuple[int, int] | None] = [None, None]
         with suppress(OSError):
-            for place, path in enumerate((self._directory.path, self._directory.raft)):
+            for position, path in enumerate((self._directory.path, self._directory.raft)):
                 status = os.stat(path)
-                inodes[place] = status.st_dev, status.st_ino
+                inodes[position] = status.st_dev, status.st_ino
         return inodes
 
 

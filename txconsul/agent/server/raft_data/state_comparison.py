@@ -93,19 +93,19 @@ class StateComparer(Service):
     async def _compare_at(self, index: int, token: str) -> StateComparison:
         members = self._server.consensus.configuration.servers
         requests = [Deferred.fromCoroutine(self._request(member.id, index, token)) for member in members]
-        compared: dict[str, Digests] = {}
-        others: list[UncomparedServer] = []
+        digests_by_server: dict[str, Digests] = {}
+        uncompared: list[UncomparedServer] = []
         for member, (_, result) in zip(members, await DeferredList(requests, consumeErrors=True), strict=True):
             name = self._server.node_name(member.id) or member.address
             if isinstance(result, StateDigests):
-                compared[name] = result.tables or {}
+                digests_by_server[name] = result.tables or {}
             else:
-                others.append(UncomparedServer(server=name, reason=error_message(result, member.address)))
+                uncompared.append(UncomparedServer(server=name, reason=error_message(result, member.address)))
         return StateComparison(
             index=index,
-            compared=tuple(sorted(compared)),
-            not_compared=tuple(others),
-            differences=tuple(differences(compared)),
+            compared=tuple(sorted(digests_by_server)),
+            not_compared=tuple(uncompared),
+            differences=tuple(differences(digests_by_server)),
         )
 
     async def _request(self, id: str, index: int, token: str) -> StateDigests:
@@ -119,5 +119,5 @@ class StateComparer(Service):
         if other.release not in (one.release for one in self._lan_servers() if one.id == server.identity().id):
             raise Unavailable("it runs Consul, or another release of txconsul than the leader")
         request = StateDigestsRequest(datacenter=other.datacenter, index=index)
-        asking: Deferred[StateDigests] = self._forwarder.ask(other, state_digests.name, request, token)
-        return await within(DIGEST_SECONDS, server.clock, asking)
+        response: Deferred[StateDigests] = self._forwarder.ask(other, state_digests.name, request, token)
+        return await within(DIGEST_SECONDS, server.clock, response)
