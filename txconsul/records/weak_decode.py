@@ -266,9 +266,9 @@ class _Reader:
         return shape.of()
 
     def map(self, field: Field, shape: Shape, raw: object, where: str) -> Steps[object]:
-        blocks = raw if isinstance(raw, list) else [raw]  # repeated blocks are one map
+        parts = raw if isinstance(raw, list) else [raw]  # repeated blocks are one map
         decoded = {}
-        for part in blocks:
+        for part in parts:
             yield from self.count()
             if not isinstance(part, dict):
                 self.errors.append(f"'{where}' expected a map, got '{go_kind(part)}'")

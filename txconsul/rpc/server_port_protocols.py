@@ -228,16 +228,16 @@ class ServerPortConnection(TimeoutMixin, ProtocolSwitch):
         if not data or self.transport.disconnecting:
             return
         if self._inside is FirstByte.TLS_INSECURE:  # the first byte was outside the TLS connection
-            inner, rest = self._build_protocol(self._inside), data
+            protocol, remaining_data = self._build_protocol(self._inside), data
         elif data[0] == NATIVE_TLS and not self._inside:
-            inner, rest = self._port.native_tls(self), data
+            protocol, remaining_data = self._port.native_tls(self), data
         else:
-            inner, rest = self._protocol(data[0]), data[1:]
-        if inner is None:
+            protocol, remaining_data = self._protocol(data[0]), data[1:]
+        if protocol is None:
             self.transport.loseConnection()  # TLS waits for the peer to close, so the timeout still applies
             return
         self.setTimeout(None)
-        self.hand_over(inner, rest)
+        self.hand_over(protocol, remaining_data)
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
         self.setTimeout(None)

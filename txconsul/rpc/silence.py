@@ -153,9 +153,9 @@ class SilenceTimer:
             else:
                 self._ping(is_probe=False)
         elif self.stage is Stage.PINGED:
-            seconds = STALLED_SECONDS + STALLED_ROUND_TRIPS * connection.round_trip()
-            self._late_at = now + seconds + _OWN_PAUSE_SECONDS
-            self._enter(Stage.SLOW, seconds)
+            until_stalled = STALLED_SECONDS + STALLED_ROUND_TRIPS * connection.round_trip()
+            self._late_at = now + until_stalled + _OWN_PAUSE_SECONDS
+            self._enter(Stage.SLOW, until_stalled)
             connection.on_stage(Stage.SLOW)
         elif self.stage is Stage.STALLED:
             self._stalled_for += _REPORT_SECONDS

@@ -175,9 +175,9 @@ class ServerMonitor:
         peer, router = link.peer, self._router
         if peer not in self._round_trips:
             self._round_trips = {
-                known: value
-                for known, value in self._round_trips.items()
-                if router.find(known.datacenter, known.address)
+                known_peer: round_trips
+                for known_peer, round_trips in self._round_trips.items()
+                if router.find(known_peer.datacenter, known_peer.address)
             }
             self._round_trips[peer] = _RoundTrips()
         self._probes.pop((peer.datacenter, peer.address), None)
@@ -236,12 +236,12 @@ class ServerMonitor:
         return peer.datacenter != self._router.datacenter
 
     def _suspect(self, server: RoutableServer, peer: Peer) -> None:
-        router, recently = self._router, self._seconds() - _RECENT_SECONDS
+        router, recent_since = self._router, self._seconds() - _RECENT_SECONDS
         router.suspect(server)
         self._probes.pop((peer.datacenter, peer.address), None)
-        if self._reached_at.get(peer.datacenter, -inf) > recently:
+        if self._reached_at.get(peer.datacenter, -inf) > recent_since:
             router.cut_off.add(peer.datacenter)
-        if self._late is not None and self._late[1] > recently and not self._is_remote(peer):
+        if self._late is not None and self._late[1] > recent_since and not self._is_remote(peer):
             late = router.at(self._late[0].address)
             if late is not None and not router.is_suspected(late):  # all may be slow, and this one is measured
                 router.prefer(late, instead_of=server)
@@ -254,7 +254,7 @@ class ServerMonitor:
             self._alarm.start(PROBE_SECONDS)
 
     def _try_detours(self, datacenter: str) -> None:
-        """Find out whether other servers reach a datacenter. Then client agents should not wait here."""
+        """Call a datacenter through the other local servers. If one reaches it, client agents should not wait here."""
         now = self._seconds()
         if now < self._asked_at.get(datacenter, -inf) + _DETOUR_SECONDS:
             return
@@ -271,9 +271,9 @@ class ServerMonitor:
     def _probe_suspected(self) -> None:
         router = self._router
         self._probes = Counter({key: self._probes[key] + 1 for key in router.suspected})
-        overdue = {key for key, probes in self._probes.items() if probes >= PROBES_MAX} - router.given_up
-        router.given_up |= overdue
-        for datacenter in sorted({datacenter for datacenter, _ in overdue} - {router.datacenter}):
+        newly_given_up = {key for key, probes in self._probes.items() if probes >= PROBES_MAX} - router.given_up
+        router.given_up |= newly_given_up
+        for datacenter in sorted({datacenter for datacenter, _ in newly_given_up} - {router.datacenter}):
             if router.is_unreachable(datacenter) and not router.is_awaited(datacenter):
                 self._log.warn(
                     datacenter,
@@ -284,5 +284,5 @@ class ServerMonitor:
             self.probe(server)
         if router.suspected:
             self._alarm.start(PROBE_SECONDS)
-        if overdue:
+        if newly_given_up:
             self._on_change()

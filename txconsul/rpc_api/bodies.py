@@ -114,13 +114,13 @@ class RequestForm:
         if self.has_options or "Token" in fields:
             fields["Token"] = (_STRING, "t")
         encode = compile_map_encoder(fields, "r, t")
-        optional = {field.wire for field in fields_of(self.record) if field.omit_wire}
-        if not optional:
+        omitted_if_empty = {field.wire for field in fields_of(self.record) if field.omit_wire}
+        if not omitted_if_empty:
             return encode
 
         def encode_without_empty(request: Record, token: str) -> dict[str, object]:
             values: dict[str, object] = encode(request, token)
-            for name in optional:
+            for name in omitted_if_empty:
                 if not values[name]:
                     del values[name]
             return values
@@ -394,13 +394,13 @@ class IndexedReply:
         self._by_items = by_items
         self._long_items = long_items
         self.to_wire, self.from_wire = outward, inward
-        constant = {**_META, **(constants or {})}
+        constant_fields = {**_META, **(constants or {})}
         places = {field: b"%(value)b", "Index": b"%(index)b", "KnownLeader": b"%(known)b", "LastContact": b"%(last)b"}
         places |= dict.fromkeys(("ResultsFilteredByACLs", "FilteredByACLs"), b"%(hidden)b")
-        keys = sorted({*constant, field})
+        keys = sorted({*constant_fields, field})
         parts = [bytes([0x80 | len(keys)])]
         for key in keys:
-            parts += [pack(key), places[key] if key in places else pack(constant[key])]
+            parts += [pack(key), places[key] if key in places else pack(constant_fields[key])]
         #: The encoded map as a format for the variable parts. The constant parts contain no percent sign.
         self._layout = b"".join(parts)
 

@@ -91,9 +91,9 @@ def _content(body: bytes) -> bytes:
 
 def _values(body: bytes) -> Iterator[bytes]:
     """
-    The values in a string, still encoded.
+    Yield the msgpack values that a body's string contains, still encoded.
 
-    @raise BadMessage: one is malformed, or one more is requested than there are.
+    @raise BadMessage: a value is malformed, or more are requested than there are.
     """
     content, start = _content(body), 0
     unpacker = msgpack.Unpacker(read_size=len(content) + 1, max_buffer_size=len(content) + 1)
@@ -152,18 +152,18 @@ def _pack_string(parts: Iterable[bytes], count: int) -> Body:
 
 
 def _string_pieces(parts: Iterable[bytes]) -> Iterator[bytes]:
-    """A string starts with its length. So the pieces are empty until all parts are made."""
-    rest = iter(parts)
-    ready = []
-    while piece := b"".join(islice(rest, _STEP_ENTRIES)):
-        ready.append(piece)
+    """Yield the parts as one msgpack string. It starts with its length, so yield empty pieces until all are made."""
+    remaining_parts = iter(parts)
+    pieces = []
+    while piece := b"".join(islice(remaining_parts, _STEP_ENTRIES)):
+        pieces.append(piece)
         yield b""
-    size = sum(map(len, ready))
+    size = sum(map(len, pieces))
     if size < 1 << 16:
-        yield pack(b"".join(ready))
+        yield pack(b"".join(pieces))
     else:
         yield _LONG_STRING + size.to_bytes(4, "big")
-        yield from ready
+        yield from pieces
 
 
 def _pack_entry(entry: ConfigEntry, kind: str) -> bytes:

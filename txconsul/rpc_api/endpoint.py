@@ -63,24 +63,24 @@ class RPCEndpoint:
         @raise UnknownMethod: there is no such method. The caller then closes the stream, as Consul's servers do.
         @raise TxconsulError: as C{door} does, or the Deferred fails with it. Its text is sent to the caller.
         """
-        row = self._served.get(method)
-        if row is None:
+        rpc_method = self._served.get(method)
+        if rpc_method is None:
             raise (UnknownMethod if method.partition(".")[0] in self._services else UnknownService)(method)
-        if len(body) > UNCHECKED_BYTES_MAX and not (is_checked or is_small(method, row.request, body)):
-            return Deferred.fromCoroutine(self._serve_large(row, method, body, source))
+        if len(body) > UNCHECKED_BYTES_MAX and not (is_checked or is_small(method, rpc_method.request, body)):
+            return Deferred.fromCoroutine(self._serve_large(rpc_method, method, body, source))
         typed, validator = body[:1] == TYPED_MARK, b""
         try:
             if typed:
-                request, token, validator = row.request.decode_typed(body)
+                request, token, validator = rpc_method.request.decode_typed(body)
             else:
-                request, token = row.request.decode(body)
+                request, token = rpc_method.request.decode(body)
         except BadMessage as error:
             raise BadRequest(str(error)) from None
         context = Relayed(token=token, source=source, validator=validator, method=method, body=body, typed=typed)
-        response = self._door.call(row.name, request, context)
+        response = self._door.call(rpc_method.name, request, context)
         if type(response) is Deferred:
-            return response.addCallback(_encode_reply, row, request, context)
-        return _encode_reply(response, row, request, context)
+            return response.addCallback(_encode_reply, rpc_method, request, context)
+        return _encode_reply(response, rpc_method, request, context)
 
     async def _serve_large(self, row: RPCMethod, method: str, body: bytes, source: str) -> Body:
         """Check the token before the body is decoded."""
@@ -100,14 +100,14 @@ class RPCEndpoint:
 
 def _encode_reply(response: Any, row: RPCMethod, request: Record, context: Relayed) -> Body:
     if type(response) is not RawReply:
-        form = row.reply
-        if context.typed and isinstance(form, IndexedReply) and form.is_typed:
-            if context.validator and form.has_chunks:
-                return encode_changes(form, response, context.validator)
-            return form.encode_typed(response)
-        if context.typed and isinstance(form, UnmarkedReply):
-            return form.encode_typed(response)
-        return form.encode(response, request)
+        reply_form = row.reply
+        if context.typed and isinstance(reply_form, IndexedReply) and reply_form.is_typed:
+            if context.validator and reply_form.has_chunks:
+                return encode_changes(reply_form, response, context.validator)
+            return reply_form.encode_typed(response)
+        if context.typed and isinstance(reply_form, UnmarkedReply):
+            return reply_form.encode_typed(response)
+        return reply_form.encode(response, request)
     body = response.body
     if len(body) <= _RELAYED_BYTES:
         return body

@@ -100,12 +100,12 @@ class GRPCCalls:
         @param timeout: in seconds.
         @return: its result. It fails as a call of L{ConnectionPool<txconsul.rpc.pool.ConnectionPool>} does.
         """
-        row = _ROWS[method]
-        if row.name == "PeeringList" and isinstance(request, PeeringQuery) and request.name:
-            row = _READ_ONE
+        grpc_method = _ROWS[method]
+        if grpc_method.name == "PeeringList" and isinstance(request, PeeringQuery) and request.name:
+            grpc_method = _READ_ONE
         message = Coder(MESSAGES[type(request).__name__], type(request)).encode(request)
-        response = _Response(row)
-        path = row.service + row.name
+        response = _Response(grpc_method)
+        path = grpc_method.service + grpc_method.name
         response.call = self._channel(peer).call(path, peer.address, message, response, _metadata(request, token))
         return response.result.addTimeout(timeout, self._clock, _raise_timed_out)
 

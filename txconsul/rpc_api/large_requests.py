@@ -65,7 +65,7 @@ def _content(form: RequestForm, body: bytes) -> memoryview:
 
 
 def _fits(data: bytes | memoryview, limit: BodySize, items_max: int) -> bool:
-    """Whether one value is well-formed and within a limit. Its parts are not kept in memory."""
+    """Return whether C{data} is one well-formed msgpack value within the limits, without keeping its parts."""
     values, containers = limit
 
     def count(items: list[object]) -> None:
@@ -74,7 +74,7 @@ def _fits(data: bytes | memoryview, limit: BodySize, items_max: int) -> bool:
         if values < 0 or containers < 0:
             raise OverflowError
 
-    most = min(values, len(data), items_max)
+    length_max = min(values, len(data), items_max)
     try:
         msgpack.unpackb(
             data,
@@ -82,8 +82,8 @@ def _fits(data: bytes | memoryview, limit: BodySize, items_max: int) -> bool:
             strict_map_key=False,
             list_hook=count,
             object_pairs_hook=count,
-            max_array_len=most,
-            max_map_len=most,
+            max_array_len=length_max,
+            max_map_len=length_max,
         )
     except _MALFORMED:
         return False
@@ -137,10 +137,10 @@ def find_token(form: RequestForm, body: bytes) -> Steps[str]:
             return _token((yield from values.next()))
         if form is CHANGE:
             yield from values.next()  # the kind
-        fields = values.unpacker.read_map_header()
-        if fields > FIELDS_MAX:
+        field_count = values.unpacker.read_map_header()
+        if field_count > FIELDS_MAX:
             raise BadMessage(f"a request of more than {FIELDS_MAX} fields")
-        for _ in range(fields):
+        for _ in range(field_count):
             name, value = (yield from values.next()), (yield from values.next())
             if name == _TOKEN_FIELD:
                 return _token(value)

@@ -76,7 +76,7 @@ class RemoteRequest:
         self._leader_deadline = inf
 
     def on_failure(self, failure: Failure, server: RoutableServer) -> None:
-        """An attempt has failed, or its connection is stalled."""
+        """Handle an attempt that has failed or stalled: try the next server, go on waiting, or fail the request."""
         error = failure.value
         assert error is not None
         if isinstance(error, CallStalled):

@@ -233,9 +233,9 @@ class _UIServices(RecordReply):
         return response
 
     def decode_in_steps(self, body: bytes) -> Steps[Any]:
-        """The instances are added up as they are decoded, so that they are never all in memory."""
+        """Sum up the instances by service while they are decoded, so that they are never all in memory."""
         summaries = ServiceRows()
-        of_peers: defaultdict[str, ServiceRows] = defaultdict(ServiceRows)
+        summaries_by_peer: defaultdict[str, ServiceRows] = defaultdict(ServiceRows)
 
         def add_up(instances: Iterable[CheckServiceNode | None]) -> tuple[()]:
             summaries.add(_without_nil(instances))
@@ -244,7 +244,7 @@ class _UIServices(RecordReply):
         def add_up_imported(instances: Iterable[CheckServiceNode | None]) -> tuple[()]:
             for instance in _without_nil(instances):
                 if instance.node is not None:
-                    of_peers[instance.node.peer_name.lower()].add((instance,))
+                    summaries_by_peer[instance.node.peer_name.lower()].add((instance,))
             return ()
 
         reader = StepReader(body, typed_msgpack.decoder)  # it also reads Consul's format, and much faster
@@ -257,11 +257,11 @@ class _UIServices(RecordReply):
         )
         reader.end()
         response = self._with_metadata(self._decoder(fields))
-        own = yield from summaries.rows(lists.get(b"Gateways", ()))
-        imported = []
-        for peer in of_peers.values():
-            imported += yield from peer.rows(())
-        return replace(response, value=(yield from merge_services(own, imported)))
+        local_rows = yield from summaries.rows(lists.get(b"Gateways", ()))
+        imported_rows = []
+        for peer in summaries_by_peer.values():
+            imported_rows += yield from peer.rows(())
+        return replace(response, value=(yield from merge_services(local_rows, imported_rows)))
 
 
 class _ServiceDump(RecordReply):

@@ -86,12 +86,12 @@ class ResultCache:
     def start(self, form: IndexedReply, method: str, request: ReadRequest, token: str) -> PendingRead:
         """Prepare a call of a server with the last result of the same request. @param form: see L{cached_reply}."""
         key = result_key(method, request, token)
-        last = self._results.get(key) or self._results.get((method, key[1], None))
-        if last is not None and not request.options.min_query_index:
-            return PendingRead(self, form, key, last.manifest, last.chunks)
-        if last is None or (awaited := self._count_as_awaited(last)) is None:
+        last_result = self._results.get(key) or self._results.get((method, key[1], None))
+        if last_result is not None and not request.options.min_query_index:
+            return PendingRead(self, form, key, last_result.manifest, last_result.chunks)
+        if last_result is None or (awaited := self._count_as_awaited(last_result)) is None:
             return PendingRead(self, form, key, NO_CHUNKS, {})
-        return _BlockingRead(self, form, key, last.manifest, last.chunks, awaited)
+        return _BlockingRead(self, form, key, last_result.manifest, last_result.chunks, awaited)
 
     def _count_as_awaited(self, result: _Result) -> _Awaited | None:
         """Add a result to L{waiting_bytes}, unless it counts already. Return None if it does not fit."""

@@ -98,16 +98,16 @@ def _encode_in_pieces(
 
 
 def _changes(form: IndexedReply, value: object, manifest: bytes, validator: bytes) -> Iterator[bytes]:
-    """The manifest, and its chunks that are not in the validator."""
+    """Yield the manifest, and then each of its chunks that the caller's C{validator} does not list."""
     yield _with_length(manifest)
-    known = {digest for digest, _ in entries(validator)} if is_manifest(validator) else set()
+    caller_digests = {digest for digest, _ in entries(validator)} if is_manifest(validator) else set()
     rows, container = _rows(value), dict if form.shape.kind is Kind.MAP else list
-    for number, (digest, count) in enumerate(entries(manifest), 1):
-        if digest not in known:
-            known.add(digest)
-            yield _with_length(typed_msgpack.encode(form.shape, container(islice(rows, count))))
+    for number, (digest, row_count) in enumerate(entries(manifest), 1):
+        if digest not in caller_digests:
+            caller_digests.add(digest)
+            yield _with_length(typed_msgpack.encode(form.shape, container(islice(rows, row_count))))
         else:
-            deque(islice(rows, count), 0)
+            deque(islice(rows, row_count), 0)
             if number % _SKIPPED_AT_ONCE == 0:
                 yield b""
 
@@ -162,8 +162,8 @@ def part_at(body: bytes, start: int) -> tuple[memoryview, int]:
 
     @raise BadMessage: the reply ends before.
     """
-    content = start + _LENGTH.size
-    end = content + int.from_bytes(body[start:content])
+    content_start = start + _LENGTH.size
+    end = content_start + int.from_bytes(body[start:content_start])
     if end > len(body):
         raise BadMessage("a part of the result is missing")
-    return memoryview(body)[content:end], end
+    return memoryview(body)[content_start:end], end

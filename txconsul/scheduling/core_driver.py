@@ -127,14 +127,14 @@ class Driver:
             self._soon = None
 
     def _carry_out_all(self) -> None:
-        held = self._held
-        held.extend(self.core.take_output())
-        carry_out = self._carry_out
-        while held and not self._stopped:
-            if carry_out[type(held[0])](held[0]) is HOLD:
+        outputs = self._held
+        outputs.extend(self.core.take_output())
+        handlers = self._carry_out
+        while outputs and not self._stopped:
+            if handlers[type(outputs[0])](outputs[0]) is HOLD:
                 self._holding = True
                 return
-            held.popleft()
+            outputs.popleft()
 
     def _on_turn_end(self) -> None:
         self._soon = None

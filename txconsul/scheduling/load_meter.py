@@ -75,9 +75,9 @@ class Load:
         waits = [sample for sample in samples if sample.has_waited]
         if not (self._own.is_busy and self._stalls() and waits and waits[-1].end - waits[0].start >= SHORTAGE_SECONDS):
             return None
-        share = sum([one.cpu for one in samples]) / sum([one.end - one.start for one in samples])
+        cpu_share = sum([one.cpu for one in samples]) / sum([one.end - one.start for one in samples])
         longest = int(max([sample.stall for sample in samples]) * SECOND)
-        return CPUShortage(percent=round(100 * share), longest_wait=longest) if share < CORE_SHARE_MIN else None
+        return CPUShortage(percent=round(100 * cpu_share), longest_wait=longest) if cpu_share < CORE_SHARE_MIN else None
 
     def _stalls(self) -> bool:
         """Return whether the process was kept from running in half of the latest samples."""
@@ -124,8 +124,8 @@ class Load:
             signal.stop()
 
     async def _sample(self) -> bool:
-        """Return whether enough of some calls have to wait for their turn."""
-        clock, waiting = self._clock, 0
+        """Return whether at least L{WAITING_SAMPLES} of L{SAMPLES} test calls wait a whole slice for the reactor."""
+        clock, delayed_count = self._clock, 0
         if not self._own.is_busy:
             self._samples.clear()
         for number in range(SAMPLES):
@@ -136,8 +136,8 @@ class Load:
             cpu, has_waited = self.cpu_seconds() - cpu_before, end - queued_at >= SLICE_SECONDS
             if number:  # the first is too short to meet a stall
                 self._samples.append(_Sample(start, end, cpu, end - start - pause - cpu, has_waited))
-            waiting += has_waited
-            if waiting == WAITING_SAMPLES:
+            delayed_count += has_waited
+            if delayed_count == WAITING_SAMPLES:
                 return True
         return False
 
@@ -229,16 +229,16 @@ def _any(results: list[Deferred[bool]]) -> Deferred[bool]:
     def on_result(result: object, source: Deferred[bool]) -> None:
         if isinstance(result, Failure):
             drop_frames(result)
-        del left[source]
-        if not done.called and (result is True or not left):
+        del pending[source]
+        if not done.called and (result is True or not pending):
             done.callback(result is True)
 
     def cancel_rest(result: object) -> object:
-        for source in [*left]:
+        for source in [*pending]:
             source.cancel()
         return result
 
-    left = dict.fromkeys(results)
+    pending = dict.fromkeys(results)
     done: Deferred[bool] = Deferred() if results else succeed(False)
     for source in results:
         source.addBoth(on_result, source)

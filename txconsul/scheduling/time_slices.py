@@ -79,11 +79,11 @@ class TimeSlicer:
         @param final_pause: False if the result must be used in the turn of the last step.
         @return: the result if the first slice was enough, otherwise a Deferred of it. Cancelling it closes C{steps}.
         """
-        end = self._clock.seconds() + self._slice_seconds
+        deadline = self._clock.seconds() + self._slice_seconds
         try:
             next(steps)  # usually this is the only step
             steps = _with_final_pause(steps) if final_pause else steps
-            while self._clock.seconds() < end:
+            while self._clock.seconds() < deadline:
                 next(steps)
         except StopIteration as over:
             return over.value  # type: ignore[no-any-return]
@@ -107,11 +107,11 @@ class TimeSlicer:
     def _run_slice(self) -> None:
         self._call = None
         steps, done, _ = self._waiting[0]
-        end = self._clock.seconds() + self._slice_seconds
+        deadline = self._clock.seconds() + self._slice_seconds
         try:
             while not done.called:
                 next(steps)
-                if self._clock.seconds() >= end:
+                if self._clock.seconds() >= deadline:
                     break
         except StopIteration as over:
             self._waiting.popleft()
@@ -194,9 +194,9 @@ class FairQueue:
 
     def _run_waiting(self) -> None:
         groups = self._groups
-        end = self._seconds() + SLICE_SECONDS
+        deadline = self._seconds() + SLICE_SECONDS
         try:
-            while groups and self._seconds() < end:
+            while groups and self._seconds() < deadline:
                 group = next(iter(groups))
                 jobs = groups.pop(group)
                 job, argument = jobs.popleft()

@@ -87,12 +87,12 @@ class Intents:
         @return: whether to send it on.
         """
         self.clock.witness(l_time)
-        before = self._members.get(name)
+        previous = self._members.get(name)
         if self._members.receive_join(name, l_time, now) is IntentOutcome.OLD:
             return False
-        if before is not None and before.status is MemberStatus.LEAVING:
+        if previous is not None and previous.status is MemberStatus.LEAVING:
             self._erasing.discard(name)
-            self._emit(MemberEvent(EventKind.UPDATE, replace(before, status=MemberStatus.ALIVE)))
+            self._emit(MemberEvent(EventKind.UPDATE, replace(previous, status=MemberStatus.ALIVE)))
         return True
 
     def receive_leave(self, intent: LeaveIntent, now: float, *, guessed: bool = False) -> bool:

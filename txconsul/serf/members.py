@@ -186,10 +186,10 @@ class MemberStates:
         known = self._known.get(name)
         if known is None or known.member.status not in (MemberStatus.LEAVING, MemberStatus.ALIVE):
             return None
-        left = has_left or known.member.status is MemberStatus.LEAVING
-        self._store(known, replace(known.member, status=MemberStatus.LEFT if left else MemberStatus.FAILED))
+        is_left = has_left or known.member.status is MemberStatus.LEAVING
+        self._store(known, replace(known.member, status=MemberStatus.LEFT if is_left else MemberStatus.FAILED))
         known.gone_at, known.guessed = now, False
-        (self.left if left else self.failed)[name] = None
+        (self.left if is_left else self.failed)[name] = None
         return known.member
 
     # ---- intents ----
@@ -241,10 +241,10 @@ class MemberStates:
 
     def _remember(self, intent: Intent, name: str, l_time: int, now: float) -> IntentOutcome:
         """Keep the newest intent about an unknown node for a while."""
-        old = self._intents.get(name)
-        if old is not None and l_time <= old[1]:
+        previous = self._intents.get(name)
+        if previous is not None and l_time <= previous[1]:
             return IntentOutcome.OLD
-        if old is None and len(self._intents) >= self.INTENTS_MAX:
+        if previous is None and len(self._intents) >= self.INTENTS_MAX:
             return IntentOutcome.OLD
         self._intents[name] = (intent, l_time, now)
         return IntentOutcome.NEW
@@ -274,15 +274,15 @@ class MemberStates:
         @param left_for: the same for a member that left.
         @return: the forgotten members.
         """
-        gone = []
+        expired_names = []
         for name in list(self.failed):
             known = self._known[name]
             if now - known.gone_at > failed_for(known.member):
-                gone.append(name)
-        gone += [name for name in self.left if now - self._known[name].gone_at > left_for]
+                expired_names.append(name)
+        expired_names += [name for name in self.left if now - self._known[name].gone_at > left_for]
         for names in (self.failed, self.left):
-            gone += list(names)[: max(0, len(names) - self.GONE_MAX)]
-        for name, (_, _, received) in list(self._intents.items()):
-            if now - received > self._intent_timeout:
+            expired_names += list(names)[: max(0, len(names) - self.GONE_MAX)]
+        for name, (_, _, received_at) in list(self._intents.items()):
+            if now - received_at > self._intent_timeout:
                 del self._intents[name]
-        return [member for name in gone if (member := self.erase(name)) is not None]
+        return [member for name in expired_names if (member := self.erase(name)) is not None]

@@ -258,8 +258,8 @@ def read(kind: type[R], data: bytes) -> R:
         message = gomsgpack.decode(kind, data[1:])
     except gomsgpack.BadMessage as error:
         raise BadSerfMessage(f"{kind.__name__}: {error}") from None
-    for name, most in _limits(kind):
-        if not 0 <= getattr(message, name) <= most:
+    for name, maximum in _limits(kind):
+        if not 0 <= getattr(message, name) <= maximum:
             raise BadSerfMessage(f"{kind.__name__}: {name} is out of range")
     for name in _names(kind):
         if len(getattr(message, name)) > NAME_CHARACTERS_MAX:

@@ -162,10 +162,10 @@ class SerfNode:
 
     def next_deadline(self) -> float | None:
         """When to call L{wake}, or None."""
-        below, own = self.swim.next_deadline(), self._alarms.next
-        if below is None or own is None:
-            return own if below is None else below
-        return below if below < own else own
+        swim_deadline, serf_deadline = self.swim.next_deadline(), self._alarms.next
+        if swim_deadline is None or serf_deadline is None:
+            return serf_deadline if swim_deadline is None else swim_deadline
+        return swim_deadline if swim_deadline < serf_deadline else serf_deadline
 
     def wake(self, now: float) -> None:
         """Do what is due. Called when L{next_deadline} has passed."""
@@ -386,7 +386,7 @@ class SerfNode:
         return "" if self._refuse is None else self._refuse([self._member(member)])
 
     def merge_refusal(self, entries: Sequence[StateEntry]) -> Steps[str]:
-        """Why to refuse the members of a pool; empty to accept them."""
+        """Return why to refuse the members of a pool that wants to merge; empty to accept them."""
         if self._refuse is None:
             return ""
         first_with: dict[str, Member] = {}
@@ -405,8 +405,8 @@ class SerfNode:
 
     def _member_of_entry(self, entry: StateEntry) -> Member:
         """Convert an entry of a push/pull. Tags that are known are not decoded again."""
-        below, known = self.swim.members.get(entry.name), self.members.get(entry.name)
-        if below is None or known is None or below.meta != entry.meta:
+        swim_member, known = self.swim.members.get(entry.name), self.members.get(entry.name)
+        if swim_member is None or known is None or swim_member.meta != entry.meta:
             return self._member(entry)
         return Member(entry.name, entry.addr, entry.port, known.tags, STATUS_OF[entry.state], entry.vsn)
 
@@ -533,9 +533,9 @@ class SerfNode:
         """Queue a received message for others, if it fits into a packet."""
         if len(raw) <= self.settings.timing.packet_bytes:
             queue.queue("", raw)
-            most = self._queue_limit
-            if len(queue) > 2 * most:  # in case the queue grows between two runs of C{_check_queues}
-                queue.prune(most)
+            limit = self._queue_limit
+            if len(queue) > 2 * limit:  # in case the queue grows between two runs of C{_check_queues}
+                queue.prune(limit)
 
     def _merge(self, remote: swim.UserState, now: float) -> None:
         """Merge Serf's part of a push/pull."""
@@ -565,8 +565,8 @@ class SerfNode:
         """Try to contact a failed member. All nodes together try each one about once per interval."""
         self._alarms.set(now + self.settings.reconnect_interval, self._reconnect)
         failed = list(self.members.failed)
-        alive = max(1, len(self.members) - len(failed) - len(self.members.left))
-        if not failed or self._random.random() > len(failed) / alive:
+        alive_count = max(1, len(self.members) - len(failed) - len(self.members.left))
+        if not failed or self._random.random() > len(failed) / alive_count:
             return
         member = self.members.get(self._random.choice(failed))
         if member is not None:
@@ -575,16 +575,16 @@ class SerfNode:
 
     def _check_queues(self, now: float) -> None:
         self._alarms.set(now + self.settings.queue_check_interval, self._check_queues)
-        most = self._queue_limit
+        limit = self._queue_limit
         for name, queue in zip(("intent", "query", "event"), self.queues, strict=True):
-            if len(queue) > most:
+            if len(queue) > limit:
                 self._emit(
                     swim.LogLine(
                         f"Broadcast queue is too long, dropping the oldest messages queue={name} length={len(queue)}",
                         True,
                     )
                 )
-                queue.prune(most)
+                queue.prune(limit)
 
     @property
     def _queue_limit(self) -> int:

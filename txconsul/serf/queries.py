@@ -172,16 +172,16 @@ class SerfQueries:
         @raise MessageTooLarge: the response is too long; the caller may send another one.
         @raise InvalidRequest: it has a response already, or has timed out.
         """
-        query = self._received.get(key)
-        if query is None or query[1] < now:
+        query_and_deadline = self._received.get(key)
+        if query_and_deadline is None or query_and_deadline[1] < now:
             raise InvalidRequest("response is past the deadline, or was already given")
-        message = query[0]
-        response = QueryResponse(from_=self._name, id=message.id, l_time=message.l_time, payload=payload or None)
+        query = query_and_deadline[0]
+        response = QueryResponse(from_=self._name, id=query.id, l_time=query.l_time, payload=payload or None)
         most = self._settings.answer_bytes_max
         if len(write(response)) > most:
             raise MessageTooLarge(f"response exceeds limit of {most} bytes")
         del self._received[key]
-        self._respond(message, response, now)
+        self._respond(query, response, now)
 
     def keyring_saved(self, key: tuple[int, int], problem: str, now: float) -> None:
         """
@@ -254,14 +254,14 @@ class SerfQueries:
 
     def _respond(self, query: Query, response: QueryResponse, now: float) -> None:
         """Send a response to the node that sent the query, and copies through relays if requested."""
-        to = (query.addr, query.port)
-        if query.source_node == self._name and to == self._home():
+        destination = (query.addr, query.port)
+        if query.source_node == self._name and destination == self._home():
             self.receive_response(response, now)
             return
         raw = write(response)
-        self._send(to, raw, query.source_node)
-        factor = query.relay_factor
-        if not factor or len(self._members) < factor + 1:
+        self._send(destination, raw, query.source_node)
+        relay_count = query.relay_factor
+        if not relay_count or len(self._members) < relay_count + 1:
             return
         header = RelayHeader(dest_addr=RelayAddress(ip=query.addr, port=query.port), dest_name=query.source_node)
         relayed = write_relay(header, raw)
@@ -270,7 +270,7 @@ class SerfQueries:
         others = [
             member for member in self._members if member.status is MemberStatus.ALIVE and member.name != self._name
         ]
-        for member in self._random.sample(others, min(factor, len(others))):
+        for member in self._random.sample(others, min(relay_count, len(others))):
             self._send(member.address, relayed, member.name)
 
     def _end_query(self, key: tuple[int, int]) -> None:
@@ -296,11 +296,11 @@ class SerfQueries:
 
     def _encode_truncated(self, response: KeyResponse) -> bytes:
         """Encode a list of keys, truncated so that it fits into a response."""
-        whole, keep = response, len(response.keys or ())
-        room = self._settings.answer_bytes_max
-        while keep > 0 and len(write(QueryResponse(from_=self._name, payload=write(response)))) + _NUMBERS > room:
-            keep -= 1
-            response = truncate_keys(whole, keep)
+        original, key_count = response, len(response.keys or ())
+        limit = self._settings.answer_bytes_max
+        while key_count > 0 and len(write(QueryResponse(from_=self._name, payload=write(response)))) + _NUMBERS > limit:
+            key_count -= 1
+            response = truncate_keys(original, key_count)
         return write(response)
 
     def resolve_conflict(self, now: float) -> None:

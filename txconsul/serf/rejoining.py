@@ -74,13 +74,13 @@ class RejoinRule:
 
     def refusal(self, members: MemberStates, pool: LookedAtPool, now: float) -> str:
         """Return why the node must not join a pool; empty if it may."""
-        own, theirs = [*filter(group_of, members.servers())], [*filter(group_of, pool.servers)]
-        if _have_common_machine(own, theirs):
+        our_servers, their_servers = [*filter(group_of, members.servers())], [*filter(group_of, pool.servers)]
+        if _have_common_machine(our_servers, their_servers):
             return ""
-        for other in theirs:
-            rivals = {group_of(one) for one in own if one.tags.get("dc") == other.tags.get("dc")}
-            if rivals and rivals.isdisjoint(map(group_of, theirs)):
-                return _leads_to(other)
+        for their_server in their_servers:
+            our_ids = {group_of(ours) for ours in our_servers if ours.tags.get("dc") == their_server.tags.get("dc")}
+            if our_ids and our_ids.isdisjoint(map(group_of, their_servers)):
+                return _leads_to(their_server)
         return ""
 
 
@@ -108,10 +108,10 @@ class OwnFederation(RejoinRule):
     def refusal(self, members: MemberStates, pool: LookedAtPool, now: float) -> str:
         # Unrelated clusters often share a name such as dc1. So the server's own name proves nothing, nor do those of
         # the datacenters with which the responding server is federated. Behind NAT, it is unknown which one responds.
-        stored = [name.rpartition(".")[2] for name in pool.stored]
-        names = {*self._configured, *self._seen, *stored} - {self._datacenter, ""}
-        responding = [one for one in pool.servers if one.address == pool.address] or pool.servers
-        if any(one.tags.get("dc") in names for one in responding) or _has_known_server(members, pool):
+        stored_datacenters = [name.rpartition(".")[2] for name in pool.stored]
+        known_datacenters = {*self._configured, *self._seen, *stored_datacenters} - {self._datacenter, ""}
+        responding = [server for server in pool.servers if server.address == pool.address] or pool.servers
+        if any(server.tags.get("dc") in known_datacenters for server in responding) or _has_known_server(members, pool):
             return super().refusal(members, pool, now)
         return _leads_to(responding[0]) if responding else _NO_SERVER
 
@@ -151,21 +151,21 @@ class OwnCluster(RejoinRule):
     def member_changed(self, member: Member, now: float) -> None:
         """Follow the servers of the pool, and take the ID that they announce."""
         if member.name == self._name:
-            if own := group_of(member):
-                self.id, self._has_raft_data = own, True
+            if own_id := group_of(member):
+                self.id, self._has_raft_data = own_id, True
         elif member.status is MemberStatus.ALIVE and member.tags.get("role") == SERVER_ROLE:
             self._living[member.name] = member
             self._others.clear()
-        elif (lost := self._living.pop(member.name, None)) is not None:
+        elif (lost_server := self._living.pop(member.name, None)) is not None:
             # The address of a server that the cluster has long outlived says nothing about who responds there now.
             self._lost_at = {address: at for address, at in self._lost_at.items() if now - at < FOLLOW_SECONDS}
-            self._lost_at[lost.address] = now
+            self._lost_at[lost_server.address] = now
         else:
             return
-        announced = [*filter(None, map(group_of, self._living.values()))]
-        if announced and self.id not in announced and not self._has_raft_data:
-            self.id = announced[0]
-        self.has_met |= self.id in announced
+        announced_ids = [*filter(None, map(group_of, self._living.values()))]
+        if announced_ids and self.id not in announced_ids and not self._has_raft_data:
+            self.id = announced_ids[0]
+        self.has_met |= self.id in announced_ids
 
     def last_servers(self) -> Collection[Address]:
         """Return the addresses of the servers that the agent has lost last."""
@@ -177,13 +177,13 @@ class OwnCluster(RejoinRule):
         return bool(self.id)
 
     def refusal(self, members: MemberStates, pool: LookedAtPool, now: float) -> str:
-        ids = sorted(filter(None, map(group_of, pool.servers)))
-        if self.id in ids:
+        cluster_ids = sorted(filter(None, map(group_of, pool.servers)))
+        if self.id in cluster_ids:
             if not self._has_raft_data:  # a server may have looked at itself
                 self._others.clear()
             return ""
         is_at_former_address = any(server.address in self._lost_at for server in pool.servers)
-        if not ids and self._joins_without_id(members, pool, is_at_former_address):
+        if not cluster_ids and self._joins_without_id(members, pool, is_at_former_address):
             return ""
         if not pool.servers:
             return _NO_SERVER
@@ -191,8 +191,8 @@ class OwnCluster(RejoinRule):
         if self._living and not self._has_raft_data:
             return "" if _have_common_machine(self._living.values(), pool.servers) else refusal
         wait = None if self._has_raft_data else FOLLOW_REBUILT_SECONDS if is_at_former_address else FOLLOW_SECONDS
-        since = self._note_response(ids[0] if ids else "", pool, wait, now)
-        return "" if wait is not None and now - since >= wait else refusal
+        responding_since = self._note_response(cluster_ids[0] if cluster_ids else "", pool, wait, now)
+        return "" if wait is not None and now - responding_since >= wait else refusal
 
     def _joins_without_id(self, members: MemberStates, pool: LookedAtPool, is_at_former_address: bool) -> bool:
         """Return whether to join a pool that shows no ID at once."""

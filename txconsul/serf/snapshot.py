@@ -101,13 +101,13 @@ class Snapshot:
         """
         problems: list[str] = []
         skipped = 0
-        in_piece = False
+        is_incomplete = False
         for number, line in enumerate(lines, 1):
             self._size += len(line)
-            continued, in_piece = in_piece, not line.endswith(b"\n")
-            if continued:
+            is_continuation, is_incomplete = is_incomplete, not line.endswith(b"\n")
+            if is_continuation:
                 continue
-            problem = "incomplete or too long" if in_piece else self._replay(line[:-1])
+            problem = "incomplete or too long" if is_incomplete else self._replay(line[:-1])
             if problem:
                 skipped += 1
                 if skipped <= _PROBLEMS_MAX:
@@ -122,16 +122,16 @@ class Snapshot:
         """Apply one line of the file. Return why it is invalid; empty if it is valid."""
         follows_incarnation, self._follows_incarnation = self._follows_incarnation, False
         if line.startswith(_ALIVE):
-            name, space, place = line[len(_ALIVE) :].rpartition(b" ")
-            address = _read_address(place)
+            name, space, address_text = line[len(_ALIVE) :].rpartition(b" ")
+            address = _read_address(address_text)
             if not space or address is None:
                 return "no address"
             self._members[decode_string(name)] = address
             self._lines[decode_string(name)] = line + b"\n"
         elif line.startswith(_NOT_ALIVE):
-            gone = decode_string(line[len(_NOT_ALIVE) :])
-            self._members.pop(gone, None)
-            self._lines.pop(gone, None)
+            gone_name = decode_string(line[len(_NOT_ALIVE) :])
+            self._members.pop(gone_name, None)
+            self._lines.pop(gone_name, None)
         elif line.startswith(_CLOCKS):
             name, _, digits = line.partition(b" ")
             time = _read_time(digits)
@@ -168,16 +168,16 @@ class Snapshot:
             return b""
         if isinstance(event, UserEventReceived):
             return self._count_bytes(self._advance_clock(_EVENT_CLOCK, event.l_time))
-        name, known = event.member.name, self._members.get(event.member.name)
-        is_alive = event.kind is EventKind.JOIN or (event.kind is EventKind.UPDATE and known is not None)
+        name, stored_address = event.member.name, self._members.get(event.member.name)
+        is_alive = event.kind is EventKind.JOIN or (event.kind is EventKind.UPDATE and stored_address is not None)
         if is_alive and _can_be_written(event.member):
             address = _address(event.member)
-            if address == known:
+            if address == stored_address:
                 return b""
             self._members[name] = address
             self._lines[name] = _alive_line(name, address)
             return self._count_bytes(self._lines[name])
-        if known is None or event.kind is EventKind.UPDATE:
+        if stored_address is None or event.kind is EventKind.UPDATE:
             return b""
         return self.forget(name)
 

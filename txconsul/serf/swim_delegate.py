@@ -47,30 +47,32 @@ class SwimDelegate(SwimHooks):
         return write(self._node.state())
 
     def read_state(self, data: bytes) -> Iterator[PushPullState | BadSerfMessage]:
-        """Yield smaller states, or the error. The clocks come first, since a refutation takes its time from them."""
+        """
+        Yield a push/pull's state in parts, or its error. Clocks come first: a refutation takes its time from them.
+        """
         try:
             state = read(PushPullState, data)
         except BadSerfMessage as error:
             yield BadSerfMessage(str(error))  # without the frames
             return
-        times, left = state.status_l_times or {}, state.left_members or ()
-        if len(times) + len(left) <= STEP_ENTRIES:
+        times, left_members = state.status_l_times or {}, state.left_members or ()
+        if len(times) + len(left_members) <= STEP_ENTRIES:
             yield state
             return
         yield replace(state, status_l_times=None, left_members=None)
-        for start in range(0, len(left), STEP_ENTRIES):
-            names = left[start : start + STEP_ENTRIES]
+        for start in range(0, len(left_members), STEP_ENTRIES):
+            names = left_members[start : start + STEP_ENTRIES]
             yield PushPullState(left_members=names, status_l_times={name: times.pop(name, 0) for name in names})
-        others = iter(times.items())
-        while some := dict(islice(others, _STEP_TIMES)):
-            yield PushPullState(status_l_times=some)
+        remaining_times = iter(times.items())
+        while batch := dict(islice(remaining_times, _STEP_TIMES)):
+            yield PushPullState(status_l_times=batch)
 
     def broadcasts(self, overhead: int, room: int) -> list[bytes]:
         """
         Return Serf's broadcasts, as user messages of SWIM. Its three queues take turns to choose first. Every second
         call has the room of a whole packet, so each queue gets at least every sixth packet.
         """
-        node, taken = self._node, []
+        node, messages = self._node, []
         overhead += len(USER_BYTE)
         limit = transmit_limit(node.settings.timing.retransmit_mult, len(node.members))
         first = self._first_queue = (self._first_queue + 1) % len(node.queues)
@@ -78,8 +80,8 @@ class SwimDelegate(SwimHooks):
             for message in queue.take(overhead, room, limit):
                 self._sent(len(message))
                 room -= overhead + len(message)
-                taken.append(USER_BYTE + message)
-        return taken
+                messages.append(USER_BYTE + message)
+        return messages
 
     def has_broadcasts(self) -> bool:
         return any(map(len, self._node.queues))

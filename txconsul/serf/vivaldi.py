@@ -102,11 +102,11 @@ class Vivaldi:
         position = self.position
         estimated = _seconds(distance(position, other))
         seconds = max(seconds, ZERO_THRESHOLD)
-        wrong = abs(estimated - seconds) / seconds
-        weight = position.error / max(position.error + other.error, ZERO_THRESHOLD)
-        error = ERROR_WEIGHT * weight * wrong + position.error * (1.0 - ERROR_WEIGHT * weight)
+        relative_error = abs(estimated - seconds) / seconds
+        error_share = position.error / max(position.error + other.error, ZERO_THRESHOLD)
+        error = ERROR_WEIGHT * error_share * relative_error + position.error * (1.0 - ERROR_WEIGHT * error_share)
         moved = replace(position, error=min(error, ERROR_MAX))
-        self.position = self._apply_force(moved, MOVE_WEIGHT * weight * (seconds - estimated), other)
+        self.position = self._apply_force(moved, MOVE_WEIGHT * error_share * (seconds - estimated), other)
 
     def _update_adjustment(self, other: Position, seconds: float) -> None:
         """Set the adjustment term from recent errors of the model; each of the two nodes takes half."""

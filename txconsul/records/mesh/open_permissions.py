@@ -18,7 +18,7 @@ CURE = 'To deny them, end the permissions with { Action = "deny", HTTP { PathPre
 
 def open_permissions(intentions: Iterable[Intention]) -> list[Intention]:
     """Return the intentions whose unmatched requests a default of C{allow} lets pass, although a wildcard denies."""
-    by_names = {(one.source_peer, one.source_name, one.destination_name): one for one in intentions}
+    by_names = {(rule.source_peer, rule.source_name, rule.destination_name): rule for rule in intentions}
 
     def is_denied_otherwise(peer: str, source: str, destination: str) -> bool:
         matching_keys = [(peer, name, to) for to in (destination, ANY) for name in (source, ANY)]
@@ -26,9 +26,9 @@ def open_permissions(intentions: Iterable[Intention]) -> list[Intention]:
         return bool(fallbacks) and fallbacks[0].action == "deny"
 
     return [
-        one
-        for names, one in by_names.items()
-        if one.permissions and not any(map(_matches_all, one.permissions)) and is_denied_otherwise(*names)
+        rule
+        for names, rule in by_names.items()
+        if rule.permissions and not any(map(_matches_all, rule.permissions)) and is_denied_otherwise(*names)
     ]
 
 

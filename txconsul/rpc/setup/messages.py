@@ -58,13 +58,13 @@ class SetupTLS:
 
 
 def presented_chain(connection: SSL.Connection) -> list[x509.Certificate]:
-    """The unverified certificates of the other side. It has the key of the first. Empty if one is malformed."""
+    """Return the other side's unverified certificates, the one for its key first; empty if one is malformed."""
     try:
-        own = connection.get_peer_certificate(as_cryptography=True)
+        leaf = connection.get_peer_certificate(as_cryptography=True)
         others = connection.get_peer_cert_chain(as_cryptography=True) or []
     except (ValueError, x509.InvalidVersion):
         return []
-    return [] if own is None else [own, *(other for other in others[:_CHAIN_LENGTH_MAX] if other != own)]
+    return [] if leaf is None else [leaf, *(other for other in others[:_CHAIN_LENGTH_MAX] if other != leaf)]
 
 
 def with_length(data: bytes) -> bytes:

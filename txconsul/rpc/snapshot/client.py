@@ -155,7 +155,7 @@ class _Operation(TimeoutMixin, Protocol):
             return
         self._header_reader = None
         self.setTimeout(None)
-        reply, rest = decoded
+        reply, archive_start = decoded
         if reply.error:
             self._abort()
             self.fail(Failure(RemoteError(reply.error)))
@@ -163,7 +163,7 @@ class _Operation(TimeoutMixin, Protocol):
         incoming = IncomingArchive(self._clock, self.transport)
         if self._options.op == Op.SAVE:
             self._incoming = incoming
-            incoming.received(rest)
+            incoming.received(archive_start)
         else:
             incoming.ended()
             self._abort()

@@ -88,9 +88,9 @@ class IncomingArchive:
         except zlib.error as error:
             self.close()
             raise CallLost(f"the snapshot is damaged: {error}") from None
-        if rest := self._unpacker.unconsumed_tail:
-            self._held.appendleft(rest)
-            data = data[: -len(rest)]
+        if unconsumed := self._unpacker.unconsumed_tail:
+            self._held.appendleft(unconsumed)
+            data = data[: -len(unconsumed)]
         self._held_bytes -= len(data)
         if not self._reading and not self._over and self._held_bytes <= INCOMING_BYTES_MAX // 2:
             self._reading = True

@@ -181,11 +181,11 @@ class _Operation(TimeoutMixin, Protocol):
         except TxconsulError:
             self._refuse_archive(Failure())
             return
-        if not self._waits_for_disk and (wait := archive.wait()) is not None:
+        if not self._waits_for_disk and (disk_ready := archive.wait()) is not None:
             self._waits_for_disk = True
             self.setTimeout(None)
             self.transport.pauseProducing()
-            wait.addCallback(self._on_disk_ready)
+            disk_ready.addCallback(self._on_disk_ready)
         if before <= MEMORY_BYTES_MAX < self._archive_bytes:  # a token without the permission must not fill the disk
             context = Context(self._options.token, format_address(self._peer))
             request = LargeRequest(resources=("acl",))

@@ -85,7 +85,7 @@ def with_template_ids(role: ACLRole) -> tuple[ACLTemplatedPolicy, ...] | None:
     if role.templated_policies is None:
         return None
     prefix = f"encountered a Role {role.name} ({role.id}) with an"
-    whole = []
+    completed = []
     for policy in role.templated_policies:
         if not policy.template_name:
             raise InvalidRequest(f"{prefix} empty templated policy name in the state store")
@@ -95,8 +95,8 @@ def with_template_ids(role: ACLRole) -> tuple[ACLTemplatedPolicy, ...] | None:
         problem = variable_problem(policy)
         if problem:
             raise InvalidRequest(f"{prefix} invalid templated policy: {problem}")
-        whole.append(policy if policy.template_id else replace(policy, template_id=template.id))
-    return tuple(whole)
+        completed.append(policy if policy.template_id else replace(policy, template_id=template.id))
+    return tuple(completed)
 
 
 def variable_problem(policy: ACLTemplatedPolicy) -> str:
