@@ -132,7 +132,7 @@ def stored_peerings(store: Store, request: PeeringQuery, authorizer: Authorizer)
 )
 def trust_bundles(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -> tuple[int, list[PeerTrust]]:
     """
-    The trust bundles of all peers, and the services that are exported to each, for tokens that may read imported
+    Return the trust bundles of all peers, and the services that are exported to each, if the token may read imported
     services. Only client agents of earlier versions of txconsul call this.
     """
     bundles, exports = store.tables.trust_bundles.rows, peers_by_service(store)
@@ -188,7 +188,7 @@ def _chain_keys_with_peers(store: Store, request: TrustBundleListByServiceReques
 def trust_bundles_of_service(
     store: Store, request: TrustBundleListByServiceRequest, authorizer: Authorizer
 ) -> tuple[int, list[PeeringTrustBundle]]:
-    """The trust bundles of the peers that can reach a service, for its proxies. A mesh gateway gets all."""
+    """Return the trust bundles of the peers that can reach a service, for its proxies. A mesh gateway gets all."""
     from txconsul.state.mesh.exported_chains import peers_reaching  # loaded by servers at their start
 
     authorizer.require("write", "service", request.service_name)
@@ -216,16 +216,16 @@ def _export_keys_with_peers(store: Store, request: DCSpecificRequest) -> tuple[K
 def exported_chains(
     store: Store, request: DCSpecificRequest, authorizer: Authorizer
 ) -> tuple[int, dict[str, list[str]]]:
-    """The services in the mesh that are exported to each peer, for mesh gateways."""
+    """Return the names of the mesh services that are exported to each peer, for mesh gateways."""
     from txconsul.state.mesh.exported_chains import exported_to, is_in_mesh  # loaded by servers at their start
 
-    peerings, services = store.peerings.all(), {}
+    peerings, services_by_peer = store.peerings.all(), {}
     for peering in peerings:
         names = [name for name in exported_to(store, peering.name) if is_in_mesh(store, name)]
         if peering.is_active and (readable := authorizer.filter_readable(names, acl_filters.service_name)):
-            services[peering.name] = readable
+            services_by_peer[peering.name] = readable
     indexes = (store.config_entries.index, store.catalog.services_index()) if peerings else ()
-    return max([store.peerings.index, *indexes]), services
+    return max([store.peerings.index, *indexes]), services_by_peer
 
 
 @server(
@@ -237,7 +237,7 @@ def exported_chains(
     reply=Rows("Peerings", Peering),
 )
 def list_(server: ServerContext, request: PeeringQuery, authorizer: Authorizer) -> Peerings | Deferred[Peerings]:
-    """One peering or all, with the status of their streams. Changes of that status wake no blocking query."""
+    """Return one peering or all, with the status of their streams. A change of status wakes no blocking query."""
     authorizer.require("read", "peering")
     context = ITSELF if authorizer.decision is None else Context(token=authorizer.secret)  # it may change meanwhile
     response: Peerings | Deferred[Peerings] = server.ask(stored_peerings.name, request, context)

@@ -129,13 +129,13 @@ def is_same_entry(ours: ConfigEntry, theirs: ConfigEntry) -> bool:
 
 
 async def _until_entry(server: ServerContext, kind: str, name: str, token: str) -> None:
-    """Wait until an entry equals the primary's. That is read first, since the primary completes what is written."""
+    """Wait until the local config entry equals the primary's, which is fetched since the primary completes entries."""
     query = ConfigEntryQuery(datacenter=server.primary, kind=kind, name=name)
-    theirs = (await call_method(server.ask, config_entries.get, query, Context(token=token))).value
+    primary_entry = (await call_method(server.ask, config_entries.get, query, Context(token=token))).value
 
     def has_arrived() -> bool:
         ours = server.store.config_entries.get(kind, name)
-        return ours is theirs if ours is None or theirs is None else is_same_entry(ours, theirs)
+        return ours is primary_entry if ours is None or primary_entry is None else is_same_entry(ours, primary_entry)
 
     await _until(server, ("config-entries",), has_arrived)
 

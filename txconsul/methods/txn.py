@@ -56,7 +56,7 @@ _READ_ONLY = "cannot write in a read-only transaction"
 
 
 def writes(op: TxnOp) -> bool:
-    """Whether an operation of a transaction changes anything."""
+    """Return whether an operation of a transaction changes anything."""
     if op.kv is not None:
         return op.kv.verb in WRITE_VERBS
     for operation in (op.node, op.service, op.check, op.session):
@@ -94,15 +94,15 @@ def _prepare(store: Store, op: TxnOp, authorizer: Authorizer, write_context: _Wr
             validate_node_id(store, op.node.node.id)
         return TxnOp(node=op.node)
     if op.service is not None:
-        changes = _is_write_verb("service", op.service.verb)
+        is_write = _is_write_verb("service", op.service.verb)
         return TxnOp(
             service=_prepare_service(store, op.service, authorizer, _for_write(write_context))
-            if changes
+            if is_write
             else _prepare_service_read(op.service)
         )
     if op.check is not None:
-        changes = _is_write_verb("check", op.check.verb)
-        return TxnOp(check=_prepare_check(op.check, _for_write(write_context).permissions) if changes else op.check)
+        is_write = _is_write_verb("check", op.check.verb)
+        return TxnOp(check=_prepare_check(op.check, _for_write(write_context).permissions) if is_write else op.check)
     if op.session is None:
         raise _InvalidOperation("unknown operation type")
     if op.session.verb != "delete":
@@ -185,7 +185,7 @@ def _is_write_verb(kind: str, verb: str) -> bool:
 def _prepare_all(
     store: Store, ops: tuple[TxnOp, ...], authorizer: Authorizer, leader: LeaderContext | None
 ) -> tuple[tuple[TxnOp, ...], tuple[TxnError, ...]]:
-    """The completed operations, and the errors of those that are not valid."""
+    """Validate and complete a transaction's operations. Return the valid operations, and the errors of the rest."""
     if len(ops) > TXN_OPS_MAX:  # no agent sends more, but other programs can use RPC
         raise TooLarge(f"Transaction contains too many operations ({len(ops)} > {TXN_OPS_MAX})")
     prepared, errors = [], []
@@ -217,7 +217,7 @@ class _ReadableResults:
 
 
 def _readable_response(response: TxnResponse, authorizer: Authorizer) -> Steps[TxnResponse]:
-    """The part of the reply that the token may read. Long results are read twice instead of being copied."""
+    """Return the part of a response that the token may read. Long results are read twice instead of being copied."""
     results = response.results
     if results is None or authorizer.reads_all:
         return response

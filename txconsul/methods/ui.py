@@ -116,8 +116,8 @@ def _imported(
 
 def _view_index(index: int, request: DCSpecificRequest) -> int:
     """
-    The index of a view. Rows are cached one by one anyway; only lists that a filter or a token has reduced are cached
-    whole.
+    Return the index under which a view is cached. Rows are cached one by one anyway; only lists that a filter or a
+    token has reduced are cached whole.
     """
     if request.node_meta_filters is not None:
         return 0
@@ -140,18 +140,18 @@ class ServiceRows(Summaries):
 
     def rows(self, behind: Sequence[GatewayService]) -> Steps[list[LazyRow]]:
         """
-        One row for each service.
+        Return one row for each service, sorted by name.
 
         @param behind: the services behind all gateways.
         """
         by_name = self.by_name
         service_counts = Counter([row.gateway.name.lower() for row in behind])
-        running = service_counts.keys() & map(str.lower, by_name) if behind else ()
-        linked = {row.service.name.lower() for row in behind if row.gateway.name.lower() in running}
+        running_gateways = service_counts.keys() & map(str.lower, by_name) if behind else ()
+        linked_services = {row.service.name.lower() for row in behind if row.gateway.name.lower() in running_gateways}
 
         def summary(name: str) -> ServiceSummary:
             # A row is made once. So the sums are freed one by one, and not all with the last row.
-            return listing_summary(by_name.pop(name), name.lower() in linked, service_counts[name.lower()])
+            return listing_summary(by_name.pop(name), name.lower() in linked_services, service_counts[name.lower()])
 
         rows = yield from long_reads.map_rows(lambda name: LazyRow(name, summary), sorted(by_name))
         for batch in long_reads.in_steps(rows):
@@ -172,7 +172,7 @@ def _visible_part(authorizer: Authorizer, info: NodeInfo) -> Steps[NodeInfo]:
 
 
 def _is_wholly_visible(authorizer: Authorizer, info: NodeInfo) -> bool:
-    """Whether the token may read a node with all its services and checks."""
+    """Return whether the token may read a node with all its services and checks."""
     services, checks = [*(info.services or ())], [*(info.checks or ())]
     return (
         acl_filters.node(authorizer, info)
@@ -184,7 +184,7 @@ def _is_wholly_visible(authorizer: Authorizer, info: NodeInfo) -> bool:
 def _candidate_instances(
     store: Store, authorizer: Authorizer, row_filter: Filter | None
 ) -> Steps[list[CheckServiceNode]]:
-    """All instances, or those of one service if the filter requires its name."""
+    """Return all service instances, or only the instances of one service if the filter requires its name."""
     name = None if row_filter is None else row_filter.required.get(("Service", "Service"))
     if name is None:
         return (yield from store.listings.instances())
@@ -198,7 +198,7 @@ def _readable_gateway_services(
     store: Store, authorizer: Authorizer, needed: Container[str] | None = None
 ) -> Steps[list[GatewayService]]:
     """
-    The services behind gateways that the token may read.
+    Return the services behind gateways that the token may read.
 
     @param needed: the gateways, in lower case; None for all. Others are left out, unless ACLs may hide their rows.
     """
@@ -212,7 +212,7 @@ def _readable_gateway_services(
 
 
 def _listed_nodes(row_filter: Filter | None, store: Store, authorizer: Authorizer) -> Steps[list[LazyRow]]:
-    """The rows of the nodes of one catalog."""
+    """Return a row for each node of one catalog that the token may read and that matches the filter."""
     yield from store.listings.nodes.build_in_steps()
     rows = store.listings.nodes.rows()
     if row_filter is not None and (name := row_filter.required.get(("Node",))) is not None:
@@ -251,7 +251,7 @@ def nodes(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -> l
 
 @read("UI.Node", NodeSpecificRequest, lambda request: (node_key(request.node),), of_peer=True)
 def node(store: Store, request: NodeSpecificRequest, authorizer: Authorizer) -> long_reads.Rows[NodeInfo | None]:
-    """One node with its services and checks; None if there is none."""
+    """Read one node with its services and checks. The result is None if the node is missing or not readable."""
     index = store.catalog.everything_index()
     info = yield from store.listings.node(request.node)
     if info is not None and not authorizer.reads_catalog:
@@ -264,7 +264,7 @@ def node(store: Store, request: NodeSpecificRequest, authorizer: Authorizer) -> 
 
 
 def _listed_services(row_filter: Filter | None, store: Store, authorizer: Authorizer) -> Steps[list[LazyRow]]:
-    """The rows of the services of one catalog."""
+    """Return a row for each service of one catalog, from the readable instances that match the filter."""
     if row_filter is None and authorizer.reads_catalog:
         yield from store.listings.services.build_in_steps()
         return store.listings.services.rows()
@@ -339,7 +339,7 @@ def topology(
 def neighbours(
     store: Store, request: ServiceSpecificRequest, authorizer: Authorizer
 ) -> long_reads.Rows[ServiceNeighbours]:
-    """The neighbours of a service in the mesh, with their instances."""
+    """Read the upstreams and downstreams of a service in the mesh, with their instances."""
     if not request.service_name:
         raise InvalidRequest("Must provide a service name")
     index = _catalog_and_entry_index(store)
@@ -360,7 +360,7 @@ _CACHED_DUMP = CachedType("service-dump", poll_seconds=10.0)
 
 
 def _dumped_instances(request: ServiceDumpBody, store: Store, authorizer: Authorizer) -> Steps[list[CheckServiceNode]]:
-    """The requested instances of one catalog."""
+    """Return the readable instances of one catalog that match the request's kind and filter."""
     row_filter = long_reads.filter_of(request, CheckServiceNode)
     if _is_for_mesh_gateways(request):
         instances = store.catalog.instances_of_kind(request.service_kind)
@@ -381,17 +381,17 @@ def _dumped_instances(request: ServiceDumpBody, store: Store, authorizer: Author
     cached_as=_CACHED_DUMP,
 )
 def service_dump(store: Store, request: ServiceDumpBody, authorizer: Authorizer) -> long_reads.Rows[InstanceDump]:
-    """The instances of all services, or of those of one kind, the imported ones, and the services behind gateways."""
+    """Read the local and imported instances of all services or of one kind, and the services behind gateways."""
     rows_of, catalog = partial(_dumped_instances, request), store.catalog
     if request.nodes_only or request.peer_name:
-        is_narrow = _is_for_mesh_gateways(request)
-        index = catalog.kind_index(request.service_kind) if is_narrow else catalog.everything_index()
+        for_gateways = _is_for_mesh_gateways(request)
+        index = catalog.kind_index(request.service_kind) if for_gateways else catalog.everything_index()
         return index, InstanceDump(nodes=tuple((yield from rows_of(store, authorizer))))
     index = _services_index(store)
     own = yield from rows_of(store, authorizer)
     imported = yield from _imported(store, authorizer, rows_of)
-    behind = yield from _readable_gateway_services(store, authorizer)
-    return index, InstanceDump(nodes=tuple(own), imported_nodes=tuple(imported) or None, gateways=tuple(behind) or None)
+    linked = yield from _readable_gateway_services(store, authorizer)
+    return index, InstanceDump(nodes=tuple(own), imported_nodes=tuple(imported) or None, gateways=tuple(linked) or None)
 
 
 @read(
@@ -403,14 +403,14 @@ def service_dump(store: Store, request: ServiceDumpBody, authorizer: Authorizer)
 def gateway_service_dump(
     store: Store, request: ServiceSpecificRequest, authorizer: Authorizer
 ) -> tuple[int, list[ServiceInfo]]:
-    """The instances of the services behind a gateway."""
+    """Return the instances of the services behind a gateway."""
     if not request.service_name:
         raise InvalidRequest("Must provide gateway name")
     authorizer.require("read", "service", request.service_name)
     catalog = store.catalog
-    index, behind = catalog.gateway_services(request.service_name)
+    index, gateway_services = catalog.gateway_services(request.service_name)
     rows = []
-    for gateway_service in behind:
+    for gateway_service in gateway_services:
         instances = catalog.check_service_nodes(gateway_service.service.name)[1]
         rows += [
             ServiceInfo(
@@ -427,10 +427,10 @@ def behind_gateway(infos: Iterable[ServiceInfo], datacenter: str, domains: Seque
     """
     Summarize the services behind a gateway, with the addresses by which clients reach them through it.
 
-    @param domains: of DNS.
+    @param domains: the DNS domains in which a service without hosts of its own gets a name.
     """
     infos = list(infos)
-    gathered = summarize(
+    totals_by_name = summarize(
         CheckServiceNode(node=info.node, service=info.service, checks=info.checks) for info in infos if info.service
     )
     addresses: dict[str, dict[str, None]] = {}
@@ -441,7 +441,7 @@ def behind_gateway(infos: Iterable[ServiceInfo], datacenter: str, domains: Seque
             endpoints = [f"{host.rstrip('.')}:{link.port}" for host in hosts] if link.port else []
             addresses.setdefault(name, {}).update(dict.fromkeys(endpoints))
     return [
-        gathered.get(name, ServiceTotals(name)).summary(
+        totals_by_name.get(name, ServiceTotals(name)).summary(
             gateway_config=GatewayConfig(addresses=tuple(endpoints) or None)
         )
         for name, endpoints in sorted(addresses.items())
@@ -452,7 +452,7 @@ def behind_gateway(infos: Iterable[ServiceInfo], datacenter: str, domains: Seque
 def gateway_intentions(
     store: Store, request: ServiceSpecificRequest, authorizer: Authorizer
 ) -> long_reads.Rows[list[Intention]]:
-    """The intentions for connections to the services behind a gateway."""
+    """Read the intentions for connections to the services behind a gateway."""
     authorizer.require("read", "service", request.service_name)
     names = dict.fromkeys([row.service.name for row in store.tables.gateways.rows(request.service_name)])
     index, intentions = _catalog_and_entry_index(store), dict[tuple[str, str], Intention]()
@@ -467,7 +467,7 @@ def gateway_intentions(
 def exported_services(
     store: Store, request: DCSpecificRequest, authorizer: Authorizer
 ) -> tuple[int, list[ServiceName]]:
-    """The names of the services that are exported to a peer."""
+    """Return the names of the services that are exported to a peer."""
     if not request.peer_name:
         raise InvalidRequest("must provide PeerName")
     if store.peerings.by_name(request.peer_name) is None:

@@ -53,7 +53,7 @@ def is_proposed_token(leader: LeaderContext, id: str) -> bool:
 
 
 def proposed_entries(leader: LeaderContext, entry: ConfigEntry) -> list[ConfigEntry | None]:
-    """Return the versions that proposals give to a config entry; None for a deletion."""
+    """Return each version of a config entry that is proposed but not yet applied; None stands for a deletion."""
     return [
         None if command.op.startswith("delete") else command.entry
         for command in leader.unapplied() or ()
@@ -63,7 +63,7 @@ def proposed_entries(leader: LeaderContext, entry: ConfigEntry) -> list[ConfigEn
 
 
 def proposed_services(writes: Iterable[object], node: str, id: str) -> Iterator[NodeService | None]:
-    """Yield the versions that commands give to an instance; None for a deletion. The names are in lower case."""
+    """Yield each version that C{writes} give to a service instance, or None if deleted. Pass names in lower case."""
     for write in writes:
         match write:
             case RegisterRequest(service=NodeService() as new) | TxnServiceOp(verb="set" | "cas", service=new):
@@ -112,7 +112,7 @@ class _NodeChanges:
                 self._add(command)
 
     def _add(self, write: object) -> None:
-        """Add a command, or a part of one."""
+        """Note how a Raft command, or a part of one, changes this node's services, checks and sessions."""
         node = self._node
         match write:
             case SessionRequest(op="destroy") | TxnSessionOp():
@@ -182,8 +182,8 @@ class _NodeChanges:
         failed = self._failed_checks | {check.check_id.lower() for check in self._written_checks if self._fails(check)}
         for service in self._removed_services:
             failed.update(id for _, id in tables.checks_by_instance.unsorted_keys((node, service)))
-        of_checks = (id for check in failed for id in tables.sessions_by_check.unsorted_keys((node, check)))
-        for id in chain(self._destroyed_sessions, of_checks):
+        session_ids = (id for check in failed for id in tables.sessions_by_check.unsorted_keys((node, check)))
+        for id in chain(self._destroyed_sessions, session_ids):
             if (session := tables.sessions.rows.get(id)) is not None and session.node.lower() == node:
                 yield session
         for session in self._created_sessions:

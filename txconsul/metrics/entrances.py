@@ -111,18 +111,18 @@ class _Series:
         return failures, max(last.requests - first.requests + 1, failures)
 
     def lasts(self, now: float, cause: str, needs_majority: bool) -> bool:
-        seconds, quiet = self.last.at - self._marks[0].at, now - self.last.at
-        if seconds < LASTING_SECONDS or len(self._marks) < SECONDS_MIN:
+        duration, since_failure = self.last.at - self._marks[0].at, now - self.last.at
+        if duration < LASTING_SECONDS or len(self._marks) < SECONDS_MIN:
             return False
         failures, requests = self.counts()
-        interval = seconds / (failures - 1)
+        mean_interval = duration / (failures - 1)
         has_served = self._requests() > self.last.requests + 1  # the failure itself may be counted afterwards
-        if quiet > max(GAP_SECONDS, 2 * interval):
+        if since_failure > max(GAP_SECONDS, 2 * mean_interval):
             return False
-        if has_served and quiet > min(max(RECOVERED_SECONDS, 2 * interval), GAP_SECONDS):
+        if has_served and since_failure > min(max(RECOVERED_SECONDS, 2 * mean_interval), GAP_SECONDS):
             return False
         is_deliberate = cause in (LIMIT, SETTING)
-        if is_deliberate and failures < requests and requests / seconds > MODEST_RATE:
+        if is_deliberate and failures < requests and requests / duration > MODEST_RATE:
             return False
         return 2 * failures > requests if needs_majority or is_deliberate else failures >= SHARE_MIN * requests
 
@@ -145,8 +145,8 @@ class Entrance:
         """
         Count a failure, unless it has no cause.
 
-        @param subject: requests with different ones are judged apart. There must be few.
-        @param requests: returns how many there were with this subject; the default is the attribute.
+        @param subject: requests with different subjects are judged separately. There must be few subjects.
+        @param requests: returns the number of requests with this subject; the default is C{self.requests}.
         """
         if cause:
             now, series = self._seconds(), self._series.get((cause, subject))
@@ -155,7 +155,7 @@ class Entrance:
             series.add(now, _text_of(error))
 
     async def track(self, attempt: Awaitable[T], cause: Callable[[TxconsulError], str]) -> T:
-        """Count a request and its failure. @param cause: returns that of an error, or nothing."""
+        """Await a request, and count it and its failure. @param cause: returns an error's cause, or "" for none."""
         try:
             result = await attempt
         except TxconsulError as error:
@@ -176,21 +176,21 @@ class Entrance:
 
     def lasting(self) -> Iterator[EntranceFailure]:
         """Return the failures that last, for each subject and client."""
-        now, own = self._seconds(), EntranceFailure(entrance=self._name)
+        now, template = self._seconds(), EntranceFailure(entrance=self._name)
         for (cause, subject), series in sorted(self._series.items(), key=lambda item: item[1].last.at):
             # A recursor that works may still not respond for some names.
             if series.lasts(now, cause, needs_majority=self._name == RECURSORS):
                 failures, requests = series.counts()
-                found = replace(own, cause=cause, failures=failures, requests=requests, error=series.error)
-                yield replace(found, subjects=(subject,) if subject else (), age=int(now - series.began))
+                failure = replace(template, cause=cause, failures=failures, requests=requests, error=series.error)
+                yield replace(failure, subjects=(subject,) if subject else (), age=int(now - series.began))
         by_cause: dict[str, list[tuple[float, str]]] = {}
         for since, cause, error in self._standing.values():
             if now - since >= LASTING_SECONDS:
                 by_cause.setdefault(cause, []).append((since, error))
-        for cause, same in by_cause.items():
-            found = replace(own, cause=cause, failures=len(same), requests=max(self.requests, len(same)))
-            error = _different_errors([text for _, text in same]) if self._name == PROXIES else same[-1][1]
-            yield replace(found, age=int(now - min(same)[0]), error=error)
+        for cause, errors in by_cause.items():
+            failure = replace(template, cause=cause, failures=len(errors), requests=max(self.requests, len(errors)))
+            error = _different_errors([text for _, text in errors]) if self._name == PROXIES else errors[-1][1]
+            yield replace(failure, age=int(now - min(errors)[0]), error=error)
 
 
 def _different_errors(errors: list[str]) -> str:
@@ -218,19 +218,19 @@ class Entrances:
         """
         Return one failure for each entrance and cause. Their errors may still have secrets.
 
-        @param probed: those that probes have just found.
+        @param probed: the failures that probes have just found.
         """
         counted = [failure for entrance in self._entrances.values() for failure in entrance.lasting()]
-        kinds: dict[str, list[EntranceFailure]] = {}
+        failures_by_kind: dict[str, list[EntranceFailure]] = {}
         for failure in [*counted, *probed, *[failure for check in self.checks for failure in check()]]:
-            kinds.setdefault(failure.kind, []).append(failure)
+            failures_by_kind.setdefault(failure.kind, []).append(failure)
         return [
             replace(
-                same[-1],
-                subjects=tuple(sorted({subject for one in same for subject in one.subjects})[:SUBJECTS_MAX]),
-                failures=sum(one.failures for one in same),
-                requests=sum(one.requests for one in same),
-                age=max(one.age for one in same),
+                of_kind[-1],
+                subjects=tuple(sorted({subject for one in of_kind for subject in one.subjects})[:SUBJECTS_MAX]),
+                failures=sum(one.failures for one in of_kind),
+                requests=sum(one.requests for one in of_kind),
+                age=max(one.age for one in of_kind),
             )
-            for same in kinds.values()
+            for of_kind in failures_by_kind.values()
         ]

@@ -183,7 +183,7 @@ class Sample:
         """Update the attributes, if the values are added elsewhere."""
 
     def aggregate(self) -> Aggregate | None:
-        """The values of this interval so far; None if there are none."""
+        """Return the statistics of this interval's values so far, or None if there are no values."""
         self.refresh()
         count, total = self.count, self.sum
         if not count:

@@ -297,9 +297,9 @@ class Job:
 
     def failed(self, error: BaseException | str, *, lasting: bool = False) -> None:
         """
-        An attempt has failed.
+        Record that an attempt of the job has failed.
 
-        @param lasting: the error is a condition that holds until the next success, so it counts without a second one.
+        @param lasting: the error is a condition that holds until the next success, so it counts without a second error.
         """
         now = self._failed_at = self._seconds()
         if self._failing_since is None:
@@ -322,7 +322,7 @@ class Job:
         return reason
 
     def status(self, offset: float) -> JobStatus:
-        """@param offset: the time of day minus the time of the reactor's clock."""
+        """Return the job's status. @param offset: the time of day minus the time of the reactor's clock."""
         kind, now = self._kind, self._seconds()
         error, failed_at, since = self._error, self._failed_at, self._failing_since
         overdue = now > self._deadline

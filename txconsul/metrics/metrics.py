@@ -172,7 +172,7 @@ class Metrics:
 
     def counters(self, name: str, *labels: str, expire: bool = True) -> CounterFamily:
         """
-        See L{IMetricSink}.
+        Return a family of counters with the given label names; see L{IMetricSink}.
 
         @param expire: whether idle series are removed. An alert on a rate misses the events that create a series.
         """
@@ -254,8 +254,8 @@ class Metrics:
         """
         self._finished = finished = self._summary()
         self._started_at = now
-        before = self._idle_intervals
-        idle: dict[InstrumentName, int] = {}
+        previous_idle_intervals = self._idle_intervals
+        idle_intervals: dict[InstrumentName, int] = {}
         for entry in list(self._instruments.values()):
             instrument, forget = entry.instrument, entry.forget
             was_used = instrument.count
@@ -263,12 +263,12 @@ class Metrics:
             if was_used or forget is None:
                 continue
             identity = instrument.identity
-            idle[identity] = before.get(identity, 0) + 1
-            if idle[identity] >= self._idle_max:
-                del idle[identity]
+            idle_intervals[identity] = previous_idle_intervals.get(identity, 0) + 1
+            if idle_intervals[identity] >= self._idle_max:
+                del idle_intervals[identity]
                 self.remove(identity)
                 forget()
-        self._idle_intervals = idle
+        self._idle_intervals = idle_intervals
         return finished
 
     def document(self) -> dict[str, object]:
@@ -298,7 +298,7 @@ class Metrics:
         return PlainMap(Timestamp=started, Gauges=gauges, Points=[], Counters=counters, Samples=samples)
 
     def _read_gauges(self) -> Iterator[Gauge]:
-        """The gauges that are reported. One without a value is NaN."""
+        """Yield the gauges that the prefix rules allow. A gauge without a value has the value NaN."""
         for read in self._gauges:
             for gauge in read():
                 if self.rules(self._gauge_prefix + gauge.name):
@@ -308,7 +308,7 @@ class Metrics:
                 yield Gauge(name, level.value, labels)
 
     def statsd_metrics(self) -> list[Reported]:
-        """The metrics of the current interval that have a value, for statsd and its relatives."""
+        """Return the metrics of the current interval that have a value, for statsd and its relatives."""
         rows = []
         for name, value, labels in self._read_gauges():
             rows.append(Reported("g", self._gauge_prefix + name, self._prefix + name, labels, (value,)))
@@ -328,7 +328,7 @@ class Metrics:
     # ---- totals ----
 
     def prometheus_metrics(self) -> list[Exposed]:
-        """All metrics for Prometheus."""
+        """Return all metrics for Prometheus."""
         rows = []
         for name, value, labels in self._read_gauges():
             rows.append(Exposed("gauge", self._gauge_prefix + name, labels, value, help=help_of(name) or ""))

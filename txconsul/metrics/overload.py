@@ -39,16 +39,16 @@ class OverloadReports:
         """
         self._counters.add(reason, caller)
         now = self._seconds()
-        overload = before = self._overloads.get(entrance)
+        overload = previous_overload = self._overloads.get(entrance)
         if overload is None or now - overload.last > QUIET_SECONDS:
             overload = self._overloads[entrance] = _Overload(now, now)
         overload.last = now
         if len(overload.counts) < LABELS_MAX or (reason, caller) in overload.counts:
             overload.counts[reason, caller] += 1
-        return overload is not before
+        return overload is not previous_overload
 
     def lasting(self) -> Iterator[EntranceFailure]:
-        """Yield the overloads that last, each with the caller that has lost the most requests."""
+        """Yield a failure for each ongoing, long overload. It names the caller that has lost the most requests."""
         now = self._seconds()
         for entrance, overload in self._overloads.items():
             if now - overload.last <= QUIET_SECONDS and overload.last - overload.began >= LASTING_SECONDS:

@@ -74,8 +74,8 @@ class ConnectionAttempt:
             if not is_connected:
                 self._reactor.addWriter(self)
         except (OSError, ConnectBindError) as error:
-            why = getConnectError(error) if isinstance(error, OSError) else error.with_traceback(None)
-            self._call = self._reactor.callLater(0, self._fail, why)
+            reason = getConnectError(error) if isinstance(error, OSError) else error.with_traceback(None)
+            self._call = self._reactor.callLater(0, self._fail, reason)
             return
         if is_connected:
             self._call = self._reactor.callLater(0, self._succeed)
@@ -84,7 +84,7 @@ class ConnectionAttempt:
             self._call = self._reactor.callLater(self._destination.timeout, self._fail, TimeoutError())
 
     def _connect(self) -> bool:
-        """Return whether the socket is connected already, as it usually is to a port of this machine."""
+        """Open a socket, start to connect, and return whether it is connected already, as is usual on one machine."""
         family, address, _, source = self._destination
         self._socket = new_socket = socket.socket(family)
         new_socket.setblocking(False)
@@ -103,14 +103,14 @@ class ConnectionAttempt:
             return self._connect()
 
     def _is_connected(self) -> bool:
-        """The first call starts to connect; later ones only ask for the state. @raise OSError: it has failed."""
+        """Start to connect, or on later calls check the state. @raise OSError: the connection attempt has failed."""
         assert self._socket is not None
-        number = self._socket.connect_ex(self._destination.address)
-        if number in (0, errno.EISCONN):
+        error_number = self._socket.connect_ex(self._destination.address)
+        if error_number in (0, errno.EISCONN):
             return True
-        if number in (errno.EINPROGRESS, errno.EALREADY):
+        if error_number in (errno.EINPROGRESS, errno.EALREADY):
             return False
-        raise self._socket_error() or OSError(number, os.strerror(number))
+        raise self._socket_error() or OSError(error_number, os.strerror(error_number))
 
     # ---- the reactor's side ----
 
@@ -122,7 +122,7 @@ class ConnectionAttempt:
         return type(self._factory).__name__
 
     def doWrite(self) -> None:
-        """The attempt is over, unless the event was for an earlier socket with the same number."""
+        """Finish the attempt, unless the socket is still connecting: the event may be for an earlier socket."""
         try:
             is_connected = self._is_connected()
         except OSError as error:
@@ -154,9 +154,9 @@ class ConnectionAttempt:
         except Exception:
             self._fail(Failure())
             return
-        connected = self._stop_waiting()
-        if connected is not None:  # the factory may have cancelled the attempt
-            Stream(connected, address, self._reactor, self._poller).start(protocol, self._factory.doStop)
+        connected_socket = self._stop_waiting()
+        if connected_socket is not None:  # the factory may have cancelled the attempt
+            Stream(connected_socket, address, self._reactor, self._poller).start(protocol, self._factory.doStop)
         if not self.connected.called:
             self.connected.callback(protocol)
 
@@ -171,10 +171,10 @@ class ConnectionAttempt:
             self._fail(ConnectingCancelledError(address_of(self._destination.family, self._destination.address)))
 
     def _stop_waiting(self) -> socket.socket | None:
-        """Return the socket, which this attempt no longer owns."""
+        """Cancel the timer, stop watching the socket, and return the socket, which this attempt no longer owns."""
         if self._call is not None and self._call.active():
             self._call.cancel()
         if self._is_watched:
             self._reactor.removeWriter(self)
-        taken, self._socket, self._call = self._socket, None, None
-        return taken
+        released_socket, self._socket, self._call = self._socket, None, None
+        return released_socket

@@ -188,7 +188,7 @@ class ClientLimit:
         return _ClientLimitedFactory(self, factory)
 
     def allows(self, host: str) -> bool:
-        """Whether this client may open another connection. A refusal is logged."""
+        """Return whether this client may open another connection. A refusal is logged."""
         if 0 < self.maximum <= self._counts[host]:
             text = "Refusing a connection: its address has too many ({setting}): from={peer}"
             self._log.warn(host, text, setting=self._setting, peer=host)

@@ -106,10 +106,10 @@ class UDPPort:
     def doRead(self) -> None:
         """Receive waiting datagrams, up to L{TURN_DATAGRAMS_MAX}."""
         receive = self._receive
-        received = self._receiver.datagramReceived
+        on_datagram = self._receiver.datagramReceived
         for _ in range(TURN_DATAGRAMS_MAX):
             try:
-                data, name = receive()
+                data, sender = receive()
             except (BlockingIOError, InterruptedError):
                 return
             except ConnectionRefusedError:
@@ -121,7 +121,7 @@ class UDPPort:
                 # Otherwise it is an ICMP error for a datagram sent earlier.
             else:
                 try:
-                    received(data, name)
+                    on_datagram(data, sender)
                 except Exception:
                     _log.failure("unhandled error while receiving a datagram")
             if not self._open:

@@ -80,7 +80,7 @@ class OutgoingTLS:
         return self._anonymous
 
     def client(self, verify: bool, protocols: Sequence[bytes], legacy_servers: bool = False) -> ClientTLS:
-        """The TLS context for these options, shared by all connections that use them."""
+        """Return the TLS context for these options, shared by all connections that use them."""
         key = (verify, tuple(protocols), legacy_servers)
         if key not in self._contexts:
             self._contexts[key] = ClientTLS(

@@ -20,21 +20,22 @@ class FairQuota:
 
     def take(self, owner: str, size: int) -> bool:
         """
-        Add to the amount of an owner. It is counted in any case, until L{give} is called.
+        Add C{size} to what an owner uses of the quota. It counts even beyond the limit, until L{give} is called.
 
         @param owner: an address, without its port.
-        @return: whether this is within the limit. If not, the caller should drop the data.
+        @return: whether the total or the owner's equal share is within the limit. If not, the caller should drop the
+            data.
         """
-        owners = self._by_owner
-        own = owners[owner] = owners.get(owner, 0) + size
+        by_owner = self._by_owner
+        owner_total = by_owner[owner] = by_owner.get(owner, 0) + size
         self.taken += size
-        return self.taken <= self.most or own <= self.most // len(owners)
+        return self.taken <= self.most or owner_total <= self.most // len(by_owner)
 
     def give(self, owner: str, size: int) -> None:
-        """Subtract from the amount of an owner."""
+        """Subtract C{size} from what an owner uses of the quota."""
         self.taken -= size
-        left = self._by_owner[owner] - size
-        if left:
-            self._by_owner[owner] = left
+        remaining = self._by_owner[owner] - size
+        if remaining:
+            self._by_owner[owner] = remaining
         else:
             del self._by_owner[owner]

@@ -166,7 +166,7 @@ class NameConnector:
             self.connected.callback(result)  # type: ignore[arg-type]
 
     def _stop(self) -> None:
-        """End all that is pending, and the reference cycles with it: frozen ones are never freed."""
+        """Cancel the timers, lookup and attempts. Break their reference cycles, since frozen cycles are never freed."""
         self._is_over = True
         for call in (self._timeout, self._next):
             if call is not None and call.active():

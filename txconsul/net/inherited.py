@@ -29,7 +29,7 @@ _UNNAMED = "unknown"
 
 @cache
 def inherited_names() -> Sequence[str]:
-    """The names of the inherited descriptors, in their order."""
+    """Return the names of the descriptors that systemd has passed to this process, in their order."""
     # Twisted removes the variables from the environment when its endpoints are imported. The system still has them.
     variables = os.environb if b"LISTEN_FDS" in os.environb else initial_environment()
     count = variables.get(b"LISTEN_FDS", b"")

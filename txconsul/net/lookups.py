@@ -47,13 +47,13 @@ def look_up(name: str) -> list[str]:
     @raise LookupFailed: there is none.
     """
     try:
-        found = socket.getaddrinfo(name, None, type=socket.SOCK_STREAM)
+        infos = socket.getaddrinfo(name, None, type=socket.SOCK_STREAM)
     except UnicodeError:
         raise LookupFailed(name, NO_SUCH_HOST) from None
     except OSError as error:
         is_unknown = error.errno in (socket.EAI_NONAME, getattr(socket, "EAI_NODATA", socket.EAI_NONAME))
         raise LookupFailed(name, NO_SUCH_HOST if is_unknown else str(error.strerror).lower()) from None
-    return [*dict.fromkeys(f"{one[0]}%{one[3]}" if len(one) == 4 and one[3] else str(one[0]) for *_, one in found)]
+    return [*dict.fromkeys(f"{one[0]}%{one[3]}" if len(one) == 4 and one[3] else str(one[0]) for *_, one in infos)]
 
 
 class SystemLookups:

@@ -157,26 +157,26 @@ class EpollPoller(_WriteQueue):
         self._left = ()
         descriptors = self._descriptors
         seconds = self._reactor.seconds
-        until = seconds() + SLICE_SECONDS
-        done = 0
+        deadline = seconds() + SLICE_SECONDS
+        served = 0
         self._serving = True
         for number, event in events:
-            done += 1
+            served += 1
             descriptor = descriptors.get(number)
             if descriptor is None:
                 continue
             try:
                 if event == _IN:
-                    why = descriptor.doRead()
+                    close_reason = descriptor.doRead()
                 else:
-                    why = self._handle_event(descriptor, event)
+                    close_reason = self._handle_event(descriptor, event)
             except Exception as error:  # an application's error ends only its own connection
                 _log.failure("unhandled error while serving a connection")
-                why = error
-            if why is not None:
-                _connection_lost(descriptor, why)
-            if seconds() >= until:
-                self._left = events[done:]
+                close_reason = error
+            if close_reason is not None:
+                _connection_lost(descriptor, close_reason)
+            if seconds() >= deadline:
+                self._left = events[served:]
                 break
         self._serving = False
         if self._sending:

@@ -24,7 +24,7 @@ class ProtocolSwitch(Protocol):
 
     def hand_over(self, inner: IProtocol, rest: bytes = b"") -> None:
         """
-        Hand the connection over.
+        Pass the connection to the protocol C{inner}, which gets all further data.
 
         @param rest: data that was already received for the other protocol.
         """

@@ -86,10 +86,10 @@ class ReactorNetwork:
         if isIPAddress(name) or isIPv6Address(name):
             return succeed([name])
         try:
-            possible = b"\0" not in name.encode("idna")
+            is_valid_name = b"\0" not in name.encode("idna")
         except UnicodeError:
-            possible = False
-        if not possible:  # Twisted's resolver would never call back.
+            is_valid_name = False
+        if not is_valid_name:  # Twisted's resolver would never call back.
             return fail(DNSLookupError(f"{name} is not a host name"))
         if self._look_up is not None:
             return self._look_up(name)

@@ -29,7 +29,7 @@ class SharedResults(Generic[T]):
         self._running: dict[Hashable, tuple[dict[Deferred[T], None], float]] = {}
 
     def get(self, key: Hashable, work: Callable[[], Deferred[T]]) -> Deferred[T]:
-        """@return: the result. Cancelling it does not stop the work."""
+        """Return the recent result for C{key}, or wait for one shared run of C{work}. Cancelling leaves it running."""
         now = self._clock.seconds()
         self._results = {key: entry for key, entry in self._results.items() if now < entry[1]}
         if key in self._results:
@@ -46,10 +46,10 @@ class SharedResults(Generic[T]):
         return waiter
 
     def _on_done(self, result: T | Failure, key: Hashable, running: tuple[dict[Deferred[T], None], float]) -> None:
-        now, (waiters, until) = self._clock.seconds(), running
+        now, (waiters, deadline) = self._clock.seconds(), running
         if self._running.get(key) is running:
             del self._running[key]
-        if now < until and not isinstance(result, Failure):
+        if now < deadline and not isinstance(result, Failure):
             self._results[key] = (result, now + self._lifetime(result))
         for waiter in [*waiters]:
             if waiter.called:  # it was cancelled

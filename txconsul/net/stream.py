@@ -144,7 +144,7 @@ class Stream:
         return type(self._protocol).__name__
 
     def doRead(self) -> BaseException | None:  # type: ignore[override]
-        """The socket is readable."""
+        """Pass the socket's data to the protocol. Return why the connection has ended, if it has."""
         try:
             data = self._recv(READ_BYTES_MAX)
         except (BlockingIOError, InterruptedError):
@@ -168,10 +168,10 @@ class Stream:
 
     def doWrite(self) -> BaseException | None:  # type: ignore[override]
         """The socket is writable: send what was written, then ask the producer for more."""
-        why = self.flush()
+        close_reason = self.flush()
         producer = self._producer
-        if why is not None or self._unsent or producer is None:
-            return why
+        if close_reason is not None or self._unsent or producer is None:
+            return close_reason
         if self._producer_paused or not self._producer_streaming:
             self._producer_paused = False
             producer.resumeProducing()
@@ -229,9 +229,9 @@ class Stream:
 
     def _limit_unsent(self) -> None:
         if not self._writing:
-            why = self.flush()
-            if why is not None:
-                self._close_soon(why)
+            close_reason = self.flush()
+            if close_reason is not None:
+                self._close_soon(close_reason)
                 return
         if self._size > WRITE_BYTES_HELD_MAX and self._producer_streaming and not self._producer_paused:
             self._producer_paused = True
@@ -249,17 +249,17 @@ class Stream:
             self._before_send = None
             before_send()
         self._sending = False
-        held = self._unsent
-        while held:
-            count = 1
-            data = held[0]
-            if len(held) > 1:
+        unsent = self._unsent
+        while unsent:
+            piece_count = 1
+            data = unsent[0]
+            if len(unsent) > 1:
                 size = len(data)
-                while count < len(held) and size < SEND_BYTES_MAX:
-                    size += len(held[count])
-                    count += 1
-                if count > 1:
-                    data = b"".join(held[:count])
+                while piece_count < len(unsent) and size < SEND_BYTES_MAX:
+                    size += len(unsent[piece_count])
+                    piece_count += 1
+                if piece_count > 1:
+                    data = b"".join(unsent[:piece_count])
             try:
                 sent = self._send(data)
             except (BlockingIOError, InterruptedError):
@@ -268,19 +268,19 @@ class Stream:
                 return ConnectionLost(str(error))
             self._size -= sent
             if sent < len(data):
-                held[:count] = [memoryview(data)[sent:]]
+                unsent[:piece_count] = [memoryview(data)[sent:]]
                 if not self._writing:
                     self._writing = True
                     self._poller.change(self, self._reading, True)
                 return None
-            del held[:count]
-        pulling = self._producer is not None and (self._producer_paused or not self._producer_streaming)
-        if self._writing is not pulling:
-            self._writing = pulling
-            self._poller.change(self, self._reading, pulling)
+            del unsent[:piece_count]
+        producer_has_more = self._producer is not None and (self._producer_paused or not self._producer_streaming)
+        if self._writing is not producer_has_more:
+            self._writing = producer_has_more
+            self._poller.change(self, self._reading, producer_has_more)
         if self._write_ended and self._close_reason is None:
             self._shutdown()
-        if self.disconnecting and not pulling:
+        if self.disconnecting and not producer_has_more:
             return self._close_reason or ConnectionDone()
         return self._close_reason
 

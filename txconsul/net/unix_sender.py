@@ -166,7 +166,7 @@ class UnixSender:
         return False
 
     def _drain(self) -> None:
-        """In the thread: send the backlog. If the receiver is gone, the rest waits for the next connection."""
+        """Send the backlog, in the sender's thread. If the receiver is gone, the rest waits for the next connection."""
         waited = 0.0
         while True:
             with self._lock:
@@ -178,13 +178,13 @@ class UnixSender:
                     if self._closed:
                         self._disconnect()
                     return
-                full = self._socket
-            seconds = self._wait_for_room(full)
+                full_socket = self._socket
+            seconds = self._wait_for_room(full_socket)
             if self._closed:
                 waited += seconds
 
     def _wait_for_room(self, full: socket.socket) -> float:
-        """Return the seconds that have passed without a sign of room."""
+        """Wait for the full socket to become writable, and return the seconds that have passed without that sign."""
         if self._must_poll:
             time.sleep(FULL_SECONDS)
             return FULL_SECONDS

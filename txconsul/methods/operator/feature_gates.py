@@ -56,7 +56,7 @@ def log_lack_of_effect(name: str, enabled: bool) -> None:
 
 
 def gate_state(store: Store, name: str) -> FeatureGate:
-    """@raise InvalidRequest: there is no such gate."""
+    """Return the state of the feature gate C{name}. @raise InvalidRequest: there is no such gate."""
     definition = GATES.get(name)
     if definition is None:
         raise InvalidRequest(f"unknown feature gate {quote(name)}")
@@ -104,7 +104,7 @@ def get_gates(store: Store, request: FeatureGateQueryRequest, authorizer: Author
 async def set_gate(
     server: ServerContext, request: FeatureGateSetRequest, authorizer: Authorizer
 ) -> FeatureGateSetResponse:
-    """Set a gate. The command has no compare-and-set, so the leader writes one at a time."""
+    """Enable or disable a feature gate. The Raft command has no compare-and-set, so a lock orders the writes."""
     authorizer.require("write", "operator")
     async with server.feature_gate_lock:
         gate = gate_state(server.store, request.name)

@@ -75,12 +75,12 @@ def _use_stored_keys(
 ) -> Iterator[Deferred[list[KeyringResponse]]]:
     """Start the keyring operation in each datacenter of a secured cluster that the request covers."""
     is_local = request.local_only or request.forwarded
-    others = [] if is_local else keys.other_datacenters()
+    other_datacenters = [] if is_local else keys.other_datacenters()
     if request.operation == "list":
         yield succeed([keys.listed(wan) for wan in ((False,) if is_local else (True, False))])
-        yield from (_query_datacenter(server, name, request) for name in others)
+        yield from (_query_datacenter(server, name, request) for name in other_datacenters)
         return
-    for name in (server.status.datacenter, *others):
+    for name in (server.status.datacenter, *other_datacenters):
         change = ChangeKeysRequest(datacenter=name, operation=request.operation, key=request.key)
         call = call_method(server.ask, change_gossip_keys, change, Context(token=request.token, source="keyring"))
         yield call.addCallback(lambda changed: list(changed.responses))

@@ -89,7 +89,7 @@ class PromotionFacts:
 
 
 def assess_promotion(facts: PromotionFacts) -> PromotionCheck:
-    """The consequences of a promotion, the most severe first, and its steps."""
+    """Return the consequences of making this datacenter the primary, the most severe first, and the steps."""
     replicated_at = min([job.last_success for job in facts.replication], default=0)
     findings = [
         *_check_voters(facts),
@@ -119,7 +119,7 @@ def assess_promotion(facts: PromotionFacts) -> PromotionCheck:
 def assess_without_token(
     datacenter: str, primary: str, replicates_tokens: bool, has_remaining_tokens: bool, copies_keys: bool
 ) -> PromotionCheck:
-    """What needs no permission: C{/v1/acl/replication} and earlier changes of the primary show it too."""
+    """Assess a promotion only by public facts, which C{/v1/acl/replication} and earlier changes of primary show."""
     if replicates_tokens:
         text = f"The token cannot be checked. Run txconsul operator doctor, or use a token that {datacenter} has."
         findings = [_finding(BLOCKER, "unchecked-token", text)]
@@ -250,7 +250,7 @@ def _check_auth_methods(facts: PromotionFacts) -> Iterator[PromotionFinding]:
 
 
 def _check_replication(facts: PromotionFacts, replicated_at: int) -> PromotionFinding:
-    """A failure counts as a loss only while the primary responds, since it can be repaired then."""
+    """Judge the last replication. A failure counts as a loss only while the primary responds and allows a repair."""
     if not facts.replication:
         return _finding(NOTE, "replication", "The age of the last replication is unknown: no leader reports it.")
     if replicated_at:

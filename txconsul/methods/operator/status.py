@@ -58,8 +58,8 @@ def identity(server: ServerContext, request: DCSpecificRequest, authorizer: Auth
 @server("Status.RaftStats", DCSpecificRequest, checks_token=False)
 def raft_stats(server: ServerContext, request: DCSpecificRequest, authorizer: Authorizer) -> RaftStats:
     """
-    The last log index and term of this server, for autopilot. During its start, it has no contact and no log. It
-    reports no contact while a leader would wrongly promote a healthy server.
+    Return this server's last log index and term, for autopilot. A starting server reports no contact and no log. A
+    healthy server reports no contact while a leader would wrongly promote it.
     """
     stats = server.consensus.stats()
     if not stats:
@@ -98,8 +98,8 @@ def read_index(
     server: ServerContext, request: ReadIndexRequest, authorizer: Authorizer
 ) -> ReadIndex | Deferred[ReadIndex]:
     """
-    The index up to which a follower must apply the log before it reads. The leader returns it when it would serve the
-    read itself. This is never forwarded or held: after an error, the follower forwards its reads.
+    Return the index up to which a follower must apply the log before it reads, once the leader could serve the read
+    itself. This call is never forwarded or held: after an error, the follower forwards its reads.
     """
     consensus, term = server.consensus, server.consensus.term
 
@@ -108,8 +108,8 @@ def read_index(
             raise NotReadyForConsistentReads()
         return ReadIndex(index=consensus.applied_index, term=term)
 
-    waiting = consensus.verify() if request.consistent or not consensus.has_newest_state() else None
-    return applied_entry() if waiting is None else waiting.addCallback(applied_entry)
+    verification = consensus.verify() if request.consistent or not consensus.has_newest_state() else None
+    return applied_entry() if verification is None else verification.addCallback(applied_entry)
 
 
 @server("Agent.RPCMethods", DCSpecificRequest, Rule.AGENT)

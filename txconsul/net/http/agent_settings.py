@@ -72,7 +72,7 @@ class ClientSettings(NamedTuple):
 
     @property
     def credentials(self) -> dict[str, str]:
-        """The headers with token and password, for every request."""
+        """Return the headers with the token and the password, which every request gets."""
         headers = {"X-Consul-Token": self.token} if self.token else {}
         if self.auth:
             from base64 import b64encode
@@ -84,7 +84,7 @@ class ClientSettings(NamedTuple):
 
 def read_settings(parsed: Parsed, environment: Mapping[str, str], warn: Callable[[str], None]) -> ClientSettings:
     """
-    The settings of one command.
+    Return the settings for the connection to the agent, from a command's flags and the environment.
 
     @param parsed: any flags, with or without those of the connection.
     @param warn: called for each environment variable that cannot be parsed.
@@ -153,7 +153,7 @@ def _env_bool(variable: str, environment: Mapping[str, str], default: bool, warn
 
 
 def _split_address(address: str, scheme: str) -> tuple[str, str, str, bool]:
-    """Scheme, address, prefix for paths, and whether the address is a socket's path."""
+    """Split an address into scheme, host or socket path, prefix for paths, and whether it is a unix socket."""
     word, separator, rest = address.partition("://")
     if not separator:
         return scheme, address, "", False

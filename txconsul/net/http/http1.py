@@ -97,7 +97,7 @@ class HTTPClientProtocol(Protocol):
             self._finish(reason)
 
     def _finish(self, failure: Exception | Failure | None) -> None:
-        """Fire the Deferred: with the response if it is complete, whatever follows it, and else with the failure."""
+        """Fire the request's Deferred with the response if that is complete, and otherwise with C{failure}."""
         waiting, self._response, reader = self._response, None, self._reader
         reader.close()
         if not reader.keeps_connection:

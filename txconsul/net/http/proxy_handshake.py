@@ -125,7 +125,7 @@ _LINE = None
 
 
 def _parse_host(host: str) -> _Host:
-    """@raise ValueError: it is no address or host name, so it could change the meaning of a request."""
+    """Parse an IP address or host name. @raise ValueError: it is neither, so it could change a request's meaning."""
     if ":" in host and "%" not in host:  # a zone has no meaning on the proxy's machine
         return IPv6Address(host)
     name = host.encode("idna").decode()

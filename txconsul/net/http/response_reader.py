@@ -47,7 +47,7 @@ class ResponseReader:
 
         @raise TransportFailed: the response is malformed, or more bytes follow it.
         """
-        is_first, self.has_received, pieces = not self.has_received, True, len(self.body)
+        is_first, self.has_received, pieces_before = not self.has_received, True, len(self.body)
         try:
             self._parser.feed_data(data)
         except httptools.HttpParserUpgrade:  # the rest is another protocol
@@ -63,7 +63,7 @@ class ResponseReader:
         if self.is_complete:
             self.close()
         else:  # httptools keeps an unfinished header in memory
-            self._bytes_without_body = 0 if len(self.body) > pieces else self._bytes_without_body + len(data)
+            self._bytes_without_body = 0 if len(self.body) > pieces_before else self._bytes_without_body + len(data)
             if self._bytes_without_body > HEADER_BYTES_MAX:
                 raise TransportFailed(_TOO_LARGE)
 

@@ -26,7 +26,7 @@ _NAME_MISMATCH, _ADDRESS_MISMATCH = 62, 64
 
 def start_tls(plain: socket.socket, context: ssl.SSLContext, host: str) -> socket.socket:
     """
-    Make the handshake within the socket's time limit, and return a socket without one.
+    Make the TLS handshake within the socket's timeout, and return a TLS socket that has no timeout.
 
     @raise TransportFailed: the handshake failed.
     """
@@ -52,7 +52,7 @@ def tls_error_text(error: OSError, settings: ClientSettings) -> str:
 
 def tls_context(settings: ClientSettings) -> ssl.SSLContext:
     """
-    The context for connections with these settings.
+    Return the TLS context for connections with these settings.
 
     @raise BadSettings: a file cannot be read, or has no certificate or key.
     """
@@ -127,7 +127,7 @@ def _read_file(name: str, what: str) -> bytes:
 
 
 def _tls_failure(error: ssl.SSLError, host: str) -> str:
-    """The message for a TLS error, in Go's words if there is one."""
+    """Return the message for a TLS error, in Go's words if there is one."""
     if isinstance(error, ssl.SSLCertVerificationError):
         return "tls: failed to verify certificate: x509: " + _verification_failure(error, host)
     if error.reason in ("WRONG_VERSION_NUMBER", "HTTP_REQUEST", "PACKET_LENGTH_TOO_LONG", "RECORD_LAYER_FAILURE"):

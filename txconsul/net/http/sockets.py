@@ -50,8 +50,8 @@ class AgentDialer:
         @raise TransportFailed: the connection failed.
         """
         settings, proxy = self.settings, self._proxy
-        first = settings if proxy is None else ClientSettings(proxy.netloc.rpartition("@")[2])
-        sock = _dial_unix(first.address) if first.unix else _dial_tcp(first)
+        first_hop = settings if proxy is None else ClientSettings(proxy.netloc.rpartition("@")[2])
+        sock = _dial_unix(first_hop.address) if first_hop.unix else _dial_tcp(first_hop)
         if self._tls is None:
             return sock
         from txconsul.net.http.socket_tls import start_tls
@@ -152,7 +152,7 @@ def _host_and_port(settings: ClientSettings) -> tuple[str, int]:
 
 
 def endpoints(connection: socket.socket) -> str:
-    """Both addresses of a connection, as in Go's errors."""
+    """Format the local and remote addresses of a connection as Go's errors do."""
     try:
         local, remote = connection.getsockname(), connection.getpeername()
     except OSError:

@@ -53,7 +53,7 @@ class TLSFiles(Generic[T]):
         return self.value
 
     def _versions(self) -> list[tuple[object, ...]]:
-        """Return values that change with the files."""
+        """Return the name, inode, size and times of each TLS file, to detect changes."""
         versions: list[tuple[object, ...]] = []
         for name in filter(None, self._settings.tls_files):
             for file in files_below(name):

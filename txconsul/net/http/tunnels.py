@@ -95,11 +95,11 @@ class _Tunnel(ProtocolSwitch):
             self.transport.abortConnection()
             self.opened.errback(ProxyError(self._proxy, *error.args) if isinstance(error, TunnelRefused) else None)
             return
-        early, self._handshake.unread = self._handshake.unread, b""
+        early_data, self._handshake.unread = self._handshake.unread, b""
         if not self.opened.called:  # the protocol may have cancelled it
             self.opened.callback(protocol)
-        if early and not self.transport.disconnecting:
-            protocol.dataReceived(early)
+        if early_data and not self.transport.disconnecting:
+            protocol.dataReceived(early_data)
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
         self._handshake.close()

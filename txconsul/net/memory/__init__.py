@@ -173,7 +173,7 @@ class Wire:
                     self.cut(source, other)
 
     def mend(self, from_: Iterable[str] = (), to: Iterable[str] = ()) -> None:
-        """Heal the given directions; all of them, and remove all firewalls, if none are given."""
+        """Undo the cuts from the hosts C{from_} to the hosts C{to}. Without hosts, remove all cuts and firewalls."""
         from_, to = list(from_), list(to)
         if from_ or to:
             self.cuts = {(source, other) for source, other in self.cuts if source not in from_ or other not in to}
@@ -207,7 +207,7 @@ class Wire:
         return 0.0 if queue is None else queue.add(size, self.clock.seconds())
 
     def stream_delay(self, from_: str, to: str, size: int = 0) -> float:
-        """Seconds until a stream's packet arrives, including retransmissions."""
+        """Return the seconds until a stream's packet arrives, including retransmissions."""
         conditions = self.conditions_between(from_, to)
         seconds = self._delay(conditions)
         if conditions.loss:
@@ -218,7 +218,7 @@ class Wire:
         return seconds + self._queue_delay(from_, to, size) if self.queues else seconds
 
     def datagram_delays(self, from_: str, to: str, size: int = 0) -> list[float]:
-        """Seconds until a datagram arrives: empty if it is lost, two numbers if it arrives twice."""
+        """Return the seconds until a datagram arrives: empty if it is lost, two numbers if it arrives twice."""
         conditions = self.conditions_between(from_, to)
         delays = []
         if not conditions.loss or self._random.random() >= conditions.loss:
@@ -272,7 +272,7 @@ class MemoryNetwork:
         return any(self._ports.values())
 
     def port_at(self, kind: str, address: str, number: int | str) -> Port | None:
-        """The port that listens on an address of this host."""
+        """Return the port that listens on an address of this host, or None."""
         for port in self._ports.get((kind, number), ()):
             if port.interface in (address, "") or (port.interface == "0.0.0.0" and ":" not in address):
                 return port
@@ -294,23 +294,23 @@ class MemoryNetwork:
                 raise CannotListenError("unix", interface, OSError("address already in use"))
             self._ports["UNIX", interface] = [port]
             return
-        anywhere = interface in ("", "0.0.0.0", "::")
-        if not anywhere and not is_loopback(interface) and interface not in self._addresses:
+        is_wildcard = interface in ("", "0.0.0.0", "::")
+        if not is_wildcard and not is_loopback(interface) and interface not in self._addresses:
             raise CannotListenError(interface, port.number, OSError("cannot assign requested address"))
         if not port.number:
             port.number = self.free_port(port.kind)
-        others = self._ports.setdefault((port.kind, port.number), [])
-        if any(anywhere or other.interface in ("", "0.0.0.0", "::", interface) for other in others):
+        bound_ports = self._ports.setdefault((port.kind, port.number), [])
+        if any(is_wildcard or other.interface in ("", "0.0.0.0", "::", interface) for other in bound_ports):
             raise CannotListenError(interface, port.number, OSError("address already in use"))
-        others.append(port)
+        bound_ports.append(port)
 
     def unbind(self, port: Port) -> None:
         """Stop listening."""
         key = (port.kind, port.interface if port.kind == "UNIX" else port.number)
-        others = self._ports.get(key, [])
-        if port in others:
-            others.remove(port)
-        if not others:
+        bound_ports = self._ports.get(key, [])
+        if port in bound_ports:
+            bound_ports.remove(port)
+        if not bound_ports:
             self._ports.pop(key, None)
 
     def free_port(self, kind: str) -> int:

@@ -168,7 +168,7 @@ class DatagramPort(Port):
             self._receiver.connectionRefused()
 
     def take(self, data: bytes, sender: tuple[str, int]) -> None:
-        """A datagram has arrived."""
+        """Pass an arrived datagram to the protocol, unless the port is closed or connected to another sender."""
         if not self.open or (self._to is not None and self._to != sender):
             return
         try:
@@ -222,7 +222,7 @@ class MemoryConnectionAttempt:
         self._retry_call = wire.clock.callLater(SYN_RETRY.pause(self._attempts), self._send_syn)
 
     def _arrive(self, name: str) -> None:
-        """The attempt reaches the other host, unless the connection is cut."""
+        """Let the host C{name} accept or refuse the connection, unless the link is cut or the port is blocked."""
         network, wire = self._network, self._network.wire
         remote = wire.hosts.get(name)
         if self.done.called or remote is None or not wire.can_reach(network.name, name):
@@ -241,17 +241,17 @@ class MemoryConnectionAttempt:
 
     def _create_streams(self, remote: MemoryNetwork) -> tuple[MemoryStream, MemoryStream]:
         network = self._network
-        own: IAddress
-        other: IAddress
+        local_address: IAddress
+        remote_address: IAddress
         if isinstance(self._port, int):
-            own = _address("TCP", network.own_address(self._host, self._bound), network.free_port("TCP"))
-            other = _address("TCP", self._host, self._port)
+            local_address = _address("TCP", network.own_address(self._host, self._bound), network.free_port("TCP"))
+            remote_address = _address("TCP", self._host, self._port)
         else:
-            own, other = UNIXAddress(None), UNIXAddress(self._port)
-        local = MemoryStream(network.wire, network, own, other)
-        far = MemoryStream(network.wire, remote, other, own)
-        local.other, far.other = far, local
-        return local, far
+            local_address, remote_address = UNIXAddress(None), UNIXAddress(self._port)
+        local = MemoryStream(network.wire, network, local_address, remote_address)
+        remote_stream = MemoryStream(network.wire, remote, remote_address, local_address)
+        local.other, remote_stream.other = remote_stream, local
+        return local, remote_stream
 
     def _respond(self, name: str, function: Callable[..., object], *arguments: object) -> None:
         """Call C{function} when the response of the host C{name} has crossed the wire, unless it is cut."""

@@ -263,7 +263,7 @@ class MemoryStream:
     # ---- receiving ----
 
     def _receive(self, segment: bytes | _End) -> None:
-        """Data has arrived at this side; it waits until the process reads it."""
+        """Queue a segment that has arrived at this side, and read it now or when the process runs again."""
         if segment is _RST:
             self._inbox.clear()
             if self._protocol is not None:
@@ -328,7 +328,7 @@ class MemoryStream:
             self._wire.clock.callLater(seconds, self._on_acknowledgement)
 
     def _on_acknowledgement(self) -> None:
-        """The acknowledgement arrives at the other side."""
+        """Let the other side send more after this side's acknowledgement. While the link is cut, try again later."""
         other = self.other
         if other._lost:
             return
@@ -408,7 +408,7 @@ class MemoryStream:
         self.network.streams.pop(self, None)
 
     def die(self, silent: bool) -> None:
-        """The process was killed: the protocol is not called. The other side gets a reset unless C{silent}."""
+        """End the stream of a killed process without calling the protocol. The peer gets a reset unless C{silent}."""
         if self._lost:
             return
         self._release()
@@ -444,7 +444,7 @@ class MemoryStream:
             self._flush()
 
     def _pull(self) -> None:
-        """A pull producer is asked once a turn, for as long as the window takes what it gives."""
+        """Ask a pull producer for data once in each turn, for as long as the send window has room."""
         if self._producer is None or self._producer_streaming or self._lost or self._closing is not None:
             return
         if self._unsent or self._unread >= WINDOW_BYTES:

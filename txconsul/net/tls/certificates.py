@@ -66,7 +66,7 @@ class Identity(NamedTuple):
             context.set_mode(_NO_AUTO_CHAIN)
 
     def _is_issued_by_root(self, certificate: x509.Certificate) -> bool:
-        """Whether the issuer is trusted, and only as a root. A peer may need a cross-signed certificate of it."""
+        """Return whether the issuer is trusted only as a root. If it is cross-signed, a peer may need that version."""
         try:
             trusted = map(crypto.X509.to_cryptography, self.trusted)
             issuers = [authority for authority in trusted if authority.subject == certificate.issuer]
@@ -87,7 +87,7 @@ ANONYMOUS = Identity()
 
 def certificates(pem: bytes) -> tuple[crypto.X509, ...]:
     """
-    The certificates in a string, in their order.
+    Parse the certificates in PEM data, in their order.
 
     @raise TLSUnusable: there is none, or one is damaged.
     """
@@ -110,7 +110,7 @@ def _private_key(pem: bytes) -> PrivateKeyTypes:
 
 def pair(chain: bytes, key: bytes) -> Identity:
     """
-    An identity from a certificate and its unencrypted key, both PEM.
+    Create an identity from a certificate and its unencrypted key, both PEM.
 
     @param chain: the certificate, then the intermediate ones.
     @raise TLSUnusable: one of them is invalid, or they do not belong together.

@@ -100,7 +100,8 @@ class ClientTLS:
 
     def creator(self, name: str | None) -> _Creator:
         """
-        Creates connections for L{TLSTransport<txconsul.net.tls.transport.TLSTransport>}, or for Twisted's.
+        Return a creator of connections for L{TLSTransport<txconsul.net.tls.transport.TLSTransport>}, or for Twisted's
+        TLS.
 
         @param name: the host name or address that the certificate must have; None for any.
         """
@@ -178,7 +179,7 @@ class _Creator:
 
 
 def _info_callback(connection: SSL.Connection, where: int, ret: int) -> None:
-    """Verifies the name when the handshake is done. OpenSSL calls this, so it must not raise."""
+    """Verify the server's name when the handshake is done. OpenSSL calls this, so it must not raise."""
     is_done = where & SSL.SSL_CB_HANDSHAKE_DONE
     if not is_done and where != SSL.SSL_CB_CONNECT_EXIT:
         return

@@ -95,7 +95,7 @@ UNLIMITED = TLSLimits()
 
 def key_exchange_limits(cipher_suites: Sequence[str], curves: Sequence[str]) -> TLSLimits:
     """
-    The limits for cipher suites with Consul's names, and for curves.
+    Return the limits for cipher suites with Consul's names, and for curves.
 
     @raise TLSUnusable: a cipher suite is unknown.
     """
@@ -220,9 +220,9 @@ def trust_root(authorities: CurrentAuthorities) -> Any:
 
 def version_arguments(min_version: str) -> dict[str, Any]:
     """
-    The minimum version, as arguments of L{CertificateOptions}; see L{server_options}.
+    Return the minimum version as arguments of L{CertificateOptions}; see L{server_options}.
 
-    @raise TLSUnusable: it is unknown.
+    @raise TLSUnusable: the version is unknown.
     """
     version = TLS_VERSIONS.get(min_version or "TLS_AUTO")
     if version is None:

@@ -97,7 +97,7 @@ class DirectRecords:
         return output + view[:count] if count > 0 else output
 
     def shrink(self) -> None:
-        """Replace the buffers by new ones, if both are empty."""
+        """Replace OpenSSL's input and output buffers by new ones to free memory, if both are empty."""
         if self.has_input or self.has_output:
             return
         incoming, outgoing = lib.BIO_new(lib.BIO_s_mem()), lib.BIO_new(lib.BIO_s_mem())

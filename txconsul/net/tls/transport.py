@@ -275,7 +275,7 @@ class TLSTransport:
         self.write(b"".join(data))
 
     def _encrypt_unsent(self) -> None:
-        """Pass on what was written, and after it the close_notify that is due."""
+        """Encrypt and send the written data, and then send close_notify if the connection is closing."""
         if not self._is_established or self._is_over:
             return
         if self._unsent:

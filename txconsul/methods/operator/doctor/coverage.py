@@ -37,8 +37,8 @@ def checked(examination: Examination, summary: Summary) -> Iterator[str]:
     if summary.certificates:
         yield _count(len(summary.certificates), "certificate")
     # Only what exists is named, so a datacenter without backups does not appear to have good backups.
-    present = {job.name for job in summary.jobs if job.state not in (WAITING, RETRYING)}
-    yield from [words for name, words in _NAMED_JOBS.items() if name in present]
+    decided_jobs = {job.name for job in summary.jobs if job.state not in (WAITING, RETRYING)}
+    yield from [words for name, words in _NAMED_JOBS.items() if name in decided_jobs]
     if summary.jobs:
         yield _count(len(summary.jobs), "background job")
 
@@ -76,11 +76,11 @@ def retrying(summary: Summary) -> Iterator[str]:
 
     The line names the job, the agents at which it is being retried, and one of their errors.
     """
-    same: dict[str, list[JobSummary]] = {}
+    jobs_by_title: dict[str, list[JobSummary]] = {}
     for job in summary.jobs:
         if job.state == RETRYING:
-            same.setdefault(job.title, []).append(job)
-    for title, jobs in same.items():
+            jobs_by_title.setdefault(job.title, []).append(job)
+    for title, jobs in jobs_by_title.items():
         subjects = join_names(sorted({job.subject for job in jobs if job.subject}))
         nodes = join_names(sorted({job.node for job in jobs}))
         yield f"{title}{f' ({subjects})' if subjects else ''} at {nodes}: {plain_error(jobs[0].last_error)}"

@@ -43,8 +43,8 @@ def replication_of_jobs(statuses: Sequence[JobStatus], primary: str) -> Replicat
     jobs = [job for job in statuses if job.name == "replication"]
     paused = [job for job in statuses if (job.name, job.subject) == ("replication_source", primary) and job.is_failing]
     failing = paused or [job for job in jobs if job.is_failing]
-    success = min([job.last_success for job in jobs], default=0)
-    state = ReplicationState(state=COPIES, last_success=pack_time(success * SECOND) if success else None)
+    last_success = min([job.last_success for job in jobs], default=0)
+    state = ReplicationState(state=COPIES, last_success=pack_time(last_success * SECOND) if last_success else None)
     if failing:
         # Only the errors of ACL replication are quoted, since these are public in Consul too.
         errors = [plain_error(job.last_error) for job in failing if job.subject.startswith("ACL ")]
@@ -161,11 +161,11 @@ def check_isolation(examination: Examination) -> Iterator[Finding]:
 
 
 def check_wan_pool(examination: Examination) -> Iterator[Finding]:
-    """Yield a finding for each running server that is not in the WAN pool in which others see another datacenter."""
-    inside = {one.node: one for one in examination.reports if any(link.alive_servers for link in one.datacenters)}
-    names = sorted({link.name for one in inside.values() for link in one.datacenters if link.alive_servers})
-    for node in sorted({report.node for report in examination.reports} - {*inside}):
-        if witnesses := [one.node for one in inside.values() if node in one.outside_wan]:
+    """Yield a finding for each running server that is missing from a WAN pool that has other datacenters."""
+    in_wan_pool = {one.node: one for one in examination.reports if any(link.alive_servers for link in one.datacenters)}
+    names = sorted({link.name for one in in_wan_pool.values() for link in one.datacenters if link.alive_servers})
+    for node in sorted({report.node for report in examination.reports} - {*in_wan_pool}):
+        if witnesses := [one.node for one in in_wan_pool.values() if node in one.outside_wan]:
             title = f"Server {node} is not in the WAN pool"
             yield Finding(
                 problem="outside-wan-pool",
@@ -220,8 +220,8 @@ def unchecked_secondaries(examination: Examination, datacenter: str) -> Iterator
     Yield phrases for the doctor's list of what it could not check, naming the secondary datacenters whose state of
     replication is not known, and the reason.
     """
-    reasons: dict[str, list[str]] = {}
+    names_by_reason: dict[str, list[str]] = {}
     for link in _secondaries(examination, datacenter):
         if link.replication.state == COPYING_UNKNOWN:
-            reasons.setdefault(link.replication.error, []).append(link.name)
-    yield from [f"replication to {join_names(names)}: {reason}" for reason, names in reasons.items()]
+            names_by_reason.setdefault(link.replication.error, []).append(link.name)
+    yield from [f"replication to {join_names(names)}: {reason}" for reason, names in names_by_reason.items()]

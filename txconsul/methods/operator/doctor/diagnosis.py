@@ -73,7 +73,7 @@ def diagnose(examination: Examination, datacenter: str) -> Diagnosis:
     summary of the datacenter's state.
     """
     examination = without_slow_probes(without_cpu_waits(examination))
-    own, servers = examination.reports[0], summarize_servers(examination)
+    local_report, servers = examination.reports[0], summarize_servers(examination)
     summary = Summary(
         leader=next((server.name for server in servers if server.role == LEADER), ""),
         failure_tolerance=0 if commits_nothing(examination) else failure_tolerance(servers),
@@ -116,8 +116,8 @@ def diagnose(examination: Examination, datacenter: str) -> Diagnosis:
         findings=adapt_advice(group_by_cause(findings), examination.reports),
         examination=examination,
         datacenter=datacenter,
-        agent=own.node,
-        time=pack_time(own.time),
+        agent=local_report.node,
+        time=pack_time(local_report.time),
         checked=(*checked(examination, summary), *checked_secondaries(examination, datacenter)),
         not_checked=(*unseen, *not_checked(examination, summary), *unchecked_secondaries(examination, datacenter)),
         summary=summary,

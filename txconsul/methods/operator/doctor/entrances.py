@@ -111,15 +111,15 @@ def check_entrances(examination: Examination) -> Iterator[Finding]:
     There is one finding for each pair of interface and cause, however many agents are affected. A config entry whose
     rate limit refuses requests gets a finding of its own.
     """
-    reported: dict[str, list[_Reported]] = {}
+    failures_by_kind: dict[str, list[_Reported]] = {}
     for report in examination.reports:
         for failure in report.entrances:
-            reported.setdefault(failure.kind, []).append((report.node, failure))
+            failures_by_kind.setdefault(failure.kind, []).append((report.node, failure))
     groups = {group.name: group for group in merge_groups(examination) if group.code == FAILING_REQUESTS}
-    kinds = sorted({*reported, *groups} & FAILURE_KINDS)  # a newer release may have more
+    kinds = sorted({*failures_by_kind, *groups} & FAILURE_KINDS)  # a newer release may have more
     yield from _refusing_entries(examination, any(kind.endswith(LIMIT) for kind in kinds))
     for kind in kinds:
-        yield _failing_requests(kind, reported.get(kind, ()), groups.get(kind, ProblemGroup()), examination)
+        yield _failing_requests(kind, failures_by_kind.get(kind, ()), groups.get(kind, ProblemGroup()), examination)
 
 
 def _failing_requests(
@@ -128,7 +128,7 @@ def _failing_requests(
     """
     Return the finding for one kind of failing requests.
 
-    @param clients: those that have sent the servers a report, which has no error.
+    @param clients: the client agents that have reported such failures to the servers, without an error text.
     """
     entrance, _, cause = kind.partition(".")
     nodes = sorted({*clients.nodes, *[node for node, _ in reported]})
@@ -150,7 +150,7 @@ def _failing_requests(
         evidence = f"{share} of a kind fail there. The doctor of such an agent has the last error."
     now = examination.reports[0].time // SECOND
     starts = [now - failure.age for _, failure in reported if failure.age] + ([clients.since] if clients.since else [])
-    is_most = max([clients.figure, *[failure.percentage for _, failure in reported]]) > 50
+    most_fail = max([clients.figure, *[failure.percentage for _, failure in reported]]) > 50
     has_server = any(server.node in nodes for server in examination.servers)
     breaks, needs = _conditions(entrance, cause, nodes, examination)
     return Finding(
@@ -159,7 +159,7 @@ def _failing_requests(
         cause=f"{what} fail at {names}{why}. {evidence}",
         action=advice.format(command=command),
         commands=(command,) if cause == OWN_TOKEN else (),
-        severity=CRITICAL if is_most and cause not in (SETTING, OVERLOAD, EXTENSION) else WARNING,
+        severity=CRITICAL if most_fail and cause not in (SETTING, OVERLOAD, EXTENSION) else WARNING,
         area=MESH if entrance == PROXIES else SERVERS if has_server else NODES,
         subject=only,
         nodes=tuple(nodes),
@@ -183,7 +183,7 @@ def _evidence(node: str, failure: EntranceFailure) -> str:
 def _conditions(
     entrance: str, cause: str, nodes: Sequence[str], examination: Examination
 ) -> tuple[tuple[str, ...], tuple[str, ...]]:
-    """Return what such failures break, and what they need. A request may pass several entrances."""
+    """Return the conditions that such failures break, and that they need. A request may pass several entrances."""
     if cause == LIMIT:
         return (_WITHIN_LIMITS,) if entrance in (RPC, SIGNING) else (), (_WITHIN_LIMITS, conditions.SIGNING)
     if cause == NO_FILES:
@@ -206,13 +206,13 @@ def _conditions(
 
 
 def _refusing_entries(examination: Examination, has_outage: bool) -> Iterator[Finding]:
-    """Name the config entries that refuse all requests of a kind, or that explain why most are refused."""
-    servers: dict[RefusingLimit, list[str]] = {}
+    """Yield a finding for each config entry that refuses all requests of a kind, or explains why most fail."""
+    servers_by_limit: dict[RefusingLimit, list[str]] = {}
     for report in examination.reports:
         for limit in report.refusing_limits:
             if limit.zero_rates or has_outage:
-                servers.setdefault(limit, []).append(report.node)
-    for limit, names in servers.items():
+                servers_by_limit.setdefault(limit, []).append(report.node)
+    for limit, names in servers_by_limit.items():
         entry = f"{limit.kind}/{limit.name}"
         delete = f"txconsul config delete -kind {limit.kind} -name {shlex.quote(limit.name)}"
         if limit.zero_rates:

@@ -16,10 +16,10 @@ def check_external_checks(examination: Examination) -> Iterator[Finding]:
     found = next((report.not_run for report in examination.reports if report.not_run), None)
     if found is None:
         return
-    names: dict[str, list[str]] = {}
+    checks_by_reason: dict[str, list[str]] = {}
     for check in found.checks:
-        names.setdefault(check.reason, []).append(f"{check.check_id} on {check.node}")
-    causes = [f"{join_names(some[:NAMES_MAX], len(some))}: {reason}." for reason, some in names.items()]
+        checks_by_reason.setdefault(check.reason, []).append(f"{check.check_id} on {check.node}")
+    causes = [f"{join_names(some[:NAMES_MAX], len(some))}: {reason}." for reason, some in checks_by_reason.items()]
     what = "a check of an external node" if found.total == 1 else f"{found.total} checks of external nodes"
     yield Finding(
         problem="checks-not-run",

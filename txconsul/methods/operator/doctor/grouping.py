@@ -21,33 +21,33 @@ def group_by_cause(findings: Iterable[Finding]) -> tuple[Finding, ...]:
     Critical findings come first. Within one severity, findings that name a node, a network link or a datacenter come
     first.
     """
-    found = list(findings)
-    needing: dict[str, list[int]] = {}
-    for index, finding in enumerate(found):
+    all_findings = list(findings)
+    indexes_by_need: dict[str, list[int]] = {}
+    for index, finding in enumerate(all_findings):
         for condition in finding.needs:
-            needing.setdefault(condition, []).append(index)
-    explained = [_explained_by(index, found, needing) for index in range(len(found))]
+            indexes_by_need.setdefault(condition, []).append(index)
+    explained = [_explained_by(index, all_findings, indexes_by_need) for index in range(len(all_findings))]
     groups: dict[int, Finding] = {}
     placed: set[int] = set()
     # If two findings cause each other, as for both ends of a link, the first counts as the cause. A finding with
     # several causes is listed once, under the cause that has the most consequences.
     # A cause explains all that its consequences do, so it comes before them.
-    for index in sorted(range(len(found)), key=lambda index: -len(explained[index])):
+    for index in sorted(range(len(all_findings)), key=lambda index: -len(explained[index])):
         if index not in placed:
-            groups[index] = _group([found[other] for other in explained[index] if other not in placed])
+            groups[index] = _group([all_findings[other] for other in explained[index] if other not in placed])
             placed.update(explained[index])
     return tuple(sorted([groups[index] for index in sorted(groups)], key=_urgency))
 
 
 def _explained_by(cause: int, findings: Sequence[Finding], needing: dict[str, list[int]]) -> list[int]:
-    """The indexes of a finding, of its direct consequences, then of theirs."""
+    """Return the index C{cause}, then the indexes of that finding's direct and indirect consequences."""
     indexes, seen, broken = [cause], {cause}, set[str]()
     for index in indexes:
         conditions = set(findings[index].breaks) - broken
         broken |= conditions
-        more = sorted({other for condition in conditions for other in needing.get(condition, ())} - seen)
-        indexes += more
-        seen.update(more)
+        consequences = sorted({other for condition in conditions for other in needing.get(condition, ())} - seen)
+        indexes += consequences
+        seen.update(consequences)
     return indexes
 
 

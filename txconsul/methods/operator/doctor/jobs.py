@@ -37,12 +37,12 @@ def check_jobs(examination: Examination, jobs: Sequence[JobSummary]) -> Iterator
     for job in jobs:
         if job.is_failing:
             failing.setdefault((job.name, "" if job.name == _OF_ONE_SOURCE else job.subject), []).append(job)
-    for same in failing.values():
-        yield _failing_job(same, examination)
+    for same_job_at_agents in failing.values():
+        yield _failing_job(same_job_at_agents, examination)
 
 
 def _needs(job: JobSummary, examination: Examination) -> Iterator[str]:
-    """What a job needs at its agent."""
+    """Yield the labels of the conditions that must hold for a background job to succeed at its agent."""
     if job.name in _ON_DISK:
         yield conditions.disk(job.node)
     if job.area == AGENT or job.name == "raft_snapshot":
@@ -91,6 +91,6 @@ def _failing_job(same: Sequence[JobSummary], examination: Examination) -> Findin
         job=job.name,
         since=pack_time(job.failing_since * SECOND) if job.failing_since else None,
         nodes=tuple(nodes) if job.area in (AGENT, CATALOG) else (),
-        breaks=tuple([condition for one in same for condition in _breaks(one)]),
-        needs=tuple({condition: None for one in same for condition in _needs(one, examination)}),
+        breaks=tuple([condition for summary in same for condition in _breaks(summary)]),
+        needs=tuple({condition: None for summary in same for condition in _needs(summary, examination)}),
     )

@@ -60,11 +60,11 @@ def explained_silence(examination: Examination) -> set[str]:
     A connection counts as faulty if its TLS fails, if its measurement shows a problem, or if other agents reach the
     server while the agent that runs the doctor does not.
     """
-    own, *others = examination.reports
-    explained = {fault.target for fault in _tls_faults(examination) if fault.source is own}
+    local_report, *others = examination.reports
+    explained = {fault.target for fault in _tls_faults(examination) if fault.source is local_report}
     witnesses = [report for report in others if not report.partial]
     for server in examination.silent:
-        unanswered = server.alive and own.unanswered.get(server.node, 0) >= PINGS_MIN
+        unanswered = server.alive and local_report.unanswered.get(server.node, 0) >= PINGS_MIN
         if unanswered and any(_reaches(witness, server.node) for witness in witnesses):
             explained.add(server.node)
     return explained | behind_bad_links(examination)
@@ -135,8 +135,8 @@ def check_links(examination: Examination, findings: Iterable[Finding], tolerance
         not reported.
     @param tolerance: how many more voting servers may fail before the quorum is lost.
     """
-    broken = {condition for finding in findings for condition in finding.breaks}
-    pinged = {
+    broken_conditions = {condition for finding in findings for condition in finding.breaks}
+    pinged_links = {
         conditions.link(report.node, link.node)
         for report in examination.reports
         for link in report.links
@@ -145,12 +145,12 @@ def check_links(examination: Examination, findings: Iterable[Finding], tolerance
     faults = [
         fault
         for report in examination.reports
-        for fault in _network_faults(report, pinged)
-        if broken.isdisjoint(conditions.connected(fault.ends))
+        for fault in _network_faults(report, pinged_links)
+        if broken_conditions.isdisjoint(conditions.connected(fault.ends))
     ]
     servers = {server.address for server in examination.servers}
-    for node, own in _by_machine(faults):
-        yield _link_finding(node, own, [fault for fault in own if fault.address in servers], tolerance)
+    for node, node_faults in _by_machine(faults):
+        yield _link_finding(node, node_faults, [fault for fault in node_faults if fault.address in servers], tolerance)
 
 
 def _network_faults(report: AgentReport, pinged: set[str]) -> Iterator[_Fault]:
@@ -178,7 +178,7 @@ def _link_finding(node: str, faults: Sequence[_Fault], calls: Sequence[_Fault], 
     """
     Return the finding for the faulty links of one agent.
 
-    @param calls: those of the faults that stop RPC and Raft.
+    @param calls: the items of C{faults} that stop RPC and Raft.
     """
     others, ports = _other_ends(node, faults), [fault for fault in faults if fault.address]
     ends = sorted([node, *others]) if len(others) == 1 else [node]
@@ -203,7 +203,7 @@ def _link_finding(node: str, faults: Sequence[_Fault], calls: Sequence[_Fault], 
         cause = f"{title}: {faults[0].text}, but the other side is alive."
         action = f"Allow {'UDP' if is_udp else 'this transport'} in both directions at {_GOSSIP_PORT}."
         action += " If it is allowed, check advertise_addr of both agents, the route between them, and their logs."
-    times = [time for fault in faults if (time := fault.source.unanswered_since.get(fault.target))]
+    start_times = [time for fault in faults if (time := fault.source.unanswered_since.get(fault.target))]
     return Finding(
         problem=problem,
         title=title,
@@ -212,7 +212,7 @@ def _link_finding(node: str, faults: Sequence[_Fault], calls: Sequence[_Fault], 
         severity=CRITICAL if not tolerance and any(fault.source.address for fault in calls) else WARNING,
         area=SERVERS if ports else NODES,
         subject=node,
-        since=min(times, key=unpack_time, default=None),
+        since=min(start_times, key=unpack_time, default=None),
         nodes=tuple(ends),
         links=_links(faults),
         breaks=tuple([conditions.link(*fault.ends) for fault in calls]),
@@ -220,7 +220,7 @@ def _link_finding(node: str, faults: Sequence[_Fault], calls: Sequence[_Fault], 
 
 
 def _by_machine(faults: Sequence[_Fault]) -> Iterator[tuple[str, list[_Fault]]]:
-    """Share the faults out among few agents: first the one with most faulty links. Of a single link, its target."""
+    """Group the faults by agent, first the agent with the most faulty links. A lone link goes to its target."""
     while faults:
         pairs = {frozenset(fault.ends) for fault in faults}
         counts = Counter(node for pair in pairs for node in pair)

@@ -66,20 +66,20 @@ def witnesses_of_clients(examination: Examination) -> list[AgentReport]:
 
 
 def _check_clients(examination: Examination) -> Iterator[Finding]:
-    """One finding for each failed client agent, or one for all if they are many or may not be named."""
+    """Yield a finding for each failed client agent, or one for all if they are many or may not be named."""
     reports = witnesses_of_clients(examination)
     seen = [client for report in reports for client in report.failed_clients]
-    earliest = {client.node: client for client in sorted(seen, key=lambda client: -unpack_time(client.failed_at))}
-    count = max([len(earliest), *[report.failed_client_count for report in reports]])
-    # The asked agent runs. It has come back a moment ago, unless the leader still takes it for failed.
+    first_failures = {client.node: client for client in sorted(seen, key=lambda client: -unpack_time(client.failed_at))}
+    count = max([len(first_failures), *[report.failed_client_count for report in reports]])
+    # The agent that runs the doctor has just recovered, unless the leader still lists it as failed.
     own = examination.reports[0].node
-    if own in earliest and all(client.node != own for client in best_report(examination).failed_clients):
-        del earliest[own]
+    if own in first_failures and all(client.node != own for client in best_report(examination).failed_clients):
+        del first_failures[own]
         count -= 1
-    names = sorted(earliest)
+    names = sorted(first_failures)
     observers = (conditions.reachable(reports[0].node),) if len(reports) == 1 else ()
     if count == len(names) <= NAMES_MAX:
-        yield from [_failed_client(earliest[name], observers) for name in names]
+        yield from [_failed_client(first_failures[name], observers) for name in names]
         return
     title = "1 client agent has failed" if count == 1 else f"{count} client agents have failed"
     command = "txconsul members -status=failed"
@@ -91,7 +91,7 @@ def _check_clients(examination: Examination) -> Iterator[Finding]:
         commands=(command, force_leave("NAME")),
         severity=WARNING,
         area=NODES,
-        since=min([client.failed_at for client in earliest.values()], key=unpack_time, default=None),
+        since=min([client.failed_at for client in first_failures.values()], key=unpack_time, default=None),
         nodes=tuple(names),
         breaks=tuple(map(conditions.reachable, names)),
         needs=observers,
@@ -142,7 +142,7 @@ def _check_admission(report: AgentReport) -> Iterator[Finding]:
 
 
 def _check_wan_encryption(examination: Examination) -> Iterator[Finding]:
-    """One finding for all servers, since they usually share their configuration."""
+    """Yield one finding for all servers whose WAN link has no TLS, since they usually share their configuration."""
     reports = [report for report in examination.reports if report.unencrypted_wan]
     traffic = [name for name in WAN_REMEDIES if any(name in report.unencrypted_wan for report in reports)]
     if traffic:

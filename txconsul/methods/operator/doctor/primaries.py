@@ -85,7 +85,7 @@ def _disagreement(choices: Sequence[PrimaryChoice], primaries: Sequence[str]) ->
 
 
 def _describe(choices: Sequence[PrimaryChoice]) -> str:
-    """Which primary each datacenter has. Its servers are named only if they disagree."""
+    """Describe which primary each datacenter has. A datacenter's servers are named only if they disagree."""
     datacenters = [choice.datacenter for choice in choices]
     followers: dict[str, list[str]] = {}
     for choice in choices:

@@ -102,7 +102,7 @@ def summarize_probes(examination: Examination) -> list[ProbeSummary]:
         for result in report.probes:
             if result.name in PROBE_TITLES and result.state in _WORST_FIRST:  # a newer release may have more
                 results.setdefault((result.name, result.subject), []).append((report.node, result))
-    summaries = {key: _worst(same) for key, same in results.items()}
+    summaries = {key: _worst(agent_results) for key, agent_results in results.items()}
     for summary in _missing_probes(examination):
         summaries.setdefault((summary.name, ""), summary)
     order = list(PROBE_TITLES)
@@ -184,7 +184,7 @@ def _failed_probe(probe: ProbeSummary) -> Finding:
 
 
 def _with_conditions(finding: Finding, probe: ProbeSummary, examination: Examination, summary: Summary) -> Finding:
-    """Add where the fault is, as far as a probe shows that, and which other findings would explain it."""
+    """Return a failed probe's finding with the place of the fault, and the conditions that it breaks and needs."""
     servers = [server.name for server in summary.servers]
     voters = [server.name for server in voters_of(summary.servers)]
     if probe.name == STORE:

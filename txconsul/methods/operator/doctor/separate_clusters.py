@@ -32,9 +32,9 @@ def check_separate_clusters(examination: Examination) -> Finding | None:
     groups: list[list[AgentReport]] = []
     for report in sorted(examination.reports, key=lambda report: report.node):
         if report.address and report.leader and report.voters:
-            related = [group for group in groups if any(_share_a_server(report, other) for other in group)]
-            groups = [group for group in groups if group not in related]
-            groups.append([*[other for group in related for other in group], report])
+            overlapping = [group for group in groups if any(_share_a_server(report, other) for other in group)]
+            groups = [group for group in groups if group not in overlapping]
+            groups.append([*[other for group in overlapping for other in group], report])
     if len(groups) < 2:
         return None
     names = sorted([join_names([report.node for report in group]) for group in groups])
@@ -58,7 +58,7 @@ def check_separate_clusters(examination: Examination) -> Finding | None:
 
 
 def check_datacenter_names(examination: Examination, datacenter: str) -> Iterator[Finding]:
-    """Yield a finding for each datacenter's name that several clusters in the WAN pool have."""
+    """Yield a finding for each datacenter name that is used by several clusters in the WAN pool."""
     clusters = max((report.same_named for report in examination.reports), key=len)
     for name in sorted({cluster.datacenter for cluster in clusters}):
         if name == datacenter and check_separate_clusters(examination) is not None:

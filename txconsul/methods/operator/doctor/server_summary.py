@@ -72,8 +72,8 @@ def summarize_servers(examination: Examination) -> list[ServerSummary]:
     best = best_report(examination)
     reports = {report.address: report for report in examination.reports if report.address}
     alive = {silent.node for silent in examination.silent if silent.alive}
-    records = [server for report in examination.reports for server in report.lost_servers]
-    lost = {server.node: server for server in sorted(records, key=_earliest_last)}
+    lost_records = [server for report in examination.reports for server in report.lost_servers]
+    lost = {server.node: server for server in sorted(lost_records, key=_earliest_last)}
     zones = {member.id: member.zone for member in best.group}
     summaries = []
     for server in _present_servers(examination, best, lost):
@@ -95,12 +95,12 @@ def summarize_servers(examination: Examination) -> list[ServerSummary]:
                 failed_at=lost[server.node].failed_at if status == FAILED and server.node in lost else None,
             )
         )
-    absent = {server.node for server in records if not server.dismissed}
-    absent -= {server.node for server in records if server.dismissed} | {server.name for server in summaries}
-    ids = {server.id for server in summaries}
+    absent = {server.node for server in lost_records if not server.dismissed}
+    absent -= {server.node for server in lost_records if server.dismissed} | {server.name for server in summaries}
+    listed_ids = {server.id for server in summaries}
     for name in sorted(absent):
-        removals = [server.removed_at for server in records if server.node == name and server.removed_at]
-        if removals and lost[name].id not in ids:
+        removals = [server.removed_at for server in lost_records if server.node == name and server.removed_at]
+        if removals and lost[name].id not in listed_ids:
             summaries.append(_removed(lost[name], min(removals, key=unpack_time)))
     return summaries
 
@@ -114,15 +114,15 @@ def _present_servers(examination: Examination, best: AgentReport, lost: dict[str
     """
     Return the servers of gossip and of the Raft group. A server without a known name gets its address as its name.
     """
-    own_ids = {report.node: report.server_id for report in examination.reports}
-    servers = [replace(server, id=own_ids.get(server.node) or server.id) for server in examination.servers]
-    known = {server.address for server in servers}
+    reported_ids = {report.node: report.server_id for report in examination.reports}
+    servers = [replace(server, id=reported_ids.get(server.node) or server.id) for server in examination.servers]
+    known_addresses = {server.address for server in servers}
     known_ids = {server.id for server in servers}
-    names = {server.address: server for server in lost.values()}
-    ids = dict.fromkeys(best.voters, "") | {member.address: member.id for member in best.group}
-    for address, id in ids.items():
-        if address not in known and not (id and id in known_ids):
-            servers.append(names.get(address) or KnownServer(node=address, id=id, address=address))
+    lost_by_address = {server.address: server for server in lost.values()}
+    raft_ids_by_address = dict.fromkeys(best.voters, "") | {member.address: member.id for member in best.group}
+    for address, id in raft_ids_by_address.items():
+        if address not in known_addresses and not (id and id in known_ids):
+            servers.append(lost_by_address.get(address) or KnownServer(node=address, id=id, address=address))
     return sorted(servers, key=lambda server: server.node)
 
 

@@ -155,21 +155,21 @@ def _with_blocked_port(report: AgentReport, servers: Sequence[ServerSummary]) ->
 
 
 def _without(examination: Examination, missing: Sequence[str]) -> dict[str, Any]:
-    """The fields of an outage for lack of these servers. If no other agent responds, the asked one may be cut off."""
-    own = examination.reports[0].node
-    unreachable = tuple(map(conditions.reachable, [*missing, own] if len(examination.reports) == 1 else missing))
+    """Return the fields of an outage of these servers. If no other agent responds, the local one may be cut off."""
+    local_node = examination.reports[0].node
+    unreachable = tuple(map(conditions.reachable, [*missing, local_node] if len(examination.reports) == 1 else missing))
     return {
         "nodes": tuple(missing),
-        "links": tuple([NodeLink(source=own, target=name) for name in missing]),
+        "links": tuple([NodeLink(source=local_node, target=name) for name in missing]),
         "breaks": (conditions.COMMITS, *unreachable),
-        "needs": (*unreachable, *[conditions.link(own, name) for name in missing]),
+        "needs": (*unreachable, *[conditions.link(local_node, name) for name in missing]),
     }
 
 
 def _server_down(examination: Examination, server: ServerSummary, severity: str) -> Finding:
-    """One finding for a server that does not report, whichever of its ports are closed."""
+    """Return the finding for a server that does not report, whichever of its ports are closed."""
     local, name = examination.reports[0], server.name
-    closed = [port for port in local.closed if port.node == name]
+    closed_ports = [port for port in local.closed if port.node == name]
     error = next((silent.error for silent in examination.silent if silent.node == name), "")
     title, start = f"Server {name} does not respond", f"Server {_describe(server)}"
     command, needs = "", [conditions.reachable(name), conditions.disk(name), conditions.cpu(name)]
@@ -182,7 +182,7 @@ def _server_down(examination: Examination, server: ServerSummary, severity: str)
         command = force_leave(name)
         title, cause = f"Server {name} has failed", f"{start} has failed: {error}"
         action = f"Start {name}. {_IF_IT_RUNS} If it will not come back: {command}"
-    elif len(closed) == PORTS_TRIED:
+    elif len(closed_ports) == PORTS_TRIED:
         cause = f"{start} does not answer {local.node} at any port: {error}"
         action = f"Start {name}. {_IF_IT_RUNS} Allow TCP from {local.node} to it in firewalls and security groups."
     else:
@@ -212,7 +212,7 @@ def _removed_server(server: ServerSummary, kind: str, voters: int, severity: str
     """
     Return the finding for a server that has failed and was removed.
 
-    @param voters: how many remain; 0 if that does not matter, or the finding of an outage counts them.
+    @param voters: how many voting servers remain; 0 if that does not matter, or an outage's finding counts them.
     """
     command = force_leave(server.name)
     cause = f"{kind} {server.name} has failed and was removed. Its address was {server.address}."
@@ -255,7 +255,7 @@ def _check_gossip(examination: Examination, servers: Sequence[ServerSummary]) ->
 
 
 def _check_two_voters(examination: Examination, servers: Sequence[ServerSummary]) -> Iterator[Finding]:
-    """Report a group of two voters, which needs both. A single voter is a choice; two are left by a failure."""
+    """Warn of exactly two voters, since neither may fail. One voter is a choice; two are left by a failure."""
     voters = voters_of(servers)
     waiting = [server.name for server in servers if server.role in (NON_VOTER, STANDBY)]
     if len(voters) == 2 and best_report(examination).leader:
@@ -310,7 +310,7 @@ def _check_followers(examination: Examination, servers: Sequence[ServerSummary])
 
 
 def _check_read_replicas(examination: Examination) -> Iterator[Finding]:
-    """Report read replicas that older servers hinder, and those that still have a vote."""
+    """Yield findings if older servers do not support the read replicas, or a read replica still has a vote."""
     replicas = [report for report in examination.reports if report.read_replica and report.address]
     if examination.older_servers and (replicas or examination.waiting_replicas):
         older = join_names(examination.older_servers)

@@ -36,13 +36,13 @@ def check_zones(examination: Examination, servers: Sequence[ServerSummary]) -> I
     zones: dict[str, list[ServerSummary]] = {}
     for server in members:
         zones.setdefault(server.zone, []).append(server)
-    in_group = {member.id for member in best.group}
-    without = [server.name for server in zones.pop("", ()) if server.status == ALIVE and server.id in in_group]
-    for zone, own in sorted(zones.items()):
-        if all(server.status == FAILED for server in own):
-            yield _lost_zone(zone, [server.name for server in own])
-    if without:
-        yield _without_zone(without, best.zone_tag)
+    raft_ids = {member.id for member in best.group}
+    without_zone = [server.name for server in zones.pop("", ()) if server.status == ALIVE and server.id in raft_ids]
+    for zone, zone_servers in sorted(zones.items()):
+        if all(server.status == FAILED for server in zone_servers):
+            yield _lost_zone(zone, [server.name for server in zone_servers])
+    if without_zone:
+        yield _without_zone(without_zone, best.zone_tag)
     elif 0 < len(zones) < ZONES_MIN:
         yield _few_zones(sorted(zones), best.zone_tag)
     if best.without_zone_support:

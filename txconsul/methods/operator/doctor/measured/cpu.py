@@ -22,23 +22,23 @@ def _agents(examination: Examination) -> list[AgentReport | SilentServer]:
 
 def without_cpu_waits(examination: Examination) -> Examination:
     """Return an examination in which the time that agents have waited for a CPU counts against no disk and no link."""
-    short = {agent.node for agent in _agents(examination) if agent.shortage}
+    lacking_cpu = {agent.node for agent in _agents(examination) if agent.shortage}
 
     def correct(report: AgentReport) -> AgentReport:
         def is_judged(node: str) -> bool:
-            return short.isdisjoint((report.node, node))
+            return lacking_cpu.isdisjoint((report.node, node))
 
-        waited = _WAITS * report.shortage.longest_wait if report.shortage else 0
+        cpu_wait = _WAITS * report.shortage.longest_wait if report.shortage else 0
         return replace(
             report,
-            sync_time=max(report.sync_time - waited, 0),
-            unfinished=tuple([work for work in report.unfinished if work.age > 2 * waited]),
+            sync_time=max(report.sync_time - cpu_wait, 0),
+            unfinished=tuple([work for work in report.unfinished if work.age > 2 * cpu_wait]),
             links=tuple([link for link in report.links if is_judged("" if link.datacenter else link.node)]),
             closed=tuple([port for port in report.closed if is_judged(port.node) or not is_timeout(port.error)]),
             unanswered={node: pings for node, pings in report.unanswered.items() if is_judged(node)},
         )
 
-    return replace(examination, reports=tuple(map(correct, examination.reports))) if short else examination
+    return replace(examination, reports=tuple(map(correct, examination.reports))) if lacking_cpu else examination
 
 
 def check_cpu(examination: Examination) -> Iterator[Finding]:

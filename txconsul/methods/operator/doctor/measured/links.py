@@ -50,7 +50,7 @@ class _BadLink(NamedTuple):
 
 
 def _problem_of(link: LinkMeasurement, is_slow: bool) -> str:
-    """Return a link's problem, if it has one. Loss also holds up large messages, and both hold up calls."""
+    """Return a link's problem, or "". Packet loss ranks first, since it also delays large messages and calls."""
     if link.round_trip and link.is_lossy:
         return PACKET_LOSS
     if not link.responds:
@@ -67,12 +67,12 @@ def _has_timed_out(probe: ProbeResult, link: LinkMeasurement) -> bool:
 
 def _bad_links(examination: Examination) -> Iterator[_BadLink]:
     silent = {one.node for one in examination.silent if is_timeout(one.error)}
-    late = {one.node for one in examination.reports if is_timeout(one.error)}
+    timed_out = {one.node for one in examination.reports if is_timeout(one.error)}
     for report in examination.reports:
         for link in report.links:
-            asked = link.node if report is examination.reports[0] and not link.datacenter else None
-            has_timeout = asked in late or any(_has_timed_out(probe, link) for probe in report.probes)
-            if problem := _problem_of(link, asked in silent or (has_timeout and link.call_time >= SLOW_CALL)):
+            asked_node = link.node if report is examination.reports[0] and not link.datacenter else None
+            has_timeout = asked_node in timed_out or any(_has_timed_out(probe, link) for probe in report.probes)
+            if problem := _problem_of(link, asked_node in silent or (has_timeout and link.call_time >= SLOW_CALL)):
                 yield _BadLink(problem, report.node, link)
 
 
@@ -84,10 +84,10 @@ def behind_bad_links(examination: Examination) -> set[str]:
 
 def without_slow_probes(examination: Examination) -> Examination:
     """Return an examination in which the reads that have timed out on a slow link are unknown, and not failed."""
-    slow = [bad for bad in _bad_links(examination) if bad.problem == SLOW_LINK]
+    slow_links = [bad for bad in _bad_links(examination) if bad.problem == SLOW_LINK]
 
     def judge(probe: ProbeResult, node: str) -> ProbeResult:
-        is_slow = any(bad.source == node and _has_timed_out(probe, bad.link) for bad in slow)
+        is_slow = any(bad.source == node and _has_timed_out(probe, bad.link) for bad in slow_links)
         return replace(probe, state=PROBE_UNKNOWN, since=None) if is_slow else probe
 
     reports = [
@@ -101,17 +101,17 @@ def check_measurements(examination: Examination) -> Iterator[Finding]:
     groups: dict[tuple[str, str], list[_BadLink]] = {}
     for bad in _bad_links(examination):
         groups.setdefault((bad.problem, bad.link.datacenter), []).append(bad)
-    for (problem, datacenter), same in sorted(groups.items()):
-        pairs = [(bad.source, _target(bad.link)) for bad in same]
+    for (problem, datacenter), bad_links in sorted(groups.items()):
+        pairs = [(bad.source, _target(bad.link)) for bad in bad_links]
         common = sorted(set(pairs[0]).intersection(*pairs))
         ends = sorted({end for pair in pairs for end in pair})
         between = (
             f"{common[0]} and {join_names([end for end in ends if end != common[0]])}" if common else join_names(ends)
         )
-        nodes = sorted({bad.source for bad in same}) if datacenter else common or ends
+        nodes = sorted({bad.source for bad in bad_links}) if datacenter else common or ends
         broken = (conditions.responds(datacenter),) if datacenter else tuple([conditions.link(*pair) for pair in pairs])
         yield replace(
-            _finding(same[0], between, "From {} to {}".format(*pairs[0])),
+            _finding(bad_links[0], between, "From {} to {}".format(*pairs[0])),
             subject=only_name(nodes),
             nodes=tuple(nodes),
             links=() if datacenter else tuple([NodeLink(source=source, target=target) for source, target in pairs]),

@@ -19,7 +19,7 @@ _SINCE = "since a start of the servers, a restore, or an admission"
 
 
 def _groups(examination: Examination, code: str) -> Iterator[ProblemGroup]:
-    """Yield the leader's group, without the agents that another one has seen fail. Those have their own finding."""
+    """Yield the leader's groups of unseen agents with C{code}, except failed agents, which have their own finding."""
     failed = {client.node for report in examination.reports for client in report.failed_clients}
     failed |= {lost.node for report in examination.reports for lost in report.lost_servers if not lost.dismissed}
     for group in best_report(examination).unseen:

@@ -72,7 +72,7 @@ def check_validity(examination: Examination, certificates: Iterable[CertificateS
 def early_certificate(purpose: str, nodes: tuple[str, ...], seconds: int) -> Finding:
     """Return the finding for a certificate that is not valid yet, and becomes valid in C{seconds}."""
     action, command = _ACTIONS.get(purpose, _DEFAULT_ACTION)
-    cut_off = tuple(map(conditions.reachable, nodes)) if purpose in OF_AGENTS else ()
+    reachable_conditions = tuple(map(conditions.reachable, nodes)) if purpose in OF_AGENTS else ()
     return Finding(
         problem=EARLY_CERTIFICATE,
         title=f"The {purpose} is not yet valid",
@@ -85,6 +85,6 @@ def early_certificate(purpose: str, nodes: tuple[str, ...], seconds: int) -> Fin
         area=CERTIFICATES,
         subject=only_name(nodes),
         nodes=nodes,
-        breaks=(conditions.SIGNING,) if purpose in _OF_MESH else cut_off,
-        needs=(*map(conditions.clock, nodes), *(cut_off if purpose == ISSUED_CERTIFICATE else ())),
+        breaks=(conditions.SIGNING,) if purpose in _OF_MESH else reachable_conditions,
+        needs=(*map(conditions.clock, nodes), *(reachable_conditions if purpose == ISSUED_CERTIFICATE else ())),
     )
