@@ -72,28 +72,28 @@ def pieces(value: object, pretty: bool = False, end: bytes = b"") -> Iterator[by
     @param pretty: whether to indent, as L{json.indent<txconsul.codec.json.indent>}.
     @param end: appended to the value.
     """
-    ready: list[bytes] = []
-    size = 0
+    pending_parts: list[bytes] = []
+    pending_bytes = 0
     for part in _encode_parts(value, weigh(value), pretty, 0):
-        ready.append(part)
-        size += len(part)
-        if size >= _JOINED_BYTES_MAX:
-            yield b"".join(ready)
-            ready, size = [], 0
-    if ready or end:
-        yield b"".join(ready) + end
+        pending_parts.append(part)
+        pending_bytes += len(part)
+        if pending_bytes >= _JOINED_BYTES_MAX:
+            yield b"".join(pending_parts)
+            pending_parts, pending_bytes = [], 0
+    if pending_parts or end:
+        yield b"".join(pending_parts) + end
 
 
 def _encode_parts(value: object, weight: int, pretty: bool, depth: int) -> Iterator[bytes]:
-    """@param depth: the nesting level of the value."""
+    """Yield a value's JSON in parts. C{weight} is its estimated size in bytes, and C{depth} its nesting level."""
     if weight <= PIECE_BYTES or type(value) is str or not isinstance(value, (Iterable, Record)):
         data = encode(value)
         yield indent(data).replace(b"\n", b"\n" + _INDENT * depth) if pretty else data
         return
     if type(value) is bytes:
         yield b'"'
-        for at in range(0, len(value), PIECE_BYTES):
-            yield encode(value[at : at + PIECE_BYTES])[1:-1]  # faster than the module base64
+        for offset in range(0, len(value), PIECE_BYTES):
+            yield encode(value[offset : offset + PIECE_BYTES])[1:-1]  # faster than the module base64
         yield b'"'
         return
     if isinstance(value, Record):
@@ -102,45 +102,44 @@ def _encode_parts(value: object, weight: int, pretty: bool, depth: int) -> Itera
     if isinstance(value, dict):
         value = Members(value.items())
     opening, closing = (b"{", b"}") if isinstance(value, Members) else (b"[", b"]")
-    line = b"\n" + _INDENT * depth if pretty else b""
-    within = line + _INDENT if pretty else b""
-    before = opening + within
+    line_break = b"\n" + _INDENT * depth if pretty else b""
+    item_line_break = line_break + _INDENT if pretty else b""
+    item_prefix = opening + item_line_break
     for group, is_long in _plain_groups(value) if is_plain else groups(value):
         if not is_long:
             data = encode(group)
             if pretty:
-                data = indent(data).replace(b"\n", line)
-            yield before + data[1 + len(within) : -1 - len(line)]
+                data = indent(data).replace(b"\n", line_break)
+            yield item_prefix + data[1 + len(item_line_break) : -1 - len(line_break)]
         elif isinstance(group, dict):
             ((name, content),) = group.items()
-            yield before + encode({name: 0})[1:-2] + b" " * pretty
+            yield item_prefix + encode({name: 0})[1:-2] + b" " * pretty
             yield from _encode_parts(content, PIECE_BYTES + 1, pretty, depth + 1)
         else:
-            yield before
+            yield item_prefix
             yield from _encode_parts(group[0], PIECE_BYTES + 1, pretty, depth + 1)
-        before = b"," + within
-    yield (line if before[:1] == b"," else opening) + closing
+        item_prefix = b"," + item_line_break
+    yield (line_break if item_prefix[:1] == b"," else opening) + closing
 
 
 def groups(value: Any) -> Iterator[tuple[Any, bool]]:
     """
-    Split the items of a list or map into lists or maps of about one piece.
-
-    @return: each with a flag whether it is one longer item.
+    Split the items of a list or map into lists or maps of about L{PIECE_BYTES}.
+    @return: each group, with a flag that is true if the group is a single item above that size.
     """
     container: Callable[..., object] = dict if isinstance(value, Members) else list
     group: list[object] = []
-    size = 0
+    group_bytes = 0
     for item in value:
-        weight = _ITEM_BYTES + (len(item[0]) + weigh(item[1]) if container is dict else weigh(item))
-        if group and size + weight > PIECE_BYTES:
+        item_bytes = _ITEM_BYTES + (len(item[0]) + weigh(item[1]) if container is dict else weigh(item))
+        if group and group_bytes + item_bytes > PIECE_BYTES:
             yield container(group), False
-            group, size = [], 0
+            group, group_bytes = [], 0
         group.append(item)
-        size += weight
-        if weight > PIECE_BYTES:
+        group_bytes += item_bytes
+        if item_bytes > PIECE_BYTES:
             yield container(group), True
-            group, size = [], 0
+            group, group_bytes = [], 0
     if group:
         yield container(group), False
 
@@ -196,28 +195,28 @@ def _weigh_lazy(value: object) -> int:
 def _weigh_map(value: dict[object, object]) -> int:
     if len(value) > _LIST_MAX:
         return PIECE_BYTES + 1
-    total = _FIELD_BYTES * len(value)
+    estimated_bytes = _FIELD_BYTES * len(value)
     for item in value.values():
         if type(item) not in _SHORT:
-            total += _weighers[type(item)](item)
-    return total
+            estimated_bytes += _weighers[type(item)](item)
+    return estimated_bytes
 
 
 def _weigh_list(values: Collection[object]) -> int:
     if len(values) > _LIST_MAX:
         return PIECE_BYTES + 1
-    total = 0
+    estimated_bytes = 0
     if len(values) <= _WEIGHED_AT_ONCE:
         for item in values:
-            total += _weighers[type(item)](item)
-        return total
-    kinds = {*map(type, values)}
-    weights = map(_weighers[kinds.pop()] if len(kinds) == 1 else weigh, values)
+            estimated_bytes += _weighers[type(item)](item)
+        return estimated_bytes
+    item_types = {*map(type, values)}
+    item_sizes = map(_weighers[item_types.pop()] if len(item_types) == 1 else weigh, values)
     for _ in range(0, len(values), _WEIGHED_AT_ONCE):
-        total += sum(islice(weights, _WEIGHED_AT_ONCE))
-        if total > PIECE_BYTES:
+        estimated_bytes += sum(islice(item_sizes, _WEIGHED_AT_ONCE))
+        if estimated_bytes > PIECE_BYTES:
             break
-    return total
+    return estimated_bytes
 
 
 _weighers = _Weighers(
@@ -234,12 +233,12 @@ _weighers = _Weighers(
 
 
 def _compile_estimator(record: type[Record]) -> _Weigher:
-    """The function that estimates records of this class, compiled from its declaration."""
+    """Compile a function that estimates the encoded size of a record of this class, from its declared fields."""
     fields = [field for field in fields_of(record) if not field.hide_json]
-    names: dict[str, object] = {"_weighers": _weighers} | {f"_{field.attribute}": field.default for field in fields}
+    namespace: dict[str, object] = {"_weighers": _weighers} | {f"_{field.attribute}": field.default for field in fields}
     parts = [str(_FIELD_BYTES * len(fields)), *filter(None, map(_size_expression, fields))]
-    exec(f"def f(r): return {' + '.join(parts)}", names)  # the source is generated only from declarations
-    compiled = names["f"]
+    exec(f"def f(r): return {' + '.join(parts)}", namespace)  # the source is generated only from declarations
+    compiled = namespace["f"]
     assert callable(compiled)
     return compiled
 
@@ -251,18 +250,18 @@ def _fixed_size(shape: Shape) -> int:
 
 
 def _size_expression(field: Field) -> str:
-    """The expression for a field's size; empty for one that is usually short."""
-    kind, of, _ = field.shape
+    """Return Python source that estimates the size of a field of the record C{r}; empty for a usually short field."""
+    kind, item_shape, _ = field.shape
     value = f"r.{field.attribute}"
     if kind is Kind.SCALAR:
         return ""
     if kind is Kind.BYTES:
         return f"(len({value}) if {value} else 0)"
-    if kind in (Kind.LIST, Kind.MAP) and of.kind is Kind.SCALAR:
+    if kind in (Kind.LIST, Kind.MAP) and item_shape.kind is Kind.SCALAR:
         return f"(len({value}) * {_FIELD_BYTES} if {value} else 0)"
     if size := _fixed_size(field.shape):
         return f"(0 if {value} == _{field.attribute} else {size})"
-    if kind in (Kind.LIST, Kind.MAP) and (size := _fixed_size(of)):
+    if kind in (Kind.LIST, Kind.MAP) and (size := _fixed_size(item_shape)):
         return f"(len({value}) * {_FIELD_BYTES + size} if {value} else 0)"
     empty = f"{value} == _{field.attribute}" if kind is Kind.RECORD and field.default is not None else f"not {value}"
     return f"(0 if {empty} else _weighers[type({value})]({value}))"

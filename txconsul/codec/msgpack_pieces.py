@@ -62,15 +62,15 @@ def pieces(shape: Shape, value: object, encode_short: Encode = _encode_as_consul
 
     @param value: for a list, any iterable with a length.
     """
-    ready: list[bytes] = []
-    size = 0
+    pending_parts: list[bytes] = []
+    pending_bytes = 0
     for part in _encode_parts(shape, value, encode_short):
-        ready.append(part)
-        size += len(part)
-        if size >= STEP_BYTES:
-            yield b"".join(ready)
-            ready, size = [], 0
-    yield b"".join(ready)
+        pending_parts.append(part)
+        pending_bytes += len(part)
+        if pending_bytes >= STEP_BYTES:
+            yield b"".join(pending_parts)
+            pending_parts, pending_bytes = [], 0
+    yield b"".join(pending_parts)
 
 
 def _encode_parts(shape: Shape, value: Any, encode_short: Encode) -> Iterator[bytes]:
@@ -102,15 +102,15 @@ def _encode_record_parts(kind: type[Record], record: Record, encode_short: Encod
         and not field.hide_wire
         and weigh(getattr(record, field.attribute)) > PIECE_BYTES
     }
-    short = to_wire(kind)(replace(record, **{field.attribute: field.default for field in long.values()}))
-    names = sorted({*short, *long})
+    short_values = to_wire(kind)(replace(record, **{field.attribute: field.default for field in long.values()}))
+    names = sorted({*short_values, *long})
     yield map_header(len(names))
     for name in names:
         yield pack(name)
         if name in long:
             yield from _encode_parts(long[name].shape, getattr(record, long[name].attribute), encode_short)
         else:
-            yield pack(short[name])
+            yield pack(short_values[name])
 
 
 # ---- decoding ----
@@ -155,13 +155,13 @@ class StepReader:
         return replace(from_wire(shape.of)(plain), **{declared[name].attribute: item for name, item in decoded.items()})
 
     def items(self, shape: Shape, convert: Convert) -> Steps[Any]:
-        """The next list or map, whose items are converted as they are decoded."""
+        """Decode the next list or map in batches. Pass each batch through C{convert}, and yield after it."""
         is_map = shape.kind is Kind.MAP
         result: Any = {} if is_map else []
         add, header = (result.update, map_header) if is_map else (result.extend, list_header)
-        left = self.length(shape.kind)
-        while left:
-            count, data = self._take(left, 2 if is_map else 1, STEP_BYTES)
+        remaining_items = self.length(shape.kind)
+        while remaining_items:
+            count, data = self._take(remaining_items, 2 if is_map else 1, STEP_BYTES)
             if count:
                 batch = self._decoder_for(shape)(header(count) + data)
             elif is_map:
@@ -170,16 +170,15 @@ class StepReader:
             else:
                 batch = ((yield from self.value(shape.of)),)
             add(convert(batch))
-            left -= count or 1
+            remaining_items -= count or 1
             yield
         return result
 
     def fields(self, readers: Mapping[bytes, Callable[[StepReader], Steps[Any]]]) -> Steps[Any]:
         """
-        The next map, whose keys are the names of fields.
-
-        @param readers: decode the values of these fields, unless they are nil.
-        @return: two maps: the plain values, and those of C{readers}.
+        Decode the next map, whose keys are the names of fields, and yield after each field.
+        @param readers: by field name, the functions that decode a value that is not nil.
+        @return: two maps by field name: the plain values, and the values that C{readers} decoded.
         """
         plain: dict[bytes, object] = {}
         decoded: dict[bytes, object] = {}
@@ -219,27 +218,26 @@ class StepReader:
 
     def _take(self, most: int, values: int, size: int) -> tuple[int, memoryview]:
         """
-        Take the complete items within the next C{size} bytes.
-
-        @param most: the most items.
-        @param values: the number of values in an item.
-        @return: their number, and their bytes.
+        Consume the complete items within the next C{size} bytes.
+        @param most: the maximum number of items.
+        @param values: the number of values in an item: 2 in a map, 1 in a list.
+        @return: the number of consumed items, and their bytes.
         """
         unpacker = self._unpacker(size)
         skip, tell = unpacker.skip, unpacker.tell
-        count = length = 0
+        count = byte_count = 0
         try:
             while count < most:
                 skip()
                 if values == 2:
                     skip()
-                count, length = count + 1, tell()
+                count, byte_count = count + 1, tell()
         except msgpack.OutOfData:
             pass
         except (ValueError, msgpack.UnpackException) as error:
             raise BadMessage(f"malformed msgpack: {error_text(error)}") from None
-        self._at += length
-        return count, self._data[self._at - length : self._at]
+        self._at += byte_count
+        return count, self._data[self._at - byte_count : self._at]
 
     def _unpacker(self, size: int) -> msgpack.Unpacker:
         unpacker = msgpack.Unpacker(read_size=size, max_buffer_size=max(size, len(self._data)))

@@ -65,9 +65,9 @@ class MessageScanner:
         return len(self._data) - self._begin
 
     def feed(self, data: bytes) -> None:
-        """Add received bytes."""
+        """Append received bytes to the buffer, and drop the messages that were already returned from it."""
         scanner = self._scanner
-        fresh = scanner is None
+        was_empty = scanner is None
         if scanner is None:
             scanner = self._scanner = _scanner()
             self._base = scanner.tell()
@@ -75,7 +75,7 @@ class MessageScanner:
             scanner.feed(data)
         except msgpack.BufferFull:
             raise BadMessage(f"a message of more than {self.bytes_max} bytes") from None
-        if fresh:
+        if was_empty:
             self._data = data
             return
         if type(self._data) is bytes:

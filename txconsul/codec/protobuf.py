@@ -58,25 +58,24 @@ _GOOGLES = {"Struct": struct_pb2, "Duration": duration_pb2, "Timestamp": timesta
 
 def declare_messages(package: str, table: str) -> dict[str, type[Message]]:
     """
-    The message classes of a table, by name.
-
+    Create protobuf message classes from a text with one message or enum per line, and return them by name.
     @param package: Consul's package name of the messages.
     @raise TypeError: the table contains an unknown type.
     """
     file = FileDescriptorProto(name=f"{package}.proto", package=package, syntax="proto3")
     pool = DescriptorPool()
-    for google in _GOOGLES.values():
-        file.dependency.append(google.DESCRIPTOR.name)
-        pool.AddSerializedFile(google.DESCRIPTOR.serialized_pb)
+    for google_type in _GOOGLES.values():
+        file.dependency.append(google_type.DESCRIPTOR.name)
+        pool.AddSerializedFile(google_type.DESCRIPTOR.serialized_pb)
     lines = [line.partition(": ") for line in table.strip().splitlines()]
     enums = {name.removeprefix("enum ") for name, _, _ in lines if name.startswith("enum ")}
-    for name, _, parts in lines:
+    for name, _, members in lines:
         if name.startswith("enum "):
             enum = file.enum_type.add(name=name.removeprefix("enum "))
-            for number, word in enumerate(parts.split()):
-                enum.value.add(name=word, number=number)
+            for number, value_name in enumerate(members.split()):
+                enum.value.add(name=value_name, number=number)
         else:
-            _declare_fields(file.message_type.add(name=name), package, parts.split(", ") if parts else (), enums)
+            _declare_fields(file.message_type.add(name=name), package, members.split(", ") if members else (), enums)
     pool.AddSerializedFile(file.SerializeToString())
     return {
         declared.name: GetMessageClass(pool.FindMessageTypeByName(f"{package}.{declared.name}"))
@@ -112,10 +111,10 @@ def build_message(message: type[Message], **fields: object) -> Message:
 
     @raise TypeError: a value has the wrong type; C{ValueError} likewise, or for an unknown field.
     """
-    convert = {} if _TAKES_DICTS else _converters(message.DESCRIPTOR)
-    if convert:
+    converters = {} if _TAKES_DICTS else _converters(message.DESCRIPTOR)
+    if converters:
         fields = {
-            name: convert[name](value) if value is not None and name in convert else value
+            name: converters[name](value) if value is not None and name in converters else value
             for name, value in fields.items()
         }
     return message(**fields)
@@ -145,8 +144,8 @@ def _has_maps(descriptor: _Descriptor, seen: set[str]) -> bool:
 def _converter(field: Any) -> Conversion:
     descriptor = field.message_type
     if descriptor.GetOptions().map_entry:
-        value = GetMessageClass(descriptor.fields_by_name["value"].message_type)
-        return lambda content: {key: _to_message(value, item) for key, item in content.items()}
+        value_class = GetMessageClass(descriptor.fields_by_name["value"].message_type)
+        return lambda content: {key: _to_message(value_class, item) for key, item in content.items()}
     message_class = GetMessageClass(descriptor)
     return lambda content: (
         _to_message(message_class, content)
@@ -230,19 +229,19 @@ def writer(message: type[Message], record: type[Record]) -> Writer:
 
 def _writer(message: _Descriptor, record: type[Record]) -> Writer:
     record_fields = {field.wire: field for field in fields_of(record)}
-    copies: list[tuple[str, str, Conversion | None]] = []
+    copied_fields: list[tuple[str, str, Conversion | None]] = []
     extra_fields: list[tuple[str, Conversion]] = []
     for field in message.fields:
         if field.name in record_fields:
-            declared = record_fields[field.name]
-            copies.append((field.name, declared.attribute, field_writer(field, declared)))
+            record_field = record_fields[field.name]
+            copied_fields.append((field.name, record_field.attribute, field_writer(field, record_field)))
         elif field.name == "RaftIndex":
             extra_fields.append((field.name, _raft_index_fields))
         elif field.name == "EnterpriseMeta":
             extra_fields.append((field.name, lambda _: {}))
         else:
             raise TypeError(f"{record.__name__} has no {field.name}")
-    return partial(_write_fields, copies, extra_fields)
+    return partial(_write_fields, copied_fields, extra_fields)
 
 
 def _write_fields(
@@ -261,11 +260,11 @@ def _raft_index_fields(record: Any) -> dict[str, int]:
 
 
 def field_writer(message_field: _FieldDescriptor, record_fields: Field) -> Conversion | None:
-    """The conversion of a field's value; None if it is not changed."""
+    """Return the function that converts a record field's value for protobuf, or None if it needs no conversion."""
     shape, message = record_fields.shape, message_field.message_type
     if message_field.type in _RANGES and shape.kind is not Kind.LIST:
-        lowest, count = _RANGES[message_field.type]
-        return lambda number: (number - lowest) % count + lowest  # the low bits, as after a conversion in Go
+        lowest, range_size = _RANGES[message_field.type]
+        return lambda number: (number - lowest) % range_size + lowest  # the low bits, as after a conversion in Go
     if message is None or message.name == "Struct":
         return None
     if message.name == "Duration":
@@ -282,14 +281,14 @@ def field_writer(message_field: _FieldDescriptor, record_fields: Field) -> Conve
     if shape.kind is Kind.LIST:
         write = _writer(message, shape.of.of)
         return lambda values: [write(value) for value in values]
-    of = message.fields_by_name["value"].message_type
-    if of is None:
+    value_type = message.fields_by_name["value"].message_type
+    if value_type is None:
         return None
     if shape.of.kind is Kind.RECORD:
-        write = _writer(of, shape.of.of)
+        write = _writer(value_type, shape.of.of)
         return lambda values: {key: write(value) for key, value in values.items()}
-    (only,) = of.fields  # a message that only contains a list, because a map cannot have lists as values
-    return lambda values: {key: {only.name: value or ()} for key, value in values.items()}
+    (list_field,) = value_type.fields  # a message that only contains a list, because a map cannot have lists as values
+    return lambda values: {key: {list_field.name: value or ()} for key, value in values.items()}
 
 
 def _duration(nanoseconds: int) -> dict[str, int]:
@@ -339,7 +338,7 @@ def _reader(message: _Descriptor, record: type[R], indexes: bool) -> Callable[[M
 
 
 def _field_reader(message: _Descriptor | None, shape: Shape, indexes: bool) -> Conversion | None:
-    """The conversion of a field's value; None if it is not changed."""
+    """Return the function that converts a protobuf field's value for a record, or None if it needs no conversion."""
     if message is None:
         return _items if shape.kind is Kind.LIST else None
     if shape.kind is Kind.LIST:
@@ -357,9 +356,9 @@ def _field_reader(message: _Descriptor | None, shape: Shape, indexes: bool) -> C
         return read
     # Comparing a message with the empty one takes less time than reading it.
     message_class = GetMessageClass(message)  # type: ignore[arg-type]
-    zero_message = build_message(message_class, **_writer(message, shape.of)(shape.of()))
-    zero = read(zero_message)
-    return lambda value: zero if value == zero_message else read(value)
+    empty_message = build_message(message_class, **_writer(message, shape.of)(shape.of()))
+    empty_record = read(empty_message)
+    return lambda value: empty_record if value == empty_message else read(value)
 
 
 def _items(values: Any) -> tuple[object, ...]:
@@ -375,13 +374,13 @@ _GOOGLE_READERS: dict[str, Conversion] = {
 
 
 def _map_value_reader(message: _Descriptor | None, record_fields: Shape, indexes: bool) -> Conversion | None:
-    """The conversion of a map's value; None if it is not changed."""
+    """Return the function that converts a protobuf map's value for a record, or None if it needs no conversion."""
     if message is None:
         return None
     if record_fields.kind is Kind.RECORD:
         return _reader(message, record_fields.of, indexes)
-    (only,) = message.fields  # see L{field_writer}
-    return lambda value: tuple(getattr(value, only.name))
+    (list_field,) = message.fields  # see L{field_writer}
+    return lambda value: tuple(getattr(value, list_field.name))
 
 
 class Coder(Generic[R]):

@@ -57,7 +57,7 @@ def encoder(message: type[Message], record: type[Record]) -> Encoder:
 
     @raise KeyError: the message has a field that the record does not have.
     """
-    declared = {field.wire: field for field in fields_of(record)}
+    record_fields = {field.wire: field for field in fields_of(record)}
     names: dict[str, Any] = {"_indexes": _encode_indexes, "VARINTS": VARINTS}
     parts = []
     fields: list[Any] = sorted(message.DESCRIPTOR.fields, key=attrgetter("number"))
@@ -68,11 +68,11 @@ def encoder(message: type[Message], record: type[Record]) -> Encoder:
         elif field.name == "EnterpriseMeta":
             parts.append(repr(with_length(key, b"")))
         else:
-            attribute, shape = declared[field.name].attribute, declared[field.name].shape
+            attribute, shape = record_fields[field.name].attribute, record_fields[field.name].shape
             if field.type == field.TYPE_STRING and shape.kind is not Kind.LIST:
                 encoded = _with_length_source(key, f"r.{attribute}.encode()")
             else:
-                names[f"_encode_{attribute}"] = _field_encoder(message, field, declared[field.name], key)
+                names[f"_encode_{attribute}"] = _field_encoder(message, field, record_fields[field.name], key)
                 encoded = f"_encode_{attribute}(r.{attribute})"
             is_duration = field.message_type is not None and field.message_type.name == "Duration"  # written even if 0
             parts.append(encoded if is_duration else f"{encoded} if r.{attribute} else b''")
@@ -114,7 +114,7 @@ def _field_encoder(message: type[Message], field: Any, declared: Field, key: byt
 
 
 def _map_encoder(key: bytes, encode_value: Encoder) -> Encoder:
-    """The entries have the order in which the library writes them: by their names, each before its prefixes."""
+    """Return an encoder of maps that sorts entries as protobuf does: by name, with C{ab} before its prefix C{a}."""
 
     def encode(values: dict[str, object]) -> bytes:
         entries = sorted([(name.encode() + b"\xff", value) for name, value in values.items()])

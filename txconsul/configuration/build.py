@@ -64,12 +64,12 @@ def build(sources: MergedSources, dev_mode: bool, host: HostInfo) -> tuple[Agent
     is_secured = apply_secured_settings(sources, dev_mode, host)
     values = MergedValues(sources.values, sources.origins)
     values.warnings.extend(sources.warnings)
-    server = values.flag("server")
+    is_server = values.flag("server")
     for key, text in values.mapping("dns_config.service_ttl").items():
         values.seconds(text, f'dns_config.service_ttl["{key}"]', "dns_config.service_ttl")
     checks, services = list(values.get("checks") or ()), list(values.get("services") or ())
     collect_definition_errors(values, services, checks)
-    ports = _build_ports(values, server)
+    ports = _build_ports(values, is_server)
     expander = Expander(host.interfaces)
     network = _build_addresses(values, ports, expander, host, is_secured)
     recursors = _recursors(values, expander)
@@ -88,7 +88,7 @@ def build(sources: MergedSources, dev_mode: bool, host: HostInfo) -> tuple[Agent
     for message in expander.errors:
         values.add_error(message.partition(":")[0], message)
     datacenter = values.string("datacenter").lower()
-    expect = values.number("bootstrap_expect")
+    bootstrap_expect = values.number("bootstrap_expect")
     locality = values.get("locality")
     derived: dict[str, object] = {
         "node_name": _node_name(values, host),
@@ -97,12 +97,12 @@ def build(sources: MergedSources, dev_mode: bool, host: HostInfo) -> tuple[Agent
         "primary_datacenter": values.string("primary_datacenter").lower() or datacenter,
         "dev_mode": dev_mode,
         "is_secured": is_secured,
-        "bootstrap": values.flag("bootstrap") or expect == 1,
-        "bootstrap_expect": 0 if expect == 1 else expect,
+        "bootstrap": values.flag("bootstrap") or bootstrap_expect == 1,
+        "bootstrap_expect": 0 if bootstrap_expect == 1 else bootstrap_expect,
         # By default, a stopped client leaves the cluster; a stopped server stays a member, since it will come back.
-        "leave_on_terminate": values.flag("leave_on_terminate", not server),
-        "enable_streaming": values.flag("rpc.enable_streaming", server),
-        "skip_leave_on_interrupt": values.flag("skip_leave_on_interrupt", server),
+        "leave_on_terminate": values.flag("leave_on_terminate", not is_server),
+        "enable_streaming": values.flag("rpc.enable_streaming", is_server),
+        "skip_leave_on_interrupt": values.flag("skip_leave_on_interrupt", is_server),
         "enable_local_script_checks": values.flag("enable_local_script_checks", values.flag("enable_script_checks")),
         "services": tuple(services),
         "checks": tuple(checks),
@@ -118,7 +118,7 @@ def build(sources: MergedSources, dev_mode: bool, host: HostInfo) -> tuple[Agent
     dns = msgspec.structs.replace(sections["dns"], recursors=recursors)
     tls = build_tls(values, is_secured)
     configuration = AgentConfiguration(**fields | {"dns": dns, "auto_config": auto_config, "tls": tls})
-    values.warn_if(expect == 1, "BootstrapExpect is set to 1; this is the same as Bootstrap mode.")
+    values.warn_if(bootstrap_expect == 1, "BootstrapExpect is set to 1; this is the same as Bootstrap mode.")
     return configuration, values
 
 
@@ -156,10 +156,10 @@ def _build_addresses(
         advertise = _detect_address(values, advertise, host)
     serf_lan = expander.host("serf_lan", values.get("serf_lan")) or bind
     serf_wan = expander.host("serf_wan", values.get("serf_wan")) or bind
-    tagged = values.mapping("tagged_addresses")
+    tagged_addresses = values.mapping("tagged_addresses")
     wan = expander.host("advertise_addr_wan", values.get("advertise_addr_wan")) or advertise
     for tag, key, default in (("lan", "advertise_addr", advertise), ("wan", "advertise_addr_wan", wan)):
-        tagged[tag] = default
+        tagged_addresses[tag] = default
         for version in (4, 6):
             configured = expander.host(f"{key}_ipv{version}", values.get(f"{key}_ipv{version}"))
             values.refuse_if(
@@ -168,32 +168,32 @@ def _build_addresses(
                 f"{key}_ipv{version}",
             )
             if configured or ipaddress.ip_address(default).version == version:
-                tagged[f"{tag}_ipv{version}"] = configured or default
-    clients = expander.hosts("client_addr", values.get("client_addr"))
+                tagged_addresses[f"{tag}_ipv{version}"] = configured or default
+    client_hosts = expander.hosts("client_addr", values.get("client_addr"))
     values.warn_if(
-        not clients,
+        not client_hosts,
         "client_addr is empty, client services (DNS, HTTP, HTTPS, GRPC) will not be listening for connections",
     )
-    own_hosts: Mapping[str, Sequence[str]] = {}
+    listener_hosts: Mapping[str, Sequence[str]] = {}
     if is_secured:
-        own_hosts, https_port = secured_listeners(values, clients)
+        listener_hosts, https_port = secured_listeners(values, client_hosts)
         ports = msgspec.structs.replace(ports, https=https_port)
-    ports, listen_addresses = build_listen_addresses(values, expander, ports, clients, own_hosts)
-    wan_on = ports.serf_wan > 0
+    ports, listen_addresses = build_listen_addresses(values, expander, ports, client_hosts, listener_hosts)
+    has_wan_port = ports.serf_wan > 0
     return {
         "bind_address": bind,
         "advertise_address": advertise,
         "advertise_address_wan": wan,
-        "tagged_addresses": tagged,
-        "client_addresses": tuple(clients),
+        "tagged_addresses": tagged_addresses,
+        "client_addresses": tuple(client_hosts),
         "ports": ports,
         **listen_addresses,
         "rpc_bind": ListenAddress(bind, ports.server),
         "rpc_advertise": ListenAddress(advertise, ports.server),
         "serf_lan_bind": ListenAddress(serf_lan, ports.serf_lan),
         "serf_lan_advertise": ListenAddress(advertise, ports.serf_lan),
-        "serf_wan_bind": ListenAddress(serf_wan, ports.serf_wan) if wan_on else None,
-        "serf_wan_advertise": ListenAddress(wan, ports.serf_wan) if wan_on else None,
+        "serf_wan_bind": ListenAddress(serf_wan, ports.serf_wan) if has_wan_port else None,
+        "serf_wan_advertise": ListenAddress(wan, ports.serf_wan) if has_wan_port else None,
     }
 
 
@@ -211,13 +211,13 @@ def _bind_address(values: MergedValues, expander: Expander) -> str:
 
 
 def _detect_address(values: MergedValues, bind_address: str, host: HostInfo) -> str:
-    """The address to advertise if the agent listens on all addresses."""
+    """Choose the address to advertise from the host's interfaces, for an agent that listens on all addresses."""
     family, find = ("private IPv4", private_ipv4) if bind_address == "0.0.0.0" else ("public IPv6", public_ipv6)
     interfaces = host.interfaces()
     addresses = find(interfaces)
     if len(addresses) != 1 and _runs_alone(values) and not is_invited(values, host):
-        of_default_route = find([interface for interface in interfaces if interface.default])
-        chosen = (*of_default_route, *addresses, "127.0.0.1" if bind_address == "0.0.0.0" else "::1")[0]
+        default_route_addresses = find([interface for interface in interfaces if interface.default])
+        chosen = (*default_route_addresses, *addresses, "127.0.0.1" if bind_address == "0.0.0.0" else "::1")[0]
         has = f"several {family} addresses: {', '.join(addresses)}" if addresses else f"no {family} addresses"
         values.warnings.append(
             f"This machine has {has}. This server joins no others, and advertises {chosen};"
@@ -253,10 +253,10 @@ def _recursors(values: MergedValues, expander: Expander) -> tuple[str, ...]:
 
 
 def _validate_connect(values: MergedValues) -> None:
-    implied = values.flag("auto_encrypt.allow_tls") or values.flag("auto_config.enabled")
+    is_connect_implied = values.flag("auto_encrypt.allow_tls") or values.flag("auto_config.enabled")
     federation = "connect.enable_mesh_gateway_wan_federation"
     values.refuse_if(
-        values.flag(federation) and not (values.flag("connect.enabled") or implied),
+        values.flag(federation) and not (values.flag("connect.enabled") or is_connect_implied),
         f"'{federation}=true' requires 'connect.enabled=true'",
         federation,
         "connect.enabled",
@@ -277,7 +277,7 @@ def _warn_of_unmapped_claims(section: Section, values: MergedValues) -> None:
 
 
 def _complete_auto_config(section: Section, values: MergedValues, expander: Expander, host: HostInfo) -> AutoConfig:
-    """Add what depends on the host: the environment variable, and address templates."""
+    """Return C{auto_config} with the intro token from the environment, and with its address templates expanded."""
     assert isinstance(section, AutoConfig)
     token = host.environment.get(INTRO_TOKEN_VARIABLE, "")
     values.warn_if(

@@ -110,15 +110,15 @@ class _Decoder:
         return self.decode_fields(block, raw, name)
 
     def decode_fields(self, block: BlockKind, raw: dict[str, object], name: str) -> dict[str, object]:
-        folded = {key.casefold(): key for key in block.fields}
+        keys_by_folded_case = {key.casefold(): key for key in block.fields}
         values: dict[str, object] = {}
         raw = self._resolve_aliases(block, raw)
         for key, value in raw.items():
-            dotted = f"{name}.{key}" if name else key
-            known = key if key in block.fields else folded.get(key.casefold())
+            dotted_key = f"{name}.{key}" if name else key
+            known = key if key in block.fields else keys_by_folded_case.get(key.casefold())
             if known is None or (known != key and known in raw):
-                similar = nearest(key, block.fields) if len(self.unknown) < _HINTS_MAX else ""
-                self.unknown[dotted] = similar and dotted.removesuffix(key) + similar
+                suggestion = nearest(key, block.fields) if len(self.unknown) < _HINTS_MAX else ""
+                self.unknown[dotted_key] = suggestion and dotted_key.removesuffix(key) + suggestion
             elif value is not None:
                 decoded = self.decode_value(block.fields[known], value, f"{name}.{known}" if name else known)
                 if decoded is not _OMIT:
@@ -126,14 +126,14 @@ class _Decoder:
         return values
 
     def _resolve_aliases(self, block: BlockKind, raw: dict[str, object]) -> dict[str, object]:
-        """The block with aliases replaced by their keys. A key wins over its aliases."""
+        """Return the block with each alias replaced by the key it stands for. If both are set, the alias is dropped."""
         if not block.aliases:
             return raw
         resolved: dict[str, object] = {}
         for key, value in raw.items():
-            known = block.aliases.get(key.lower(), key)
-            if known == key or known not in raw:
-                resolved[known] = value
+            canonical_key = block.aliases.get(key.lower(), key)
+            if canonical_key == key or canonical_key not in raw:
+                resolved[canonical_key] = value
         return resolved
 
     def decode_value(self, kind: ValueKind, raw: object, name: str) -> object:
@@ -166,12 +166,12 @@ class _Decoder:
             return self._add_error(name, f"'{name}': source data must be an array or slice, got {self._go_kind(raw)}")
         elements = []
         for index, element in enumerate(raw):
-            inner = f"{name}[{index}]"
+            element_name = f"{name}[{index}]"
             if isinstance(kind, Strings):
-                decoded = "" if element is None else self.decode_value(STRING, element, inner)
+                decoded = "" if element is None else self.decode_value(STRING, element, element_name)
             else:
                 element_kind = kind.of if isinstance(kind, BlockList) else Opaque()
-                decoded = {} if element is None else self.decode_value(element_kind, element, inner)
+                decoded = {} if element is None else self.decode_value(element_kind, element, element_name)
             if decoded is not _OMIT:
                 elements.append(decoded)
         return elements

@@ -159,10 +159,10 @@ def definition_problem(service: _Definition) -> str:
 
 
 def _as_node_service(service: _Definition) -> NodeService:
-    """The registration that a definition leads to, without its checks."""
-    plain = {name: value for name, value in service.items() if name not in ("check", "checks", "connect")}
+    """Convert a service definition from a file to the service that would be registered, without its checks."""
+    service_fields = {name: value for name, value in service.items() if name not in ("check", "checks", "connect")}
     connect = service.get("connect", {})
     # The sidecar's own definition has been validated before.
     sidecar = None if connect.get("sidecar_service") is None else ServiceDefinition()
-    registered = as_service(from_configuration(ServiceDefinition, plain))
+    registered = as_service(from_configuration(ServiceDefinition, service_fields))
     return replace(registered, connect=ServiceConnect(native=connect.get("native", False), sidecar_service=sidecar))

@@ -97,15 +97,15 @@ def _pop_old_keys(
     values: dict[str, Any], keys: Mapping[str, str], warnings: list[str]
 ) -> Iterator[tuple[str, str, object]]:
     """Remove each deprecated key that is set, add a warning, and yield it with its new key and its value."""
-    for old, new in keys.items():
-        *path, last = old.split(".")
+    for old_key, new_key in keys.items():
+        *path, last_name = old_key.split(".")
         block = values
         for name in path:
             block = block.get(name, {})
-        value = block.pop(last, None)
+        value = block.pop(last_name, None)
         if value is not None:
-            yield old, new, value
-            warnings.append(_deprecation_warning(old, new))
+            yield old_key, new_key, value
+            warnings.append(_deprecation_warning(old_key, new_key))
 
 
 def _deprecation_warning(old: str, new: str) -> str:

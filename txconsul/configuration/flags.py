@@ -135,20 +135,20 @@ def agent_flags(arguments: Sequence[str]) -> AgentFlags:
         if name not in parsed.given:
             continue
         value = parsed[name]
-        *path, last = key.split(".")
+        *path, last_name = key.split(".")
         block = values
         for step in path:
             block = block.setdefault(step, {})
-        block[last] = format_duration(value) if key in SETTINGS and SETTINGS[key].type.kind == DURATION else value
+        block[last_name] = format_duration(value) if key in SETTINGS and SETTINGS[key].type.kind == DURATION else value
         origins[key] = f"-{name}"
     for link, setting in map(_split_transport, parsed["transport"]):
         values.setdefault("transports", {})[link] = setting
         origins[f"transports.{link}"] = "-transport"
     warnings = []
-    for name, old in _OLD.items():
-        if values.get(old):
-            new = OLD_KEYS[old]
-            values[new] = [*values.get(new, []), *values.pop(old)]
+    for name, old_key in _OLD.items():
+        if values.get(old_key):
+            new_key = OLD_KEYS[old_key]
+            values[new_key] = [*values.get(new_key, []), *values.pop(old_key)]
             warnings.append(f"The flag '-{name}' is deprecated. Use the '-retry-{name}' flag instead.")
     return AgentFlags(
         values,

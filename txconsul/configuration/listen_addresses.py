@@ -50,11 +50,11 @@ def build_listen_addresses(
     @param own_hosts: those that replace them for some listeners.
     """
     fields: dict[str, tuple[ListenAddress, ...]] = {}
-    keys: dict[str, str] = {}
+    key_by_endpoint: dict[str, str] = {}
     for name in _LISTENERS:
         key, port_key, port = f"addresses.{name}", f"ports.{name}", getattr(ports, name)
-        found = _parse_setting(key, values, expander)
-        configured = found or [ListenAddress(host) for host in own_hosts.get(name, clients)]
+        own_addresses = _parse_setting(key, values, expander)
+        configured = own_addresses or [ListenAddress(host) for host in own_hosts.get(name, clients)]
         is_port_set = values.is_configured(port_key) or (port <= 0 and name in _ON_BY_DEFAULT)
         addresses = tuple(
             address if address.description or address.is_unix else ListenAddress(address.host, port)
@@ -63,7 +63,7 @@ def build_listen_addresses(
         )
         fields[f"{name}_addresses"] = addresses
         values.warn_if(
-            addresses and not found and "{{" in values.string(key),
+            addresses and not own_addresses and "{{" in values.string(key),
             f"{key}: its template finds no address, so the listener opens at {', '.join(map(str, addresses))} instead",
             ADDRESS_NOT_FOUND,
         )
@@ -73,12 +73,12 @@ def build_listen_addresses(
         values.warn_if(not addresses, f"{key} has no effect, because {port_key} turns the listener off")
         values.warn_if(0 < len(addresses) < len(configured), f"{key}: its plain addresses need {port_key}")
         for address in addresses:
-            other = keys.get(address.endpoint())
+            other = key_by_endpoint.get(address.endpoint())
             values.refuse_if(other, f"{key}: {address} is already configured in {other}", key)
-            keys[address.endpoint()] = key
-        reachable = [address.port for address in addresses if address.port and not address.is_proxied]
-        if not is_port_set and reachable and port not in reachable:
-            ports = msgspec.structs.replace(ports, **{name: reachable[0]})
+            key_by_endpoint[address.endpoint()] = key
+        reachable_ports = [address.port for address in addresses if address.port and not address.is_proxied]
+        if not is_port_set and reachable_ports and port not in reachable_ports:
+            ports = msgspec.structs.replace(ports, **{name: reachable_ports[0]})
         values.warn_if(
             name.startswith("grpc") and addresses and getattr(ports, name) <= 0,
             f"{key} has no port to advertise: set {port_key} to the port at which clients connect",
@@ -155,7 +155,7 @@ def _bind_arguments(kind: str, positional: Sequence[str], named: Mapping[str, st
 
 
 def _built_in_address(kind: str, arguments: Mapping[str, str], is_proxied: bool) -> ListenAddress:
-    """The description gets one form, so that every network reads it in the same way."""
+    """Build the address of a tcp, tcp6, unix or systemd endpoint, with its string in one form for every network."""
     words = [
         escape_endpoint(value) if name in ("port", "address") else f"{name}={escape_endpoint(value)}"
         for name, value in arguments.items()

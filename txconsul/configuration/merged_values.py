@@ -107,7 +107,9 @@ class MergedValues:
             return 0.0
 
     def networks(self, key: str) -> tuple[str, ...]:
-        """Networks in CIDR notation, with cleared host bits."""
+        """
+        Return a setting's networks in CIDR notation, with cleared host bits. Record an error for each invalid one.
+        """
         networks = []
         for text in self.strings(key):
             try:

@@ -64,5 +64,5 @@ def is_own_file(path: str, values: Mapping[str, object]) -> bool:
     if not log_file or not name.startswith(log_stem):  # the names come first, since the disk of the log may hang
         return False
     stem, extension = os.path.splitext(os.path.realpath(log_path(log_file)))
-    rotated = re.escape(stem) + r"-\d{19}" + re.escape(extension or ".log")
-    return path == stem + extension or re.fullmatch(rotated, path) is not None
+    rotated_log_pattern = re.escape(stem) + r"-\d{19}" + re.escape(extension or ".log")
+    return path == stem + extension or re.fullmatch(rotated_log_pattern, path) is not None

@@ -140,7 +140,7 @@ class References:
 
     @contextmanager
     def explaining_errors(self) -> Iterator[None]:
-        """Change the errors of a block: they get the references instead of the files' contents, and the hints."""
+        """Rewrite errors of the C{with} block: replace the contents of files by their references, and append hints."""
         try:
             yield
         except TxconsulError as error:

@@ -106,13 +106,13 @@ def collect(
     sources.add(DEFAULTS)
     if flags.dev:
         sources.add(DEV)
-    lists, values = split_lists(flags.values)
-    sources.add(lists)
+    flag_lists, flag_values = split_lists(flags.values)
+    sources.add(flag_lists)
     sources.add(_decode_defaults(received), RECEIVED)
     sources.add(fold_single(_decode_defaults(caller_defaults)))
     sources.files = [path for path in flags.config_files if os.path.isdir(path)]
     # Which files of a directory are the agent's own is known only when all sources are merged.
-    listed: dict[str, ConfigurationError | dict[str, object] | None] = {}
+    outcome_by_file: dict[str, ConfigurationError | dict[str, object] | None] = {}
     for path in flags.config_files:
         if not os.path.isdir(path):
             _validate_file(path, flags.config_format)
@@ -121,16 +121,16 @@ def collect(
         for file in _files_in(path):
             try:
                 has_format = _format_of(file, flags.config_format)
-                listed[file] = _add_file(sources, file, flags.config_format, path) if has_format else None
+                outcome_by_file[file] = _add_file(sources, file, flags.config_format, path) if has_format else None
             except ConfigurationError as error:
-                listed[file] = error
+                outcome_by_file[file] = error
     _add_source(sources, _Source(_PROGRAM, "json", settings, flags.directory))
     _warn_enterprise(flags.values, sources.warnings)
-    sources.add(values)
+    sources.add(flag_values)
     sources.origins.update(flags.origins)
     for index, hcl in enumerate(flags.hcl):
         _add_source(sources, _Source(f"flags-{index}.hcl", "hcl", hcl, flags.directory))
-    _validate_listed_files(sources, listed)
+    _validate_listed_files(sources, outcome_by_file)
     sources.add(FIXED)
     if flags.dev:
         sources.add(FIXED_DEV)
@@ -179,10 +179,10 @@ def _add_source(sources: MergedSources, source: _Source) -> dict[str, object]:
     if not source.text:
         return {}
 
-    places = KeyLines(source.text)
+    key_lines = KeyLines(source.text)
 
     def place(key: str) -> str:
-        line = source.name != _PROGRAM and places.line(key)
+        line = source.name != _PROGRAM and key_lines.line(key)
         return f" (line {line})" if line else ""
 
     def warn(problem: str) -> None:
@@ -196,7 +196,7 @@ def _add_source(sources: MergedSources, source: _Source) -> dict[str, object]:
         raise ConfigurationError(f"failed to parse {source.name}: {error}", file=source.name) from None
     except ConfigurationError as error:
         raise ConfigurationError(f"failed to parse {source.name}: {error}", error.key, source.name) from None
-    unknown, ignored = [], []
+    unknown_keys, ignored = [], []
     for key in decoded.unknown:
         if key == "acl_enforce_version_8":
             sources.warnings.append(f'config key "{key}" is deprecated and should be removed')
@@ -205,21 +205,21 @@ def _add_source(sources: MergedSources, source: _Source) -> dict[str, object]:
         elif key.startswith("snapshot_agent."):  # Consul's agents ignore the whole block
             ignored.append(key)
         else:
-            unknown.append(key)
+            unknown_keys.append(key)
     if ignored:
         warn(f"without effect in this release of txconsul: {', '.join(ignored)}")
-    if unknown:
+    if unknown_keys:
         problem = several(
-            [f"invalid config key {key}{place(key)}{did_you_mean(decoded.unknown[key])}" for key in unknown]
+            [f"invalid config key {key}{place(key)}{did_you_mean(decoded.unknown[key])}" for key in unknown_keys]
         )
-        raise ConfigurationError(f"failed to parse {source.name}: {problem}", unknown[0], source.name)
+        raise ConfigurationError(f"failed to parse {source.name}: {problem}", unknown_keys[0], source.name)
     values = decoded.values
     grpc = "tls.grpc.verify_incoming"
     if "verify_incoming" in values and grpc not in leaves(values) and MergedValues(sources.values, {}).flag(grpc):
         warn(f"'verify_incoming' turns off the earlier '{grpc} = true'. Use 'tls.defaults.verify_incoming' instead")
-    moved = move_deprecated(values)
+    deprecation_warnings = move_deprecated(values)
     _warn_enterprise(values, sources.warnings)
-    sources.warnings.extend(moved)
+    sources.warnings.extend(deprecation_warnings)
     sources.add(fold_single(values), source.name)
     return values
 
@@ -285,13 +285,13 @@ def _read_file(path: str, forced_format: str, directory: str, warnings: list[str
         raise _open_error(f"failed to read {path}:", path, error) from None
     if len(data) > FILE_BYTES_MAX:
         raise ConfigurationError(f"config: failed to read {path}: it has more than {FILE_BYTES_MAX} bytes", file=path)
-    form = _format_of(path, forced_format)
+    file_format = _format_of(path, forced_format)
     try:
         # HCL must be UTF-8; in JSON, Consul accepts any bytes
-        text = decode_text(data, path, warnings.append if form == "json" else None)
+        text = decode_text(data, path, warnings.append if file_format == "json" else None)
     except BadText as error:
         raise ConfigurationError(f"failed to parse {error}", file=path) from None
-    return _Source(path, form, text, directory)
+    return _Source(path, file_format, text, directory)
 
 
 def _open_error(prefix: str, path: str, error: OSError) -> ConfigurationError:

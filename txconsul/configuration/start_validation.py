@@ -100,9 +100,9 @@ def validate_tls(configuration: AgentConfiguration) -> None:
 def _validate_tls_protocol(
     values: MergedValues, protocol: TLSProtocol, section: str, configuration: AgentConfiguration
 ) -> None:
-    has_authority = bool(protocol.ca_file or protocol.ca_path) or configuration.is_secured
-    has_pair = bool(protocol.cert_file and protocol.key_file)
-    if not has_authority:
+    has_ca = bool(protocol.ca_file or protocol.ca_path) or configuration.is_secured
+    has_key_pair = bool(protocol.cert_file and protocol.key_file)
+    if not has_ca:
         for flag, word in (("verify_incoming", "VerifyIncoming"), ("verify_outgoing", "VerifyOutgoing")):
             values.refuse_if(
                 getattr(protocol, flag),
@@ -110,7 +110,7 @@ def _validate_tls_protocol(
                 *_key_and_default(section, flag),
             )
     values.refuse_if(
-        protocol.verify_incoming and not has_pair and not configuration.tls.automatic,
+        protocol.verify_incoming and not has_key_pair and not configuration.tls.automatic,
         "VerifyIncoming requires either a Cert and Key pair in the configuration file, or auto_encrypt/auto_config"
         " be enabled",
         *_key_and_default(section, "verify_incoming"),

@@ -357,14 +357,14 @@ def _refuse_shared_addresses(configuration: AgentConfiguration, values: MergedVa
         yield "Serf Advertise LAN", "ports.serf_lan", configuration.serf_lan_advertise
         yield "Serf Advertise WAN", "ports.serf_wan", configuration.serf_wan_advertise
 
-    used: dict[ListenAddress, tuple[str, str]] = {}
+    listener_by_address: dict[ListenAddress, tuple[str, str]] = {}
     for name, key, address in listeners():
         if address is None:
             continue
-        if address in used:
-            other, other_key = used[address]
+        if address in listener_by_address:
+            other, other_key = listener_by_address[address]
             raise values.refusal(f"{name} address {address} already configured for {other}", key, other_key)
-        used[address] = (name, key)
+        listener_by_address[address] = (name, key)
 
 
 def _validate_definitions(configuration: AgentConfiguration, values: MergedValues) -> None:
@@ -460,9 +460,9 @@ def _add_warnings(configuration: AgentConfiguration, values: MergedValues) -> No
                 f"acl.{key}: {policy!r} is not one of {', '.join(known)}; no agent starts with it once ACLs are on",
             )
     https = configuration.tls.https
-    from_mesh = configuration.tls.automatic or (configuration.server and configuration.connect.enabled)
+    has_automatic_certificate = configuration.tls.automatic or (configuration.server and configuration.connect.enabled)
     values.warn_if(
-        configuration.https_addresses and not (https.cert_file and https.key_file) and not from_mesh,
+        configuration.https_addresses and not (https.cert_file and https.key_file) and not has_automatic_certificate,
         "ports.https is set, but there is no certificate: no client can connect to it until tls.https.cert_file and"
         " tls.https.key_file are set",
     )

@@ -117,9 +117,9 @@ def with_new_root(cluster: SecureCluster, now: float, entropy: Entropy) -> Secur
     after it is set back.
     """
     old = cluster.authority
-    earlier = max(now - read_certificate(old.roots[-1]).not_valid_before_utc.timestamp(), 0.0)
-    root, key = new_root(old.datacenter, now, entropy, earlier)
-    links = (*old.links, link(root, old.roots[-1], cluster.private_key, now, entropy, earlier))[-LINKS_MAX:]
+    backdate_seconds = max(now - read_certificate(old.roots[-1]).not_valid_before_utc.timestamp(), 0.0)
+    root, key = new_root(old.datacenter, now, entropy, backdate_seconds)
+    links = (*old.links, link(root, old.roots[-1], cluster.private_key, now, entropy, backdate_seconds))[-LINKS_MAX:]
     authority = replace(old, roots=(*old.roots, root), links=links, version=old.version + 1)
     return replace(cluster, authority=authority, private_key=key)
 
@@ -306,9 +306,9 @@ def chain_problem(chain: Sequence[x509.Certificate], roots: Collection[str], nam
 
 
 def _leads_to_root(leaf: x509.Certificate, authorities: list[x509.Certificate], roots: Collection[str]) -> bool:
-    """Whether signatures lead from a certificate to a root. After a restore, a root may have several links."""
-    reached, signatures = [leaf], 0
-    for certificate in reached:
+    """Return whether valid signatures lead from C{leaf} to a root. After a restore, a root may have several links."""
+    reached_certificates, signatures = [leaf], 0
+    for certificate in reached_certificates:
         for issuer in [other for other in authorities if other.subject == certificate.issuer]:
             signatures += 1
             if signatures > _SIGNATURES_MAX:
@@ -320,7 +320,7 @@ def _leads_to_root(leaf: x509.Certificate, authorities: list[x509.Certificate], 
             if fingerprint(issuer) in roots:
                 return True
             authorities.remove(issuer)
-            reached.append(issuer)
+            reached_certificates.append(issuer)
     return False
 
 

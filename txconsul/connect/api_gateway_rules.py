@@ -59,7 +59,7 @@ def precedence(match: HTTPMatch) -> tuple[int, ...]:
 
 
 def router_match(match: HTTPMatch) -> ServiceRouteMatch:
-    """The same conditions, as a C{service-router} has them."""
+    """Convert the match conditions of an API gateway's HTTP route to those of a C{service-router} entry."""
     path = match.path
     http = ServiceRouteHTTPMatch(
         path_exact=_value(path, "exact"),

@@ -93,7 +93,7 @@ def listeners_by_port(entry: APIGatewayConfigEntry) -> dict[int, list[APIGateway
 
 
 def port_conflict(listeners: Sequence[APIGatewayListener], routes: int) -> ListenerConflict | None:
-    """The conflict, if any, among the listeners of one port, which have this many routes together."""
+    """Return the conflict among the listeners of one port, or None. C{routes} is their total number of routes."""
     if listeners[0].protocol == "tcp" and routes > 1:
         return ListenerConflict("RouteConflict", "TCP-based listeners currently only support binding a single route")
     every = [listener.tls for listener in listeners]
@@ -159,9 +159,8 @@ class _Gateway:
 
     def bind(self, route: Route, parent: ResourceReference, accepted: bool) -> str:
         """
-        Bind a route to the listeners to which its parent refers.
-
-        @return: why no listener took it; empty if one did.
+        Bind a route to those listeners of this gateway that C{parent} names, or to all if it names none.
+        @return: why no listener accepted the route; empty if one did.
         """
         own = ResourceReference(kind=route.KIND, name=route.name)
         problem, bound = "", False
@@ -198,7 +197,7 @@ class _Gateway:
         return "" if bound else problem
 
     def conditions(self) -> Conditions:
-        """The gateway's conditions, after all routes were bound."""
+        """Return the status conditions of the gateway and its listeners. Call this after all routes are bound."""
         conditions: Conditions = {}
         conflicts = {
             port: port_conflict(listeners, len({route for one in listeners for route in self._routes[one.name]}))
@@ -226,7 +225,7 @@ class _Gateway:
         return conditions
 
     def bound_entry(self) -> BoundAPIGatewayConfigEntry:
-        """The C{bound-api-gateway} to write."""
+        """Return the C{bound-api-gateway} entry, which lists each listener's certificates and routes."""
         present = self.present or BoundAPIGatewayConfigEntry(name=self.entry.name)
         # Consul returns null for a listener that never had a route, and an empty list for one that lost its last
         emptied = {listener.name for listener in present.listeners or () if listener.routes is not None}
@@ -243,11 +242,7 @@ class _Gateway:
 
 
 def _bind_route(route: Route, gateways: dict[str, _Gateway], protocol: Callable[[str], str]) -> Conditions:
-    """
-    Bind a route to its parents.
-
-    @return: its conditions.
-    """
+    """Bind a route to each gateway that it names as a parent, and return the route's status conditions."""
     conditions: Conditions = {}
     judged = _accepted_condition(route, protocol)
     _put(conditions, judged)
@@ -266,8 +261,8 @@ def _bind_route(route: Route, gateways: dict[str, _Gateway], protocol: Callable[
 
 def _accepted_condition(route: Route, protocol: Callable[[str], str]) -> Condition:
     """
-    Accept a route if any of its services fits, and name those that do not. In Consul the last service decides, so one
-    service without a protocol can take down all rules.
+    Return a route's C{Accepted} condition: true if any of its services is usable, and naming the unusable ones.
+    In Consul the last service decides, so one service without a protocol can take down all rules.
     """
     problems = {service: _service_problem(route, service, protocol) for service in route_services(route)}
     if not problems:

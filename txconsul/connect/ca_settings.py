@@ -205,8 +205,8 @@ def changes_key(first: Mapping[str, object] | None, second: Mapping[str, object]
 
 def with_api_names(provider: str, config: dict[str, Any] | None) -> dict[str, Any] | None:
     """
-    The settings of C{vault} with C{RootPKIPath} for C{root_pki_path}, and so on: Consul's servers would not read the
-    spelling of files in the replicated state, except C{auth_method}. The settings of other providers are unchanged.
+    Rename Vault settings from the spelling of files (C{root_pki_path}) to that of the API (C{RootPKIPath}), since
+    Consul's servers read only the latter, except for C{auth_method}. Other providers' settings are unchanged.
     """
     if provider != "vault" or config is None:
         return config

@@ -22,7 +22,7 @@ PROXY_DEFAULTS = ("proxy-defaults", "global")
 
 
 def entries_of_chain(service: str, read: Read) -> Entries:
-    """All entries that may affect requests to a service. Routers only count at the start."""
+    """Read all config entries that may affect requests to a service. Of routers, only the service's own counts."""
     entries: dict[tuple[str, str], ConfigEntry | None] = {}
 
     def look(kind: str, name: str) -> tuple[str, ...]:

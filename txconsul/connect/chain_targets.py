@@ -79,7 +79,7 @@ ANYWHERE = ChainParameters(is_validation=True)
 
 
 def missing_protocol_hint(read: Callable[[str, str], ConfigEntry | None], service: str) -> str:
-    """Return the end of an error for a service that is TCP only because it has C{service-defaults}; else nothing."""
+    """Return a hint for an error if C{service-defaults} without a protocol make a service TCP; else an empty text."""
     own = as_kind(read(ServiceConfigEntry.KIND, service), ServiceConfigEntry)
     common = as_kind(read(*PROXY_DEFAULTS), ProxyConfigEntry) if own and not own.protocol else None
     if common is None or common.protocol.lower() in ("", "tcp"):
@@ -161,9 +161,8 @@ class ChainTargets:
 
     def _follow_redirects(self, place: ChainTarget) -> tuple[ChainTarget, ServiceResolverConfigEntry | None]:
         """
-        Follow redirects.
-
-        @return: the final target and its resolver; None if there is a node for it already.
+        Follow the redirects of service resolvers, starting at the target C{place}.
+        @return: the final target and its resolver; the resolver is None if the target already has a node.
         """
         order: list[str] = []
         while f"resolver:{place.id}" not in self.nodes:
@@ -184,7 +183,7 @@ class ChainTargets:
         return place, None
 
     def _redirect(self, place: ChainTarget, resolver: ServiceResolverConfigEntry) -> ChainTarget:
-        """Apply one redirect or default subset."""
+        """Return the target after the resolver's redirect or default subset; C{place} itself if neither applies."""
         to = resolver.redirect
         if to is not None:
             target = self._rewrite(place, to.service, to.service_subset, to.datacenter, to.peer)
@@ -197,7 +196,7 @@ class ChainTargets:
     def _rewrite(
         self, place: ChainTarget, service: str = "", subset: str = "", datacenter: str = "", peer: str = ""
     ) -> ChainTarget:
-        """Replace parts of a target. A different service has different subsets."""
+        """Return the target C{place} with the given parts replaced. A change of service drops the old subset."""
         other = service and service != place.service
         service, subset = service or place.service, subset or ("" if other else place.subset)
         if peer:  # an imported service has no subsets, but Consul validates the previous one
@@ -206,22 +205,24 @@ class ChainTargets:
         return ChainTarget(service, subset, datacenter or place.datacenter or self._setting.datacenter)
 
     def _failover(self, place: ChainTarget, resolver: ServiceResolverConfigEntry) -> DiscoveryFailover | None:
-        """The failover targets, in order. They have no further failover."""
+        """
+        Add a target's failover targets to the chain, and return them in order. They have no failover of their own.
+        """
         rules = resolver.failover or {}
         rule = rules.get(place.subset, rules.get("*"))
         if rule is None:
             return None
         service, subset = rule.service, rule.service_subset
         if rule.datacenters:
-            others = [self._rewrite(place, service, subset, datacenter) for datacenter in rule.datacenters]
+            candidates = [self._rewrite(place, service, subset, datacenter) for datacenter in rule.datacenters]
         elif rule.targets:
-            others = [
+            candidates = [
                 self._rewrite(place, to.service, to.service_subset, to.datacenter, to.peer) for to in rule.targets
             ]
         else:
-            others = [self._rewrite(place, service, subset)]
+            candidates = [self._rewrite(place, service, subset)]
         targets = []
-        for other in others:
+        for other in candidates:
             if other == place:
                 continue
             try:
@@ -240,7 +241,7 @@ class ChainTargets:
         )
 
     def _add_target(self, place: ChainTarget, resolver: ServiceResolverConfigEntry) -> DiscoveryResolver:
-        """Add a target for requests."""
+        """Add the target C{place} to C{self.targets}, and return the resolver record that points to it."""
         subset = ServiceResolverSubset()
         if place.subset:
             if not resolver.has_subset(place.subset):

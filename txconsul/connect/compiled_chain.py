@@ -55,41 +55,41 @@ def compile_chain(service: str, read: Read, setting: ChainParameters) -> Compile
 
 
 def _reachable_nodes(chain: Chain) -> dict[str, DiscoveryGraphNode]:
-    """The nodes that can be reached."""
+    """Return the nodes that can be reached from the chain's start, by key, with nested splitters flattened."""
     reachable: dict[str, DiscoveryGraphNode] = {}
-    todo = [chain.start]
-    for key in todo:
+    pending_keys = [chain.start]
+    for key in pending_keys:
         if key in reachable:
             continue
         node = chain.nodes[key]
         if node.splits:
             node = replace(node, splits=tuple(_flatten(chain, node.splits)))
         reachable[key] = node
-        todo += node.next_nodes
+        pending_keys += node.next_nodes
     return reachable
 
 
 def _flatten(chain: Chain, splits: tuple[DiscoverySplit, ...]) -> list[DiscoverySplit]:
-    """Combine splits with the splitters to which they lead."""
-    flat, todo = [], [*reversed(splits)]
+    """Replace each split that leads to another splitter by that splitter's splits, with combined weights."""
+    flat_splits, todo = [], [*reversed(splits)]
     while todo:
         split = todo.pop()
         after = chain.nodes[split.next_node]
         if after.type == "splitter":
-            todo += [_combine_splits(split, part) for part in reversed(after.splits or ())]
+            todo += [_combine_splits(split, inner_split) for inner_split in reversed(after.splits or ())]
         else:
-            flat.append(split)
-    return flat
+            flat_splits.append(split)
+    return flat_splits
 
 
 def _combine_splits(outer: DiscoverySplit, inner: DiscoverySplit) -> DiscoverySplit:
     """Combine two nested splits."""
-    around, definition = outer.definition or ServiceSplit(), inner.definition or ServiceSplit()
+    outer_definition, definition = outer.definition or ServiceSplit(), inner.definition or ServiceSplit()
     definition = replace(
         definition,
-        request_headers=_merge_header_modifiers(around.request_headers, definition.request_headers),
+        request_headers=_merge_header_modifiers(outer_definition.request_headers, definition.request_headers),
         # responses pass the splitters in reverse order, so the first one is applied last
-        response_headers=_merge_header_modifiers(definition.response_headers, around.response_headers),
+        response_headers=_merge_header_modifiers(definition.response_headers, outer_definition.response_headers),
     )
     weight = combine_weights(outer.weight, inner.weight)
     return DiscoverySplit(definition=definition, next_node=inner.next_node, weight=weight)

@@ -89,8 +89,8 @@ class Chain:
         for route in router.routes or ():
             goal = route.destination
             service, subset = (goal.service or self.service, goal.service_subset) if goal else (self.service, "")
-            after = self._targets.resolver_node(service, subset) if subset else self._splitter_or_resolver(service)
-            routes.append(DiscoveryRoute(definition=route, next_node=after))
+            next_key = self._targets.resolver_node(service, subset) if subset else self._splitter_or_resolver(service)
+            routes.append(DiscoveryRoute(definition=route, next_node=next_key))
         routes.append(
             DiscoveryRoute(definition=_catch_all_route(router.name), next_node=self._splitter_or_resolver(router.name))
         )
@@ -104,8 +104,7 @@ class Chain:
 
     def _splitter_node(self, service: str, depth: int = 0) -> Recursive[str]:
         """
-        The node of a splitter; empty if there is none.
-
+        Add the node of a service's splitter and the nodes after it. Return its key; empty if there is no splitter.
         @param depth: the number of splitters before this one.
         """
         name = f"{service}.default.default"

@@ -269,10 +269,10 @@ def _json_format_problem(text: str) -> str:
     for _ in range(_LOG_FORMAT_DEPTH_MAX):
         if problem := _first_problem(_text_format_problem(value) for value in values if isinstance(value, str)):
             return problem
-        lists = [
+        containers = [
             value.values() if isinstance(value, dict) else value for value in values if type(value) in (dict, list)
         ]
-        values = [value for items in lists for value in items]
+        values = [value for items in containers for value in items]
     return f"has more than {_LOG_FORMAT_DEPTH_MAX} levels" if values else ""
 
 

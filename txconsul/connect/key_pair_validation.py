@@ -49,7 +49,7 @@ def _pem_blocks(pem: str) -> list[_Block]:
 
 
 def check_key_pair(certificate: str, key: str) -> None:
-    """@raise BadCertificate: one of them is invalid, or they do not belong together."""
+    """Raise L{BadCertificate} if the PEM certificate or key is invalid, or if they do not belong together."""
     keys = _pem_blocks(key)
     if not keys:
         raise BadCertificate("failed to parse private key PEM")
@@ -60,7 +60,7 @@ def check_key_pair(certificate: str, key: str) -> None:
     certificates = _pem_blocks(certificate)
     if not certificates:
         raise BadCertificate("failed to parse certificate PEM")
-    read = _read_certificate(certificates[0])
+    first_certificate = _read_certificate(certificates[0])
     leaf = next((certificate for certificate in certificates if certificate.kind == "CERTIFICATE"), None)
     if leaf is None:
         skipped = " ".join([certificate.kind for certificate in certificates])
@@ -76,7 +76,7 @@ def check_key_pair(certificate: str, key: str) -> None:
         raise BadCertificate("tls: private key type does not match public key type")
     if _public_key_bytes(certificate_key) != _public_key_bytes(own_key):
         raise BadCertificate("tls: private key does not match public key")
-    for host in _host_names(read):
+    for host in _host_names(first_certificate):
         if not is_domain_name(host):
             raise BadCertificate(f"host {quote(host)} must be a valid DNS hostname")
 
@@ -124,7 +124,7 @@ def _public_key_bytes(key: CertificatePublicKeyTypes) -> bytes:
 
 
 def _host_names(certificate: x509.Certificate) -> list[str]:
-    """The host names of a certificate."""
+    """Return a certificate's common name, and the DNS names and IP addresses among its alternative names."""
     names = certificate.subject.get_attributes_for_oid(NameOID.COMMON_NAME)
     hosts = [str(names[-1].value) if names else ""]
     others = extension(certificate, x509.SubjectAlternativeName)

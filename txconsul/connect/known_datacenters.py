@@ -36,7 +36,7 @@ def known_datacenter(cluster: SecureCluster, name: str) -> KnownDatacenter | Non
 
 
 def report_of(cluster: SecureCluster, servers: Iterable[ServerAddresses], *, is_primary: bool) -> DatacenterReport:
-    """Select what another datacenter may know."""
+    """Build the report about this cluster for another datacenter. Only the primary includes the shared secrets."""
     report = DatacenterReport(
         authority=replace(cluster.authority, links=()),
         datacenters=tuple(
@@ -167,7 +167,7 @@ def _with_shared_secrets(cluster: SecureCluster, report: DatacenterReport) -> Se
 
 
 def _with_introduced(cluster: SecureCluster, other: KnownDatacenter) -> SecureCluster:
-    """Add a datacenter that a third one knows. One that is not acceptable must not hold back the rest of a report."""
+    """Add a datacenter from a third one's report. Skip an unacceptable one, so that the rest of the report applies."""
     try:
         check_room(cluster, other.name)
         check_authority(cluster, other.authority)

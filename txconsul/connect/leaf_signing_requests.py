@@ -72,8 +72,8 @@ def read_leaf_subject(pem: str, datacenter: str, domain: str, trust: str) -> Lea
         raise BadCertificate("CSR SAN does not allow specifying email addresses")
     check_key(request)
     id = _validate_identity(parse_spiffe_id(uris[0]), datacenter, trust)
-    others = [name for name in names if isinstance(name, x509.DNSName | x509.IPAddress)]
-    hosts = [name.value for name in others if isinstance(name, x509.DNSName)]
+    host_names_and_ips = [name for name in names if isinstance(name, x509.DNSName | x509.IPAddress)]
+    hosts = [name.value for name in host_names_and_ips if isinstance(name, x509.DNSName)]
     for host in hosts:
         if _INVALID_IN_NAME.search(host):
             raise BadCertificate(f"CSR SAN contains an invalid DNS name: {host!r:.100}")
@@ -83,7 +83,7 @@ def read_leaf_subject(pem: str, datacenter: str, domain: str, trust: str) -> Lea
         for value in values:
             if is_reserved_name(value, datacenter, domain, trust, for_server=isinstance(id, ServerID)):
                 raise BadCertificate(f"CSR {part} does not allow the name of a server, or a wildcard for it: {value}")
-    return LeafSubject(request, id, others)
+    return LeafSubject(request, id, host_names_and_ips)
 
 
 def is_reserved_name(name: str, datacenter: str, domain: str, trust: str, *, for_server: bool = False) -> bool:

@@ -35,10 +35,10 @@ REPLACE_SECONDS = 2 * _YEAR_SECONDS
 
 def with_active(roots: Iterable[CARoot], root: CARoot, now: float) -> tuple[CARoot, ...]:
     """The roots with C{root} as the active one. It replaces a record with the same ID."""
-    moment = pack_time(int(now * SECOND))
+    packed_now = pack_time(int(now * SECOND))
     others = [other for other in roots if other.id != root.id]
     inactive = [
-        _unannounced(replace(one, active=False, rotated_out_at=moment)) if one.active else one for one in others
+        _unannounced(replace(one, active=False, rotated_out_at=packed_now)) if one.active else one for one in others
     ]
     return (*inactive, root)
 
@@ -102,15 +102,15 @@ def successor(roots: Iterable[CARoot]) -> CARoot | None:
 
 def with_trusted(roots: Iterable[CARoot], listed: Iterable[CARoot], now: float) -> tuple[CARoot, ...]:
     """
-    The roots with those of the primary datacenter, which are added as inactive ones. If it no longer lists one of them,
-    that counts as replaced from now on.
+    Return C{roots} with the primary datacenter's C{listed} roots added as inactive ones. A root that the primary no
+    longer lists counts as replaced from now on.
     """
-    theirs, moment = {root.id: root for root in listed}, pack_time(int(now * SECOND))
+    theirs, packed_now = {root.id: root for root in listed}, pack_time(int(now * SECOND))
     merged = []
     for root in roots:
         is_listed = theirs.pop(root.id, None) is not None
         if not root.active and root.rotated_out_at == NO_TIME:
-            root = replace(_without_signer(root), rotated_out_at=NO_TIME if is_listed else moment)
+            root = replace(_without_signer(root), rotated_out_at=NO_TIME if is_listed else packed_now)
         merged.append(root)
     return (*merged, *map(_without_signer, theirs.values()))
 

@@ -76,7 +76,7 @@ def _from_proxy_defaults(defaults: ProxyConfigEntry) -> ServiceConfigResponse:
 
 
 def _add_service_defaults(common: ServiceConfigResponse, own: ServiceConfigEntry) -> ServiceConfigResponse:
-    """Add the service's own settings to the defaults of all."""
+    """Return the settings from C{proxy-defaults} (C{common}) merged with the C{service-defaults} entry C{own}."""
     expose, transparent = common.expose, common.transparent_proxy
     copied = {name: value for name in _COPIED if (value := getattr(own, name))}
     return replace(
@@ -105,7 +105,7 @@ def _upstream_configs(
     own: ServiceConfigEntry | None,
     read: Read,
 ) -> Iterator[OpaqueUpstreamConfig]:
-    """The settings for upstreams: those in the registration, those in config entries, and the default."""
+    """Yield the merged settings of each upstream in the request or the config entries, after the default for all."""
     configured = (None if own is None else own.upstream_config) or UpstreamConfiguration()
     proxy_defaults = proxy_defaults or ProxyConfigEntry()
     overrides = {
@@ -114,10 +114,10 @@ def _upstream_configs(
         if override is not None and override.name
     }
     defaults = {} if configured.defaults is None else _upstream_config_map(configured.defaults, response.mesh_gateway)
-    inherited = {"mesh_gateway": _to_config_map(response.mesh_gateway)} if response.mesh_gateway.mode else {}
-    gateway = {"mesh_gateway": _to_config_map(request.mesh_gateway)} if request.mesh_gateway.mode else {}
+    inherited_gateway = {"mesh_gateway": _to_config_map(response.mesh_gateway)} if response.mesh_gateway.mode else {}
+    requested_gateway = {"mesh_gateway": _to_config_map(request.mesh_gateway)} if request.mesh_gateway.mode else {}
     opaque = {name: value for name, value in (proxy_defaults.config or {}).items() if name == "mesh_gateway"}
-    common = {**opaque, **inherited, **defaults, **gateway}
+    common = {**opaque, **inherited_gateway, **defaults, **requested_gateway}
     if common or configured.defaults is not None:
         yield OpaqueUpstreamConfig(upstream=ANY_UPSTREAM, config=common)
     upstreams = dict.fromkeys([*(request.upstream_service_names or ()), *overrides])
@@ -132,9 +132,9 @@ def _upstream_configs(
             **_protocol_config(proxy_defaults.protocol.lower()),
             **common,
             **_protocol_config("" if service_defaults is None else service_defaults.protocol),
-            **inherited,
+            **inherited_gateway,
             **defaults,
-            **gateway,
+            **requested_gateway,
             **({} if override is None else _upstream_config_map(override, _NO_GATEWAY)),
         }
         if config:

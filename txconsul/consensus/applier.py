@@ -122,11 +122,11 @@ class Applier:
     def give_up(self, after: int, error: Callable[[], Exception]) -> None:
         """Fail all proposals with an index above C{after}."""
         pending = self._pending
-        failing: list[Waiter] = []
+        waiters: list[Waiter] = []
         while pending and pending[-1][0] > after:
-            failing.append(pending.pop()[4])
-        for waiting in reversed(failing):
-            waiting.errback(error())
+            waiters.append(pending.pop()[4])
+        for waiter in reversed(waiters):
+            waiter.errback(error())
 
     def commit(self, index: int) -> None:
         """Entries up to and including C{index} are committed: apply them, now or as soon as possible."""
@@ -188,8 +188,8 @@ class Applier:
             self._soon = None
         self.give_up(0, error)
         results, self._results = self._results, []
-        for waiting, _ in results:
-            waiting.errback(error())
+        for waiter, _ in results:
+            waiter.errback(error())
 
     def _next_slice(self) -> None:
         self._soon = None
@@ -205,7 +205,7 @@ class Applier:
         ):
             return
         self._working = True
-        before, started_at = self.applied, self._clock.seconds()
+        applied_before, started_at = self.applied, self._clock.seconds()
         has_batch_ended = False
         try:
             try:
@@ -213,30 +213,30 @@ class Applier:
             except UnknownCommand as error:
                 self.obstacle = f"log entry {self.applied + 1} needs a newer release of txconsul: {error}"
                 self.blocked_at = self._clock.seconds()
-            applying = self._clock.seconds() - started_at
-            if self.applied > before:
+            apply_seconds = self._clock.seconds() - started_at
+            if self.applied > applied_before:
                 has_batch_ended = True
                 self._machine.applied(self.applied)
         except Exception as error:
             if has_batch_ended:
-                self._fail(error, before + 1, self.applied)
+                self._fail(error, applied_before + 1, self.applied)
             else:
                 self._fail(error, self.applied + 1, self.applied + 1)
             return
         finally:
             self._working = False
         results, self._results = self._results, []
-        for waiting, result in results:
+        for waiter, result in results:
             if isinstance(result, Exception):
-                waiting.errback(result)
+                waiter.errback(result)
             else:
-                waiting.callback(result)
-        total = self._clock.seconds() - started_at
-        self._apply_share = max(applying / total, _APPLY_SHARE_MIN) if total > 0 else 1.0
+                waiter.callback(result)
+        total_seconds = self._clock.seconds() - started_at
+        self._apply_share = max(apply_seconds / total_seconds, _APPLY_SHARE_MIN) if total_seconds > 0 else 1.0
         if self.obstacle:
             self._blocked()
         elif self.applied < self._last_applicable_index() and not self._stopped:
-            self._log_progress(before)
+            self._log_progress(applied_before)
             if self._soon is None:
                 self._soon = self._clock.callLater(0, self._next_slice)
         elif self._logged_at is not None:
@@ -274,21 +274,21 @@ class Applier:
         if self._committed_at is not None:
             self._waited(now - self._committed_at)
             self._committed_at = None
-        end = now + SLICE_SECONDS * self._apply_share
+        deadline = now + SLICE_SECONDS * self._apply_share
         index = self.applied + 1
         committed = self._last_applicable_index()
         while index <= committed:
             if pending and pending[0][0] == index:
-                _, kind, data, record, waiting = pending[0]
+                _, kind, data, record, waiter = pending[0]
                 result = apply(index, data, record) if kind == _COMMAND else index
                 del pending[0]
-                results.append((waiting, result))
+                results.append((waiter, result))
                 self.applied = index
                 index += 1
             else:
-                high = min(committed, pending[0][0] - 1) if pending else committed
+                last_to_read = min(committed, pending[0][0] - 1) if pending else committed
                 self._is_reading = True
-                entries = self._log_store.entries(index, min(high + 1, index + _READ_ENTRIES), _READ_BYTES_MAX)
+                entries = self._log_store.entries(index, min(last_to_read + 1, index + _READ_ENTRIES), _READ_BYTES_MAX)
                 self._is_reading = False
                 for entry in entries:
                     if entry.type == _COMMAND:
@@ -298,9 +298,9 @@ class Applier:
                             apply(index, entry.data, None)
                     self.applied = index
                     index += 1
-                    if seconds() >= end:
+                    if seconds() >= deadline:
                         return
-            if seconds() >= end:
+            if seconds() >= deadline:
                 return
 
     def _log_progress(self, before: int) -> None:

@@ -34,14 +34,14 @@ class CommitBacklog:
 
     def note_append(self, message: AppendEntries, applied: int, now: float) -> None:
         """Record the commit index in a message of the leader, and measure how long the group takes for a commit."""
-        term, commit = message.term, max(message.leader_commit_index, message.committed)
-        if (timed := self._timed) is not None and (term, commit) >= timed[:2]:
+        term, commit_index = message.term, max(message.leader_commit_index, message.committed)
+        if (measurement := self._timed) is not None and (term, commit_index) >= measurement[:2]:
             self._timed = None
-            self._commit_seconds.append(now - timed[2])
-        if self._timed is None and message.entries and message.entries[-1].index > commit:
+            self._commit_seconds.append(now - measurement[2])
+        if self._timed is None and message.entries and message.entries[-1].index > commit_index:
             self._timed = term, message.entries[-1].index, now
-        if commit > applied and (not self.commits or (term, commit) > self.commits[-1][:2]):
-            self._add(term, commit, now)
+        if commit_index > applied and (not self.commits or (term, commit_index) > self.commits[-1][:2]):
+            self._add(term, commit_index, now)
 
     def _add(self, term: int, index: int, now: float) -> None:
         if len(self.commits) == COMMITS_MAX:

@@ -167,12 +167,13 @@ class Durability:
 
     def drained(self) -> None:
         """
-        The drain has ended: sync what it wrote. Replies that confirm entries of an earlier sync wait for this one.
+        Sync the entries that were appended while the Raft core's outputs were carried out. Replies that confirm entries
+        of an earlier sync wait for this one.
         """
         if self._refused:
-            last = self._log_store.last
-            self._refuse([send for send in self._sends if _confirmed_index(send) > last])
-            self._sends = [send for send in self._sends if _confirmed_index(send) <= last]
+            last_index = self._log_store.last
+            self._refuse([send for send in self._sends if _confirmed_index(send) > last_index])
+            self._sends = [send for send in self._sends if _confirmed_index(send) <= last_index]
         if self._newest is not None or self._changed or self._sends:
             self._sync()
         if self._refused and self.held_since is None:
@@ -261,15 +262,15 @@ class Durability:
 
     def _refuse(self, sends: list[Send]) -> None:
         """
-        Refuse entries instead of confirming them. The leader then retries soon; without a reply it would wait much
-        longer. The reply must not contain a term that is not stored yet.
+        Send refusals in place of the replies that would confirm entries. The leader then retries soon; without a reply
+        it would wait much longer. A refusal must not contain a term that is not stored yet.
         """
-        last = self._log_store.last or self._core.log.base
+        last_index = self._log_store.last or self._core.log.base
         for output in sends:
             message = output.message
             if isinstance(message, AppendEntriesReply):
                 term = max(message.term, self.stored_vote[0])
-                refusal = replace(message, term=term, success=False, last_log=last, no_space=self.full)
+                refusal = replace(message, term=term, success=False, last_log=last_index, no_space=self.full)
                 self._transport.send(output.to, output.address, refusal)
 
     def note_full(self, error: BaseException) -> None:

@@ -34,9 +34,9 @@ def _first_piece(log: ILogStore, piece: Entry) -> Entry:
 
     @raise KeyError: it is no longer in the log.
     """
-    number = read_extensions(piece.extensions or b"")[0]
+    command_id = read_extensions(piece.extensions or b"")[0]
     for index in range(piece.index, piece.index - CHUNKS_MAX, -1):
         entry: Entry = log.entry(index)
-        if entry.extensions and read_extensions(entry.extensions)[:2] == (number, 0):
+        if entry.extensions and read_extensions(entry.extensions)[:2] == (command_id, 0):
             return entry
-    raise KeyError(number)
+    raise KeyError(command_id)

@@ -65,10 +65,10 @@ class ReadBarriers:
         """More entries are applied: release the reads that waited for them."""
         if self._confirmed:
             applied = self._applier.applied
-            ready = [waiting for index, waiting in self._confirmed if index <= applied]
+            ready_waiters = [waiter for index, waiter in self._confirmed if index <= applied]
             self._confirmed = [read for read in self._confirmed if read[0] > applied]
-            for waiting in ready:
-                self._release(waiting)
+            for waiter in ready_waiters:
+                self._release(waiter)
 
     def stop(self) -> None:
         """Fail all waiting reads."""

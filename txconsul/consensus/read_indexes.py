@@ -166,8 +166,8 @@ class ReadIndexes(Service, Observer):
     def _on_index(self, index: ReadIndex, reads: list[Deferred[bool]], started: float) -> None:
         self._request = None
         self._request_time.add((self._clock.seconds() - started) * 1000)
-        waiting = len(reads) + len(self._next)
-        self._expected = waiting if waiting >= GATHER_READS_MIN else 0
+        read_count = len(reads) + len(self._next)
+        self._expected = read_count if read_count >= GATHER_READS_MIN else 0
         if self._consensus.applied_index >= index.index:
             self._release(reads, index)
         else:
@@ -212,8 +212,8 @@ class ReadIndexes(Service, Observer):
 
     def _check(self) -> None:
         self._checking = None
-        limit = WATCH_BEHIND_SECONDS if self._is_behind() else self._timeout + CHECK_SECONDS
-        if self._clock.seconds() - self._current_at > limit:
+        max_lag_seconds = WATCH_BEHIND_SECONDS if self._is_behind() else self._timeout + CHECK_SECONDS
+        if self._clock.seconds() - self._current_at > max_lag_seconds:
             watchers, self._watchers = self._watchers, {}
             self._slices.run(forward() for forward in watchers)
         elif self._watchers:

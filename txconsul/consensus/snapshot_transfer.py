@@ -128,7 +128,7 @@ class SnapshotTransfer:
         index = self._applier.applied
         if self._stopped or self._replacing is not None or self._applier.keeps_state:
             return fail(Unavailable("the state is being replaced"))
-        joined: Deferred[SnapshotMeta] = Deferred()
+        waiter: Deferred[SnapshotMeta] = Deferred()
         if self._saving is None:
             if self._is_current(index):
                 return succeed(self.meta)
@@ -143,13 +143,13 @@ class SnapshotTransfer:
             configuration_index, configuration = self._core.configuration_at(index)
             self._saving_index = index
             self._saving = saving = self._snapshots.save(index, term, configuration, configuration_index)
-            self._joined.append(joined)
+            self._joined.append(waiter)
             saving.addCallbacks(self._on_saved, self._on_save_failed)
-            return joined
-        self._joined.append(joined)
+            return waiter
+        self._joined.append(waiter)
         # A snapshot started before the newest write does not include it. Write another one, as the caller may need that
         # write.
-        return joined if self._saving_index == index else joined.addCallback(lambda _: self.take())
+        return waiter if self._saving_index == index else waiter.addCallback(lambda _: self.take())
 
     def _is_current(self, index: int) -> bool:
         """Whether the newest snapshot ends with this entry, and is not known to be damaged."""
@@ -174,9 +174,9 @@ class SnapshotTransfer:
                 self._log_store.compact(keep_from)
             except TxconsulError as error:  # nothing is lost, and the next snapshot tries again
                 self.log.warn("Cannot compact the Raft log: {error}", error=error)
-        joined, self._joined = self._joined, []
-        for waiting in joined:
-            waiting.callback(meta)
+        waiters, self._joined = self._joined, []
+        for waiter in waiters:
+            waiter.callback(meta)
 
     def _on_save_failed(self, failure: Failure) -> None:
         self._saving = None
@@ -212,7 +212,7 @@ class SnapshotTransfer:
     # ---- sending ----
 
     def send(self, output: SendSnapshot) -> None:
-        """A follower needs entries that are no longer in the log."""
+        """Send the newest snapshot to a follower that needs entries which are no longer in the log."""
         to = output.to
         if to in self._sending:
             self._sending.pop(to).cancel()
@@ -246,7 +246,7 @@ class SnapshotTransfer:
         self._schedule_drain()
 
     def _send_later(self, output: SendSnapshot) -> None:
-        """Write a newer snapshot first, because none goes far enough or is intact."""
+        """Write a new snapshot and then send it, because the present one is too old for the follower or is damaged."""
 
         def on_written(meta: SnapshotMeta) -> None:
             if meta.index < output.reaching:
@@ -278,19 +278,19 @@ class SnapshotTransfer:
         self._offered = message
 
     def expect(self, output: ReceiveSnapshot) -> None:
-        """The core requests a snapshot. If it is no longer arriving, refuse it."""
+        """Prepare to receive the snapshot that the core wants. Refuse it if it is no longer arriving."""
         if output.message is not self._offered or self._replacing is not None:
             self._report(self._core.snapshot_refused)
             return
         message = output.message
-        create = partial(
+        create_sink = partial(
             self._snapshots.store.create,
             message.last_log_index,
             message.last_log_term,
             message.configuration,
             message.configuration_index,
         )
-        self._receiver = IncomingSnapshot(message, create, self._on_received, self._on_receive_failed)
+        self._receiver = IncomingSnapshot(message, create_sink, self._on_received, self._on_receive_failed)
         self._check_sender(self._receiver, None)
 
     def _check_sender(self, receiver: IncomingSnapshot, awaited_before: int | None) -> None:

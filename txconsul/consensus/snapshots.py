@@ -86,16 +86,16 @@ class Snapshots:
             started_at = self._clock.seconds()
             measures, seconds = self._measures, self._clock.seconds
             pieces = self._machine.freeze()
-            frozen = seconds()
+            frozen_at = seconds()
             sink = self.store.create(index, term, configuration, configuration_index)
-            created = seconds()
+            created_at = seconds()
             await self._write_to_sink(sink, pieces)
             meta: SnapshotMeta = await sink.finish()
-            written = seconds()
-            measures.freezing.add((frozen - started_at) * 1000)
-            measures.creating.add((created - frozen) * 1000)
-            measures.writing.add((written - created) * 1000)
-            measures.snapshots.add((written - started_at) * 1000)
+            written_at = seconds()
+            measures.freezing.add((frozen_at - started_at) * 1000)
+            measures.creating.add((created_at - frozen_at) * 1000)
+            measures.writing.add((written_at - created_at) * 1000)
+            measures.snapshots.add((written_at - started_at) * 1000)
             self.log.info(
                 "Wrote snapshot id={id} bytes={size} seconds={seconds:.1f}",
                 id=meta.id,
@@ -173,8 +173,8 @@ class Snapshots:
 
         def steps() -> Steps[None]:
             nonlocal logged_at
-            for share in restoring:
-                if share >= 1.0:
+            for progress in restoring:
+                if progress >= 1.0:
                     return
                 now = self._clock.seconds()
                 if now - logged_at >= _LOG_SECONDS:
@@ -182,7 +182,7 @@ class Snapshots:
                     self.log.info(
                         "restoring {what}: {percent:.0f} % after {seconds:.1f} s",
                         what=what,
-                        percent=share * 100,
+                        percent=progress * 100,
                         seconds=now - started_at,
                     )
                 yield

@@ -132,12 +132,12 @@ class Startup:
 
         Source: hashicorp/raft's recovery of a cluster.
         """
-        log, latest = read_log_and_configuration(self._log_store, meta)
+        log, last_configuration = read_log_and_configuration(self._log_store, meta)
         if not log.last:
             self._log.warn("Nothing to recover: this server has no data. It waits to be added to a group")
             recovery.used()
             return meta
-        configuration = recovery.configuration(latest)
+        configuration = recovery.configuration(last_configuration)
         self._applier.commit(log.last)
         await self._when_applied(log.last)
         saved_meta: SnapshotMeta = await self._snapshots.save(log.last, log.last_term, configuration, 1)

@@ -220,7 +220,7 @@ class ConsensusStatus:
         return self._measures.has_committed_within(seconds) and not self.obstacle and not self.core.no_space
 
     def unfinished_writes(self) -> dict[str, float]:
-        """For how many seconds each kind of write has waited for the disk, by its name in words."""
+        """Return the seconds for which each unfinished kind of disk write has waited, by its description."""
         if self._driver is None:
             return {}
         disk, now = self._durability, self._seconds()
@@ -228,7 +228,7 @@ class ConsensusStatus:
             "a sync of the Raft log": disk.syncing_since,
             "the write of Raft's term and vote": None if disk.full else disk.held_since,
         }
-        return {work: now - start for work, start in starts.items() if start is not None}
+        return {description: now - start for description, start in starts.items() if start is not None}
 
     def follower_delays(self) -> list[float]:
         """Seconds that the leader waits for each voting follower; empty if this server does not lead."""

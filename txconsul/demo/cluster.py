@@ -53,19 +53,19 @@ class DemoCluster(ProcessCluster):
         @raise ClusterError: there is none, there are several, or it still starts.
         """
         candidates = [Path(directory)] if directory else Path(tempfile.gettempdir()).glob(f"{cls._prefix}*")
-        found = sorted(filter(_is_own_and_running, candidates))
-        if not found and directory:
+        running_demos = sorted(filter(_is_own_and_running, candidates))
+        if not running_demos and directory:
             raise ClusterError(f"No demo of yours runs in {directory}. To find another one, unset {VARIABLE}.")
-        if not found:
+        if not running_demos:
             raise ClusterError('No demo runs. Start one in another terminal with "txconsul demo".')
-        if len(found) > 1:
-            choices = "".join(f"\n    export {VARIABLE}={path}" for path in found)
+        if len(running_demos) > 1:
+            choices = "".join(f"\n    export {VARIABLE}={path}" for path in running_demos)
             raise ClusterError(f"Several demos run. Choose one:{choices}")
         demo = cls()
-        demo.supervisor = Supervisor(found[0])
+        demo.supervisor = Supervisor(running_demos[0])
         try:
             demo._read_agents()
-            demo.service_ports = json.loads((found[0] / "services.json").read_bytes())
+            demo.service_ports = json.loads((running_demos[0] / "services.json").read_bytes())
         except FileNotFoundError:
             raise ClusterError("The demo is not ready yet.") from None
         return demo

@@ -75,8 +75,8 @@ def _status(demo: DemoCluster) -> str:
         state = "stopped" if not pids[name] else "leader" if agent and agent.leads else "running"
         url = agent.url if agent else demo.service_url(name) if name in demo.service_ports else "-"
         rows.append((name, state, str(pids[name] or "-"), url, str(agent.ports["dns"]) if agent else "-"))
-    cuts = [pair for pair in combinations(demo.datacenters, 2) if demo.is_cut(*pair)]
-    return table(rows) + "".join(f"\nThe link between {one} and {other} is cut" for one, other in cuts)
+    cut_links = [pair for pair in combinations(demo.datacenters, 2) if demo.is_cut(*pair)]
+    return table(rows) + "".join(f"\nThe link between {one} and {other} is cut" for one, other in cut_links)
 
 
 @command(

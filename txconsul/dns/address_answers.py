@@ -39,12 +39,12 @@ class Layout(NamedTuple):
     @classmethod
     def of(cls, response: bytes, question_bytes: int, kind: int) -> Layout:
         """The layout of an encoded response whose answers are addresses of this type."""
-        answers = int.from_bytes(response[6:8], "big")
+        answer_count = int.from_bytes(response[6:8], "big")
         start = HEADER_BYTES + question_bytes
         is_compressed = response.startswith(QUESTION_POINTER, start)
         name_bytes = len(QUESTION_POINTER) if is_compressed else question_bytes - 4
-        end = start + answers * (name_bytes + RECORD_FIELDS.size + ADDRESS_BYTES[kind])
-        return cls(response[2:HEADER_BYTES], answers, is_compressed, response[end:])
+        end = start + answer_count * (name_bytes + RECORD_FIELDS.size + ADDRESS_BYTES[kind])
+        return cls(response[2:HEADER_BYTES], answer_count, is_compressed, response[end:])
 
 
 #: Returns the layout for C{(form, bytes of the question, type, number of addresses)}.
@@ -53,19 +53,18 @@ LayOut = Callable[[Form, int, int, int], Layout]
 
 def choose(items: list[Item], count: int, random: Callable[[], float]) -> dict[Item, None]:
     """
-    The first distinct items of a random order (Fisher and Yates). The time depends on how many are chosen.
-
+    Choose up to C{count} distinct items at random (Fisher and Yates). The time depends on how many are chosen.
     @param items: their order is changed.
     @param random: returns a number from 0 to below 1.
     """
     chosen: dict[Item, None] = {}
-    left = len(items)
-    while left and len(chosen) < count:
-        place = floor(random() * left)
-        left -= 1
-        item = items[place]
-        items[place] = items[left]
-        items[left] = item
+    remaining = len(items)
+    while remaining and len(chosen) < count:
+        index = floor(random() * remaining)
+        remaining -= 1
+        item = items[index]
+        items[index] = items[remaining]
+        items[remaining] = item
         chosen[item] = None
     return chosen
 

@@ -137,14 +137,14 @@ class AnswerRecords(msgspec.Struct):
         return NOERROR if exists else NXDOMAIN
 
     async def resolve_host_names(self, resolve: Resolve) -> None:
-        """Resolve all host names of other domains together, and put their records in their places."""
+        """Resolve all host names of other domains together, and replace their placeholders by the resulting records."""
         sections = self.answer, self.additional
         names = [record.name for section in sections for record in section if record.type == _UNRESOLVED]
         if not names:
             return
-        found = await resolve(names, _address_types(ANY if self.kind in (NS, SOA) else self.kind))
+        resolved = await resolve(names, _address_types(ANY if self.kind in (NS, SOA) else self.kind))
         for section in sections:
-            section[:] = [one for old in section for one in (found[old.name] if old.type == _UNRESOLVED else (old,))]
+            section[:] = [one for old in section for one in (resolved[old.name] if old.type == _UNRESOLVED else (old,))]
 
     async def _look_up(self, lookup: ParsedName) -> bool:
         """
@@ -231,8 +231,8 @@ class AnswerRecords(msgspec.Struct):
         host = await self.lookups.virtual_address(lookup.name, peer, self.settings.datacenter)
         ttl = self.context.ttl_of(lookup.name, self.settings.node_ttl)
         kind = self.kind if self.kind in (AAAA, ANY) else A  # as in Consul, other types get the IPv4 address
-        for form in virtual_forms(host, dual_stack=self.settings.dual_stack) if host else ():
-            if (address := rr.parse_address(form)) is not None and rr.has_type(address, kind):
+        for address_text in virtual_forms(host, dual_stack=self.settings.dual_stack) if host else ():
+            if (address := rr.parse_address(address_text)) is not None and rr.has_type(address, kind):
                 self.answer.append(rr.address_record(self._lowercase_name(), address, ttl))
 
     def _add_encoded_address(self, lookup: ParsedName) -> None:
@@ -249,15 +249,15 @@ class AnswerRecords(msgspec.Struct):
     # ---- services ----
 
     def shuffled(self, instances: Instances) -> Iterator[CheckServiceNode]:
-        """The instances in random order, which spreads the load. Only those that are taken cost time."""
-        left, random = list(instances), self.context.rng.random
-        if len(left) > 1:
+        """Yield the instances in random order, which spreads the load. Only the consumed ones are shuffled."""
+        remaining, random = list(instances), self.context.rng.random
+        if len(remaining) > 1:
             self.lookups.is_random = True
-        while left:
-            place = int(random() * len(left))
-            yield left[place]
-            left[place] = left[-1]
-            left.pop()
+        while remaining:
+            index = int(random() * len(remaining))
+            yield remaining[index]
+            remaining[index] = remaining[-1]
+            remaining.pop()
 
     async def _add_service(self, lookup: ParsedName) -> None:
         if not lookup.name:
@@ -330,19 +330,19 @@ class AnswerRecords(msgspec.Struct):
         for instance in instances:
             node, service = instance.node, instance.service
             assert node is not None and service is not None
-            own_host, port = rr.service_address(settings, service, datacenter, SRV)
-            place = node.node, own_host, port
-            if place in seen:
+            service_host, port = rr.service_address(settings, service, datacenter, SRV)
+            instance_key = node.node, service_host, port
+            if instance_key in seen:
                 continue
-            seen.add(place)
-            host, is_of_node = rr.instance_host(settings, instance, datacenter, question)
+            seen.add(instance_key)
+            host, is_node_address = rr.instance_host(settings, instance, datacenter, question)
             node_name = rr.node_name(node, domain)
             if isinstance(host, str):
                 target = rr.host_name(host)
                 if target:
                     self.additional += await self._resolve_alias(target, SRV)
             else:
-                target = node_name if is_of_node else rr.address_name(host, node, domain)
+                target = node_name if is_node_address else rr.address_name(host, node, domain)
                 if target:
                     self.additional.append(rr.address_record(target, host, ttl))
             if target:
@@ -360,8 +360,8 @@ class AnswerRecords(msgspec.Struct):
 
         @param kind: the query type.
         """
-        split = self.context.zone.split(target)
-        if split is None:
+        name_parts = self.context.zone.split(target)
+        if name_parts is None:
             if self.context.resolve is None:
                 return []
             self.lookups.is_cacheable = False
@@ -373,10 +373,10 @@ class AnswerRecords(msgspec.Struct):
             )
             return []
         question = Question(target, ANY if kind in _BOTH_FAMILIES else kind)
-        inner = AnswerRecords(self.context, question, split[1], self.lookups, self.room, aliases=aliases)
-        await inner.find(split[0], parse(split[0], False))
+        nested = AnswerRecords(self.context, question, name_parts[1], self.lookups, self.room, aliases=aliases)
+        await nested.find(name_parts[0], parse(name_parts[0], False))
         kinds = (CNAME, _UNRESOLVED, *_address_types(kind))
-        return [record for record in inner.answer if record.type in kinds]
+        return [record for record in nested.answer if record.type in kinds]
 
 
 def _address_types(kind: int) -> tuple[int, ...]:

@@ -159,14 +159,14 @@ class Responder:
         self._cached_layout = lru_cache(LAYOUTS_MAX)(copy(self)._layout)  # a copy makes no reference cycle
 
     def subject(self, question: Question) -> DNSSubject:
-        """What a question is about."""
-        split = None if is_reverse(question.name) else self._zone.split(question.name)
-        if split is None:
+        """Parse a question's name into its lookup and, for a service, the request for the service's instances."""
+        name_parts = None if is_reverse(question.name) else self._zone.split(question.name)
+        if name_parts is None:
             return DNSSubject()
-        lookup = None if question.type in (SOA, NS, AXFR) else parse(split[0], question.type == SRV)
+        lookup = None if question.type in (SOA, NS, AXFR) else parse(name_parts[0], question.type == SRV)
         is_service = lookup is not None and lookup.kind in SERVICE_KINDS and lookup.name
         request = self._reader.instances_request(lookup) if lookup is not None and is_service else None
-        return DNSSubject(len(split[1]), lookup, request)
+        return DNSSubject(len(name_parts[1]), lookup, request)
 
     def addresses(
         self, question: Question, lookup: ParsedName, instances: Instances, weighted: WeightedHosts | None
@@ -261,8 +261,8 @@ class Responder:
 
     def _soa_record(self, name: Name) -> ResourceRecord:
         settings = self._settings
-        split = self._zone.split(name)
-        domain = self._zone.domain if split is None else lower_name(split[1])
+        name_parts = self._zone.split(name)
+        domain = self._zone.domain if name_parts is None else lower_name(name_parts[1])
         serial = int(self._now_utc()) & 0xFFFFFFFF
         numbers = pack(
             "!5I", serial, settings.soa_refresh, settings.soa_retry, settings.soa_expire, settings.soa_minimum

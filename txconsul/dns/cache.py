@@ -187,17 +187,16 @@ class AnswerCache:
 
     def watch(self, entry: CachedQuestion, reads: Sequence[Read], instances: Instances | None = None) -> bool:
         """
-        Drop an entry when the result of one of some reads changes. They must have been made in this turn.
-
-        @param instances: keep these with the entry.
+        Arrange to drop a cache entry when the result of one of C{reads} changes. They must be from this reactor turn.
+        @param instances: service instances to keep with the entry.
         @return: whether the changes can be watched.
         """
         key = entry.key
         if self.get(key) is not entry:
             return False
         watches = entry.watches or ()
-        for watched, _ in watches:
-            reads = [read for read in reads if read not in watched]
+        for watched_reads, _ in watches:
+            reads = [read for read in reads if read not in watched_reads]
         if reads:
             if len(watches) >= WATCHES_MAX:
                 self._remove(key)
@@ -233,15 +232,15 @@ class AnswerCache:
         pieces = [records] if is_lowercase else _split_at_domain(records, question[-4 - domain_bytes : -4])
         if pieces is None or self.get(entry.key) is not entry:
             return
-        kept = entry.responses = entry.responses or {}
-        responses = kept.get((query.form, is_lowercase))
-        freed = 0 if responses is None else responses.size
+        by_form = entry.responses = entry.responses or {}
+        responses = by_form.get((query.form, is_lowercase))
+        freed_bytes = 0 if responses is None else responses.size
         if responses is None:
-            if len(kept) >= FORMS_MAX:
-                freed = kept.pop(next(iter(kept))).size
-            responses = kept[query.form, is_lowercase] = _Responses(is_random, domain_bytes)
+            if len(by_form) >= FORMS_MAX:
+                freed_bytes = by_form.pop(next(iter(by_form))).size
+            responses = by_form[query.form, is_lowercase] = _Responses(is_random, domain_bytes)
         responses.add(response[:_HEADER_BYTES], pieces)
-        self._grow(entry, responses.size - freed)
+        self._grow(entry, responses.size - freed_bytes)
 
     def _grow(self, entry: CachedQuestion, size: int) -> None:
         entry.size += size

@@ -307,7 +307,7 @@ class Lookups:
             return False
 
     async def name_of(self, address: IPv4Address | IPv6Address) -> CatalogName | None:
-        """The node of this datacenter with an address, else the service."""
+        """Return the name of this datacenter's node with an address, else of a service with that address, else None."""
         datacenter, string = self._settings.datacenter, canonical_address(str(address))
         try:
             return await self._read_extension(

@@ -201,15 +201,15 @@ class Exchanges:
 
     def start(self, packet: bytes, question: Question, server: Nameserver, udp: bool, seconds: float) -> Exchange:
         """Send a query with a new ID. @param seconds: the timeout."""
-        shared = self._socket_to_share(server) if udp else None
+        shared_socket = self._socket_to_share(server) if udp else None
         while True:
             id = self._rng.getrandbits(16).to_bytes(2, "big")
-            if shared is None or id not in shared.waiting:
+            if shared_socket is None or id not in shared_socket.waiting:
                 break
         exchange = Exchange(id + packet[2:], question)
         exchange.timer = self._network.clock.callLater(seconds, exchange.end, TIMED_OUT)
-        if shared is not None:
-            shared.add(exchange)
+        if shared_socket is not None:
+            shared_socket.add(exchange)
         elif udp:
             self._open_socket(exchange, server)
         else:

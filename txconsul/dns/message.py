@@ -246,13 +246,13 @@ def decode(packet: bytes) -> Message:
 
 
 def trim_cut_response(packet: bytes) -> bytes:
-    """Return a truncated response or an error with only its whole questions and records, and others unchanged."""
+    """Remove incomplete questions and records from a truncated or error response. Return other packets unchanged."""
     if len(packet) < HEADER_BYTES:
         return packet
     id, flags, *counts = _HEADER.unpack_from(packet)
     if not flags & _TC and read_rcode(packet) in (NOERROR, NXDOMAIN):
         return packet
-    offset, whole = HEADER_BYTES, [0, 0, 0, 0]
+    offset, complete_counts = HEADER_BYTES, [0, 0, 0, 0]
     with suppress(error, IndexError, Malformed):
         for section, count in enumerate(counts):
             for _ in range(count):
@@ -260,8 +260,8 @@ def trim_cut_response(packet: bytes) -> bytes:
                 if end > len(packet):
                     raise Malformed("a question is cut off")
                 offset = end
-                whole[section] += 1
-    return _HEADER.pack(id, flags, *whole) + packet[HEADER_BYTES:offset]
+                complete_counts[section] += 1
+    return _HEADER.pack(id, flags, *complete_counts) + packet[HEADER_BYTES:offset]
 
 
 def decode_query(packet: bytes) -> Message:
@@ -325,9 +325,9 @@ def _read_name(packet: bytes, offset: int) -> tuple[Name, int]:
     read, so loops are impossible.
     """
     labels: list[bytes] = []
-    size = 1
-    end = pointers = 0
-    low = offset
+    name_bytes = 1
+    end = pointer_count = 0
+    lowest_offset = offset
     while True:
         length = packet[offset]
         if length > LABEL_MAX:
@@ -335,18 +335,18 @@ def _read_name(packet: bytes, offset: int) -> tuple[Name, int]:
                 raise Malformed("a label of an unknown kind")
             target = (length & 0x3F) << 8 | packet[offset + 1]
             end = end or offset + 2
-            if target >= low:
+            if target >= lowest_offset:
                 raise Malformed("a name's pointer does not lead back")
-            pointers += 1
-            if pointers > POINTERS_MAX:
+            pointer_count += 1
+            if pointer_count > POINTERS_MAX:
                 raise Malformed("a name has too many pointers")
-            offset = low = target
+            offset = lowest_offset = target
             continue
         offset += 1
         if not length:
             return tuple(labels), end or offset
-        size += length + 1
-        if size > NAME_MAX:
+        name_bytes += length + 1
+        if name_bytes > NAME_MAX:
             raise Malformed("a name is too long")
         label = packet[offset : offset + length]
         if len(label) < length:
@@ -369,15 +369,15 @@ def _read_record(packet: bytes, offset: int) -> tuple[ResourceRecord, int]:
     shape = _WITH_NAMES.get(kind)
     if shape is None:
         return ResourceRecord(name, kind, ttl, (packet[offset:end],), class_), end
-    before, names, after = shape
-    parts: list[Part] = [packet[offset : offset + before]] if before else []
-    offset += before
-    for _ in range(names):
-        inner, offset = _read_name(packet, offset)
-        parts.append(inner)
-    if after:
-        parts.append(packet[offset : offset + after])
-        offset += after
+    bytes_before, name_count, bytes_after = shape
+    parts: list[Part] = [packet[offset : offset + bytes_before]] if bytes_before else []
+    offset += bytes_before
+    for _ in range(name_count):
+        data_name, offset = _read_name(packet, offset)
+        parts.append(data_name)
+    if bytes_after:
+        parts.append(packet[offset : offset + bytes_after])
+        offset += bytes_after
     if offset != end:
         raise Malformed("a record is longer or shorter than it says")
     return ResourceRecord(name, kind, ttl, tuple(parts), class_), end
@@ -441,7 +441,7 @@ def encode_question(question: Question) -> bytes:
 
 
 def _write_name(out: bytearray, name: Name, pointers: dict[Name, bytes], whole: bool = False) -> None:
-    """@param whole: write no pointer."""
+    """Append a name to C{out}, with a pointer for a known suffix unless C{whole} is set. Record new suffixes."""
     while name:
         pointer = pointers.get(name)
         if pointer is not None:

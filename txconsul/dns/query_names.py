@@ -98,17 +98,17 @@ def parse(name: Name, for_srv: bool) -> ParsedName | None:
     @param for_srv: for a query of SRV records, where C{.service} is optional after labels that start with C{_}.
     """
     labels = _labels(name)
-    for number in range(1, len(labels) - 2):
+    for index in range(1, len(labels) - 2):
         # This comes first, since a port may have the name of a kind, such as "query".
-        if labels[number] == "service" and labels[number + 2] == "port" and _KINDS.isdisjoint(labels[number + 3 :]):
-            lookup = _parse_lookup("service", labels[:number], labels[number + 3 :])
+        if labels[index] == "service" and labels[index + 2] == "port" and _KINDS.isdisjoint(labels[index + 3 :]):
+            lookup = _parse_lookup("service", labels[:index], labels[index + 3 :])
             if lookup is not None:
-                return msgspec.structs.replace(lookup, port=labels[number + 1])
-    for number in range(len(labels) - 1, -1, -1):
-        if labels[number] in _KINDS:
-            return _parse_lookup(labels[number], labels[:number], labels[number + 1 :])
-        if for_srv and labels[number].startswith("_"):
-            return _parse_lookup("service", labels[: number + 1], labels[number + 1 :])
+                return msgspec.structs.replace(lookup, port=labels[index + 1])
+    for index in range(len(labels) - 1, -1, -1):
+        if labels[index] in _KINDS:
+            return _parse_lookup(labels[index], labels[:index], labels[index + 1 :])
+        if for_srv and labels[index].startswith("_"):
+            return _parse_lookup("service", labels[: index + 1], labels[index + 1 :])
     return None
 
 
@@ -143,8 +143,8 @@ def _parse_lookup(kind: str, parts: list[str], rest: list[str]) -> ParsedName | 
     if kind == "query":
         if len(rest) > 1:
             return None
-        underlined = len(parts) > 1 and parts[0].startswith("_") and parts[-1].startswith("_")
-        name = ".".join(parts[:-1])[1:] if underlined else ".".join(parts)
+        has_underscores = len(parts) > 1 and parts[0].startswith("_") and parts[-1].startswith("_")
+        name = ".".join(parts[:-1])[1:] if has_underscores else ".".join(parts)
         return ParsedName(kind, name, datacenter=rest[0] if rest else "")
     location = _parse_location(rest)
     if location is None:

@@ -70,8 +70,8 @@ def _follow_chain(name: Name, answers: Sequence[ResourceRecord], kinds: Sequence
     while (alias := aliases.pop(name, None)) is not None:
         chain.append(alias)
         name = lower_name(alias.data[0])  # type: ignore[arg-type]
-    ends = [record for record in answers if record.type in kinds and record.type != CNAME]
-    return chain + [record for record in ends if lower_name(record.name) == name]
+    typed_records = [record for record in answers if record.type in kinds and record.type != CNAME]
+    return chain + [record for record in typed_records if lower_name(record.name) == name]
 
 
 class _Upstream:
@@ -190,18 +190,18 @@ class Recursor:
         """Return the answers for a name. Some networks drop queries for AAAA, so the response for A limits the wait."""
         if AAAA not in kinds:
             return await self._query_answers(_Forwarding(Question(name, kinds[0])))
-        four, six = _Forwarding(Question(name, A)), _Forwarding(Question(name, AAAA))
+        a_query, aaaa_query = _Forwarding(Question(name, A)), _Forwarding(Question(name, AAAA))
 
         def limit_wait(answers: list[ResourceRecord]) -> list[ResourceRecord]:
             has_address = A in kinds and any(record.type == A for record in answers)
-            six.stop_in(self._clock, AAAA_SECONDS if has_address else ONLY_AAAA_SECONDS)
+            aaaa_query.stop_in(self._clock, AAAA_SECONDS if has_address else ONLY_AAAA_SECONDS)
             return answers
 
-        answers_for_a = Deferred.fromCoroutine(self._query_answers(four)).addCallback(limit_wait)
-        answers = await self._query_answers(six)
-        six.stop()
+        answers_for_a = Deferred.fromCoroutine(self._query_answers(a_query)).addCallback(limit_wait)
+        answers = await self._query_answers(aaaa_query)
+        aaaa_query.stop()
         if A not in kinds:
-            four.stop()
+            a_query.stop()
         return await answers_for_a + answers
 
     async def _query_answers(self, query: _Forwarding) -> list[ResourceRecord]:
@@ -215,7 +215,7 @@ class Recursor:
     # ---- one query ----
 
     async def _forward(self, packet: bytes, query: _Forwarding, udp: bool) -> Received | None:
-        """Forward a query within the bounds."""
+        """Forward a query, unless too many wait for the same question. If too many wait overall, end the oldest."""
         key, waiting = query.key, self._waiting[udp]
         if self._questions.get(key, 0) >= SAME_QUESTIONS_MAX or key in self._displaced:
             self._count_limit(len(waiting))
@@ -231,8 +231,8 @@ class Recursor:
             return await self._ask_in_order(packet, query, udp)
         finally:
             waiting.pop(query, None)
-            if left := self._questions.pop(key) - 1:
-                self._questions[key] = left
+            if remaining := self._questions.pop(key) - 1:
+                self._questions[key] = remaining
             else:
                 self._displaced.discard(key)
 
@@ -241,10 +241,10 @@ class Recursor:
         if self._random:
             self._rng.shuffle(servers)
         errors, codes = [], []
-        for place, server in enumerate(servers, 1):
+        for position, server in enumerate(servers, 1):
             if query.stopped:
                 break
-            result = await self._ask(packet, query, server, servers[place:])
+            result = await self._ask(packet, query, server, servers[position:])
             if isinstance(result, str):
                 errors.append(server.describe(result))
             elif result[1].rcode in (NOERROR, NXDOMAIN):
@@ -268,7 +268,7 @@ class Recursor:
         self, packet: bytes, query: _Forwarding, server: _Upstream, later: Sequence[_Upstream]
     ) -> Received | str:
         """Return the response of a server, or why there is none. @param later: the servers that follow it."""
-        responses = server.responses
+        responses_before = server.responses
         query.exchange = exchange = self._send(packet, query.question, server, self._timeout)
         if self._is_silent(server):
             self._start_probe(server)
@@ -282,7 +282,7 @@ class Recursor:
                 self._log.info(
                     server.address, "recursor {host}:{port} failed: {error}", host=host, port=port, error=result
                 )
-            if result in (TIMED_OUT, _DISPLACED) and server.responses == responses:
+            if result in (TIMED_OUT, _DISPLACED) and server.responses == responses_before:
                 self._start_probe(server)
         return result
 
@@ -319,7 +319,7 @@ class Recursor:
     def _wait_briefly(
         self, exchange: Exchange, server: _Upstream, later: Sequence[_Upstream]
     ) -> Deferred[Received | str]:
-        """Return the result of an exchange, or skip its server if that is still silent soon and a later one is not."""
+        """Return an exchange's result. Skip its server if, after a short wait, it is silent and a later one is not."""
         outcome: Deferred[Received | str] = Deferred()
 
         def skip() -> None:
@@ -359,7 +359,7 @@ class Recursor:
         Find out whether a server is silent, or only has no response for some names. It needs no other server for these
         queries: one does not ask for recursion, and the other is the last that it has answered.
         """
-        responses = server.responses
+        responses_before = server.responses
         probes = [
             self._send(
                 encode(Message(recursion_desired=recurse, questions=[question])), question, server, self._timeout
@@ -368,7 +368,7 @@ class Recursor:
         ]
         results = [await probe.result for probe in probes]
         server.is_probed = False
-        if TIMED_OUT in results and server.responses == responses:
+        if TIMED_OUT in results and server.responses == responses_before:
             server.silent_until = self._clock.seconds() + SILENT_SECONDS + self._timeout
 
     async def probe(self) -> str:

@@ -103,16 +103,16 @@ def instance_host(
     """
     node, service = instance.node, instance.service
     assert node is not None and service is not None
-    own_host, _ = service_address(settings, service, datacenter, question.type)
-    if own_host and (address := parse_address(own_host)):
+    service_host, _ = service_address(settings, service, datacenter, question.type)
+    if service_host and (address := parse_address(service_host)):
         return address, False
     host = node_address(settings, node, datacenter, question.type)
     address = parse_address(host)
-    if not own_host:
+    if not service_host:
         return address or host, host == node.address
-    if address and lower_name(host_name(own_host)) == lower_name(question.name):
+    if address and lower_name(host_name(service_host)) == lower_name(question.name):
         return address, True
-    return own_host, False
+    return service_host, False
 
 
 def host_name(host: str) -> Name:
@@ -247,10 +247,10 @@ def _metadata(key: str, value: str) -> tuple[bytes]:
 
 
 def _attribute(key: str, value: str) -> str:
-    """RFC 1464: a grave accent quotes itself, an equals sign, and blanks around the key."""
+    """Format C{key=value} as in RFC 1464: a grave accent escapes itself and, in the key, C{=} and outer blanks."""
     key = key.replace("`", "``").replace("=", "`=")
-    inner = key.strip(" ")
-    if inner != key:
-        before = len(key) - len(key.lstrip(" "))
-        key = "` " * before + inner + "` " * (len(key) - before - len(inner))
+    stripped = key.strip(" ")
+    if stripped != key:
+        leading_blanks = len(key) - len(key.lstrip(" "))
+        key = "` " * leading_blanks + stripped + "` " * (len(key) - leading_blanks - len(stripped))
     return key + "=" + value.replace("`", "``")

@@ -349,8 +349,8 @@ class DNSServer:
         """
         edns = query.form.edns
         subnet = edns.subnet() if edns is not None and edns.options else ""
-        known = None if instances is None or subject.lookup is None else (subject.lookup, instances, view)
-        lookups = Lookups(self._reader, subnet or query.client_address, known)
+        known_lookup = None if instances is None or subject.lookup is None else (subject.lookup, instances, view)
+        lookups = Lookups(self._reader, subnet or query.client_address, known_lookup)
         response = _result_of(self._answer(query, subject, lookups))
         if isinstance(response, Deferred) or not lookups.is_cacheable:
             return response
@@ -358,12 +358,12 @@ class DNSServer:
             if entry is None:
                 entry = CachedQuestion(query.question, subject)
                 self.cache.put(entry)
-            is_valid = self.cache.watch(entry, lookups.reads)
+            may_cache = self.cache.watch(entry, lookups.reads)
         elif entry is not None and entry.watches is not None:
-            is_valid = self.cache.watch(entry, lookups.reads)
+            may_cache = self.cache.watch(entry, lookups.reads)
         else:  # each query repeats the read of the instances, but no other; and it may as well shuffle them
-            is_valid = not lookups.reads and not lookups.is_random
-        if is_valid and entry is not None:
+            may_cache = not lookups.reads and not lookups.is_random
+        if may_cache and entry is not None:
             self.cache.add_response(entry, query, response, lookups.is_random)
         return response
 

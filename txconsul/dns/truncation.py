@@ -147,18 +147,18 @@ def encode_for_udp(message: Message, compress: bool, size: int | None, answer_li
     """
     bytes_max = udp_size(size)
     measure_compressed = compress
-    count = len(message.answer)
-    chain = sum([record.type == CNAME for record in message.answer])
-    limit = min(SMALL_UDP_ANSWERS_MAX, answer_limit) + chain
-    if bytes_max == SMALL_UDP_BYTES and count > limit:
+    original_count = len(message.answer)
+    cname_count = sum([record.type == CNAME for record in message.answer])
+    limit = min(SMALL_UDP_ANSWERS_MAX, answer_limit) + cname_count
+    if bytes_max == SMALL_UDP_BYTES and original_count > limit:
         _Trimmer(message, compress).keep(limit)
-        measure_compressed = compress and chain > 0
+        measure_compressed = compress and cname_count > 0
     encoded = encode(message, measure_compressed)
-    room = bytes_max - _UDP_HEADER
-    if len(message.answer) > 1 and len(encoded) > room:
+    payload_bytes_max = bytes_max - _UDP_HEADER
+    if len(message.answer) > 1 and len(encoded) > payload_bytes_max:
         message.authority = []
-        encoded = _Trimmer(message, measure_compressed).fit(room, bytes_max)
-    message.truncated = len(message.answer) < count and (truncate or 0 < len(message.answer) <= chain)
+        encoded = _Trimmer(message, measure_compressed).fit(payload_bytes_max, bytes_max)
+    message.truncated = len(message.answer) < original_count and (truncate or 0 < len(message.answer) <= cname_count)
     if measure_compressed is not compress or message.truncated:
         encoded = encode(message, compress)
     return encoded if len(encoded) <= bytes_max else _encode_oversized(message, compress, bytes_max)
@@ -166,13 +166,13 @@ def encode_for_udp(message: Message, compress: bool, size: int | None, answer_li
 
 def encode_for_tcp(message: Message, compress: bool, truncate: bool) -> bytes:
     """Encode a response for TCP, without the length before it; see L{encode_for_udp}."""
-    count = len(message.answer)
+    original_count = len(message.answer)
     del message.answer[_tcp_answers_max(message.questions[0].type) :]
     encoded = encode(message, compress)
     if len(message.answer) > 1 and len(encoded) > TCP_BYTES_MAX:
         message.authority = []
         encoded = _Trimmer(message, compress).fit(TCP_BYTES_MAX, TCP_BYTES_MAX)
-        if truncate and len(message.answer) < count:
+        if truncate and len(message.answer) < original_count:
             message.truncated = True
             encoded = encode(message, compress)
     return encoded if len(encoded) <= TCP_BYTES_MAX else _encode_oversized(message, compress, TCP_BYTES_MAX)
@@ -182,12 +182,12 @@ def _encode_oversized(message: Message, compress: bool, bytes_max: int) -> bytes
     """
     Encode a message whose single answer does not fit: remove additional records, then all records, with the TC flag.
     """
-    opt = [record for record in message.additional if record.type == OPT]
-    others = [record for record in message.additional if record.type != OPT]
-    while others:
-        has_chain = any(record.type == CNAME for record in others)
-        others = [] if has_chain else others[: len(others) // 2]
-        message.additional = others + opt
+    opt_records = [record for record in message.additional if record.type == OPT]
+    other_records = [record for record in message.additional if record.type != OPT]
+    while other_records:
+        has_cname = any(record.type == CNAME for record in other_records)
+        other_records = [] if has_cname else other_records[: len(other_records) // 2]
+        message.additional = other_records + opt_records
         encoded = encode(message, compress)
         if len(encoded) <= bytes_max:
             return encoded

@@ -42,8 +42,8 @@ def complete_sidecar(
     @param deregister_after: nanoseconds after which the default checks remove a critical sidecar; 0 for never.
     @param dual_stack: whether the default addresses of the service and of the check are IPv6.
     """
-    proxy, given = sidecar.service.proxy, sidecar.definition.proxy
-    if dual_stack and proxy.local_service_address and not (given and given.local_service_address):
+    proxy, defined_proxy = sidecar.service.proxy, sidecar.definition.proxy
+    if dual_stack and proxy.local_service_address and not (defined_proxy and defined_proxy.local_service_address):
         proxy = msgspec.structs.replace(proxy, local_service_address=LOOPBACK_IPV6)
     service = msgspec.structs.replace(sidecar.service, port=port, proxy=proxy)
     checks = checks_or_defaults(service, sidecar.checks, deregister_after, dual_stack)

@@ -80,7 +80,7 @@ def _with_default_type(upstream: Upstream) -> Upstream:
 
 
 def sidecar_of(service: NodeService, definition: ServiceDefinition) -> NodeService:
-    """Return the sidecar of a service, with the port of its definition."""
+    """Build the sidecar proxy of a service from the sidecar's definition, with defaults taken from the service."""
     sidecar = as_service(definition)
     proxy = sidecar.proxy
     defaults: dict[str, object] = {}
@@ -134,20 +134,20 @@ def checks_or_defaults(
     checks = tuple(configured)
     if checks:
         return checks
-    bound = str(settings(sidecar.proxy.config).get("bind_address") or "::")
-    host = sidecar.address or (LOOPBACK_IPV6 if dual_stack and ":" in bound else LOOPBACK_IPV4)
-    alias = CheckType(
+    bind_address = str(settings(sidecar.proxy.config).get("bind_address") or "::")
+    host = sidecar.address or (LOOPBACK_IPV6 if dual_stack and ":" in bind_address else LOOPBACK_IPV4)
+    alias_check = CheckType(
         name=f"Connect Sidecar Aliasing {sidecar.proxy.destination_service_id}",
         alias_service=sidecar.proxy.destination_service_id,
         deregister_critical_service_after=deregister_after,
     )
     if not sidecar.port:
-        return (alias,)
+        return (alias_check,)
     address = f"[{host}]" if ":" in host else host
-    listening = CheckType(
+    tcp_check = CheckType(
         name=LISTENING_CHECK,
         tcp=f"{address}:{sidecar.port}",
         interval=10_000_000_000,
         deregister_critical_service_after=deregister_after,
     )
-    return (listening, alias)
+    return (tcp_check, alias_check)

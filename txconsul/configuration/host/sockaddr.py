@@ -52,7 +52,7 @@ def _format(value: object) -> str:
 
 
 def _field(holder: object, name: str, args: list[object]) -> object:
-    """C{.Name} and C{.Attr "address"} of an interface."""
+    """Evaluate a field of a network interface in a template, such as C{.Name} or C{.Attr "address"}."""
     if isinstance(holder, Interface):
         if name == "Attr" and len(args) == 1:
             return _attribute(str(args[0]), holder)
@@ -122,14 +122,14 @@ def _exclude(by: object, value: object, interfaces: object) -> list[Interface]:
 
 
 def _selector(by: str, value: str) -> Callable[[Interface], bool]:
-    """@raise BadTemplate: the selector is unknown."""
+    """Return a test of whether an interface's property C{by} matches C{value}. Raise L{BadTemplate} if invalid."""
     if by in ("name", "address"):
         pattern = _compile_pattern(value)
         attribute = "name" if by == "name" else "string"
         return lambda interface: pattern.search(_attribute(attribute, interface))
     if by == "type":
         versions = [_look_up(_VERSIONS, word, "type") for word in value.lower().split("|")]
-        return lambda interface: any(interface.address.version in some for some in versions)
+        return lambda interface: any(interface.address.version in ip_versions for ip_versions in versions)
     if by in ("flag", "flags"):
         return _flag_selector(value.lower().split("|"))
     if by == "network":
@@ -248,10 +248,10 @@ def _sort(by: object, interfaces: object) -> list[Interface]:
 
     ordered = list(_as_interfaces("sort", interfaces))
     for start in range(1, len(ordered)):
-        at = start
-        while at and is_before(ordered[at], ordered[at - 1]):
-            ordered[at], ordered[at - 1] = ordered[at - 1], ordered[at]
-            at -= 1
+        position = start
+        while position and is_before(ordered[position], ordered[position - 1]):
+            ordered[position], ordered[position - 1] = ordered[position - 1], ordered[position]
+            position -= 1
     return ordered
 
 

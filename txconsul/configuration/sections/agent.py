@@ -368,11 +368,11 @@ class DNS(Section, frozen=True, kw_only=True):
         values.add_error_if(
             strategy not in ("sequential", "random"), key, f"{key}: invalid strategy: {quote(strategy)}"
         )
-        silent = MergedValues({}, {})  # errors were collected already
+        duration_parser = MergedValues({}, {})  # errors were collected already
         ttls = values.mapping("dns_config.service_ttl").items()
         return {
             "recursor_strategy": strategy,
-            "service_ttl": {name: silent.seconds(text, "", "") for name, text in ttls},
+            "service_ttl": {name: duration_parser.seconds(text, "", "") for name, text in ttls},
             "soa": SOA(**values.mapping("dns_config.soa")),
         }
 
