@@ -541,11 +541,11 @@ class _Run:
         """Leave the cluster if the configuration asks for that at SIGTERM, and then stop."""
         agent = self._serving_agent()  # None before the ports are open and during a stop; there is then no leave
         # leave_at returns a Deferred of the leave, or None if the agent is not to leave at this signal.
-        left = None if agent is None else agent.leaving.leave_at(signal.SIGTERM)
-        if left is None:
+        leaving = None if agent is None else agent.leaving.leave_at(signal.SIGTERM)
+        if leaving is None:
             self._stop()
         else:
-            left.addBoth(lambda _: self._stop())
+            leaving.addBoth(lambda _: self._stop())
 
     def _leave(self) -> None:
         """Leave the cluster, after which the agent itself calls L{_stop}. If its ports are not open yet, only stop."""

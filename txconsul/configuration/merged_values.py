@@ -107,9 +107,7 @@ class MergedValues:
             return 0.0
 
     def networks(self, key: str) -> tuple[str, ...]:
-        """
-        Return a setting's networks in CIDR notation, with cleared host bits. Record an error for each invalid one.
-        """
+        """Return a setting's networks in CIDR notation, with cleared host bits. Record invalid ones as errors."""
         networks = []
         for text in self.strings(key):
             try:

@@ -270,8 +270,8 @@ def _accepted_condition(route: Route, protocol: Callable[[str], str]) -> Conditi
         return _false_condition("Accepted", "NoUpstreamServicesTargeted", text, _ITSELF)
     if all(problems.values()):
         return _false_condition("Accepted", "InvalidDiscoveryChain", problems[route_services(route)[-1]], _ITSELF)
-    unfit = [f"service {quote(service)} does not fit: {problem}" for service, problem in problems.items() if problem]
-    return _true_condition("Accepted", "Accepted", "; ".join(["route is valid", *unfit]), _ITSELF)
+    notes = [f"service {quote(service)} does not fit: {problem}" for service, problem in problems.items() if problem]
+    return _true_condition("Accepted", "Accepted", "; ".join(["route is valid", *notes]), _ITSELF)
 
 
 def _service_problem(route: Route, service: str, protocol: Callable[[str], str]) -> str:

@@ -51,20 +51,20 @@ class WeightedItems(Generic[Item]):
 
     def choose(self, count: int, random: Callable[[], float]) -> list[Item]:
         """Draw up to C{count} items. C{random} returns a number from 0 to below 1."""
-        left = {rounded: len(self._groups[rounded]) for rounded in sorted(self._groups, reverse=True)}
-        total = sum([rounded * size for rounded, size in left.items()])
+        sizes_by_weight = {rounded: len(self._groups[rounded]) for rounded in sorted(self._groups, reverse=True)}
+        total_weight = sum([rounded * size for rounded, size in sizes_by_weight.items()])
         chosen: list[Item] = []
-        while total and len(chosen) < count:
-            point = floor(random() * total)
-            for rounded, size in left.items():
+        while total_weight and len(chosen) < count:
+            point = floor(random() * total_weight)
+            for rounded, size in sizes_by_weight.items():
                 if point < rounded * size:
                     break
                 point -= rounded * size
-            group, place = self._groups[rounded], point // rounded
-            if point % rounded < self._weights[item := group[place]]:
-                group[place], group[size - 1] = group[size - 1], item
-                left[rounded] -= 1
-                total -= rounded
+            group, index = self._groups[rounded], point // rounded
+            if point % rounded < self._weights[item := group[index]]:
+                group[index], group[size - 1] = group[size - 1], item
+                sizes_by_weight[rounded] -= 1
+                total_weight -= rounded
                 chosen.append(item)
         return chosen
 
@@ -88,17 +88,17 @@ class Weigher:
         self, question: Question, lookup: ParsedName, instances: Instances, view: View | None
     ) -> WeightedHosts | Deferred[WeightedHosts]:
         """Return the hosts for a question; a Deferred if many instances have to be weighed first."""
-        form = WeightedHosts, lower_name(question.name), question.type
-        hosts: WeightedHosts | None = None if view is None else view.derived.get(form)
+        cache_key = WeightedHosts, lower_name(question.name), question.type
+        hosts: WeightedHosts | None = None if view is None else view.derived.get(cache_key)
         if hosts is not None:
             return hosts
-        steps = self._weigh(question, lookup, instances, view, form)
+        steps = self._weigh(question, lookup, instances, view, cache_key)
         if len(instances) <= STEP_INSTANCES:
             return finish(steps)
-        if (key := (form, id(instances))) not in self._waiting:
+        if (key := (cache_key, id(instances))) not in self._waiting:
             self._slicer.queue(steps).addBoth(self._on_weighed, key)
-        self._waiting.setdefault(key, []).append(waiting := Deferred[WeightedHosts]())
-        return waiting
+        self._waiting.setdefault(key, []).append(waiter := Deferred[WeightedHosts]())
+        return waiter
 
     def _on_weighed(self, hosts: WeightedHosts | Failure, key: Hashable) -> None:
         for waiting in self._waiting.pop(key):
@@ -108,16 +108,16 @@ class Weigher:
         self, question: Question, lookup: ParsedName, instances: Instances, view: View | None, form: Hashable
     ) -> Steps[WeightedHosts]:
         datacenter = rr.datacenter_of(self._settings, lookup)
-        sums: dict[bytes | Name, int] = {}
+        host_weights: dict[bytes | Name, int] = {}
         for start in range(0, len(instances), STEP_INSTANCES):
             for instance in rr.usable(instances[start : start + STEP_INSTANCES], lookup.port):
                 host, _ = rr.instance_host(self._settings, instance, datacenter, question)
                 target = rr.host_name(host) if isinstance(host, str) else rr.has_type(host, question.type) and host
                 if target:
-                    sums[target] = sums.get(target, 0) + max(rr.weight_of(instance), 0)
+                    host_weights[target] = host_weights.get(target, 0) + max(rr.weight_of(instance), 0)
             yield
-        hosts, are_all_zero = WeightedHosts(WeightedItems(), WeightedItems()), not any(sums.values())
-        for number, (target, weight) in enumerate(sums.items(), 1):
+        hosts, are_all_zero = WeightedHosts(WeightedItems(), WeightedItems()), not any(host_weights.values())
+        for number, (target, weight) in enumerate(host_weights.items(), 1):
             if weight or are_all_zero:
                 if isinstance(target, bytes):
                     hosts.addresses.add(target, weight or 1)
@@ -126,5 +126,5 @@ class Weigher:
             if number % STEP_INSTANCES == 0:
                 yield
         if view is not None:
-            view.keep(form, hosts, _TABLE_BYTES + len(sums) * _HOST_BYTES)
+            view.keep(form, hosts, _TABLE_BYTES + len(host_weights) * _HOST_BYTES)
         return hosts

@@ -216,7 +216,7 @@ class TokenAuthorizer(Authorizer):
             self.require("list", "key", prefix)
 
     def refusal(self, verb: str, resource: str, name: str | bytes) -> PermissionDenied:
-        """Consul's error for a missing permission."""
+        """Return the error for a permission that this token lacks, with Consul's text."""
         anonymous = self.accessor == ANONYMOUS
         subject = "anonymous token" if anonymous else f"token with AccessorID '{self.accessor}'"
         access = "write" if verb == _WRITE_PREFIX else verb

@@ -192,8 +192,8 @@ class Door:
         Call this also when a restarted server has caught up with the leader's log. Update C{context.status} first,
         since routing reads it.
         """
-        waiting, self._waiting = self._waiting, []
-        for waiter in waiting:
+        waiters, self._waiting = self._waiting, []
+        for waiter in waiters:
             if not waiter.called:  # the response to one request may cancel another
                 waiter.callback(None)
 

@@ -175,8 +175,7 @@ class DoorContext:
 
     def renewed(self, authorizer: Authorizer) -> Authorizer:
         """
-        The present permissions of the token of a request that has waited; the former ones while they are requested.
-
+        Look up a token's permissions again for a request that has waited. While a lookup runs, return the old ones.
         @raise PermissionDenied: the token is gone.
         """
         try:

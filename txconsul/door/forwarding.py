@@ -52,8 +52,8 @@ class Forwarding:
             if getattr(request, "token", ""):
                 request = replace(request, token="")
             if not token:
-                anonymous = maybeDeferred(self.forward, method, request, context, retry, where)
-                return anonymous.addErrback(self._name_local_token)
+                anonymous_call = maybeDeferred(self.forward, method, request, context, retry, where)
+                return anonymous_call.addErrback(self._name_local_token)
         after = self._after_primary(method, request) if where is _DATACENTER else None
         if after is not None:  # it needs the decoded reply
             context = not_relayed(context, context.token)
@@ -81,8 +81,8 @@ class Forwarding:
 
     def _token_elsewhere(self, method: AnyMethod, secret: str) -> str:
         """
-        The token for a request to another datacenter, which would refuse a local one. Such a request is anonymous,
-        unless it has the DNS token of a secured agent. No method for ACLs gets the substitute, which it could show.
+        Return the token to send to another datacenter, which would refuse a local token. That is replaced by none, or
+        by a global one if it is a secured agent's DNS token. ACL methods never get that one: they could show it.
         """
         server = as_server(self._agent)
         token = None if server is None else server.store.tables.acl.tokens.rows.get(secret)

@@ -121,8 +121,8 @@ class PendingWrites:
         for write in writes:
             # one by one, since each command, and each operation of a transaction, builds on those before it
             for key, value in self._command_entries(write.store, write.command):
-                values = self._values.setdefault(key, {})
-                values[value] = values.get(value, 0) + 1
+                counts = self._values.setdefault(key, {})
+                counts[value] = counts.get(value, 0) + 1
                 write.entries.append((key, value))
 
     def _command_entries(self, store: Store, command: object) -> Iterator[Entry]:

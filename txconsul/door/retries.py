@@ -144,9 +144,9 @@ def read_with_max_stale(
             return reread.addCallback(_from_leader) if type(reread) is Deferred else _from_leader(reread)
         if not response.known_leader:
             return response
-        at_once = replace(request, options=replace(options, allow_stale=False, min_query_index=0))
-        asking = maybeDeferred(route, method, at_once, context, None).addTimeout(LEADER_SECONDS, clock)
-        return asking.addCallback(_from_leader).addErrback(_use_old, response)
+        leader_request = replace(request, options=replace(options, allow_stale=False, min_query_index=0))
+        leader_read = maybeDeferred(route, method, leader_request, context, None).addTimeout(LEADER_SECONDS, clock)
+        return leader_read.addCallback(_from_leader).addErrback(_use_old, response)
 
     response = route(method, replace(request, options=options), context, retry)
     return response.addCallback(check_age) if type(response) is Deferred else check_age(response)

@@ -105,7 +105,7 @@ def primary_tokens_in_use(server: ServerContext) -> PrimaryTokenCache | None:
 
 def is_in_replica(server: ServerContext, secret: str) -> bool:
     """
-    In a datacenter that replicates tokens: whether its state decides about a secret, and not the primary's. A server
+    Return whether a secret is looked up in this datacenter's replicated tokens, instead of in the primary. A server
     that has not caught up cannot know, and must leave the request to its leader.
     """
     if not server.status.caught_up or not server.primary:

@@ -51,9 +51,9 @@ def parse(text: str, default_port: int) -> JoinAddress:
     if host.startswith("["):
         if "]" not in host:
             raise BadAddress(f"address {rest}: missing ']' in address")
-        behind = host.partition("]")[2]
-        if behind:
-            problem = "too many colons" if behind.startswith(":") else "missing port"
+        after_bracket = host.partition("]")[2]
+        if after_bracket:
+            problem = "too many colons" if after_bracket.startswith(":") else "missing port"
             raise BadAddress(f"address {rest}: {problem} in address")
         host = host[1:-1]
     for bracket in "[]":

@@ -84,8 +84,8 @@ class JoinTurns:
     def _hold(self, request: StreamRequest, seconds: float) -> None:
         join = self._joins.get(request.number)
         if join is None and _is_join(request):  # after a look, the request has a new number
-            looked = (one for one in self._joins.values() if one.busy_until > -inf)
-            join = next((one for one in looked if one.address == request.to), None)
+            busy_joins = (candidate for candidate in self._joins.values() if candidate.busy_until > -inf)
+            join = next((candidate for candidate in busy_joins if candidate.address == request.to), None)
         if join is not None:
             join.busy_until = self._clock.seconds() + seconds
             self._set_alarm()

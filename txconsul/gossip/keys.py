@@ -48,12 +48,12 @@ class KeyQueries:
         Send a key query. One to use a key waits until this node has finished installing that key. Otherwise this node
         would gossip the installation encrypted with the new key, and so split the pool for good.
         """
-        waiting = self._installing.get(key)
-        if operation == "use" and waiting is not None:
-            waiting.append(Deferred())
-            return waiting[-1].addCallback(lambda _: self._send(operation, key, relay_factor))
+        waiters = self._installing.get(key)
+        if operation == "use" and waiters is not None:
+            waiters.append(Deferred())
+            return waiters[-1].addCallback(lambda _: self._send(operation, key, relay_factor))
         done = self._send(operation, key, relay_factor)
-        if operation == "install" and waiting is None:
+        if operation == "install" and waiters is None:
             self._installing[key] = []
             done.addBoth(self._end_installation, key)
         return done
@@ -67,10 +67,10 @@ class KeyQueries:
         query, parameters = _QUERIES[operation], QueryParameters(relay_factor=relay_factor)
 
         def send_query(node: SerfNode, now: float) -> Deferred[KeyResults]:
-            sent = node.query(query, request(query, key), now, parameters)
+            query_key = node.query(query, request(query, key), now, parameters)
             results = KeyResults(sum([member.status in _PRESENT for member in node.members]))
-            done: Deferred[KeyResults] = Deferred(lambda _: self._forget(sent))
-            self._running[sent] = (results, done)
+            done: Deferred[KeyResults] = Deferred(lambda _: self._forget(query_key))
+            self._running[query_key] = (results, done)
             return done
 
         try:

@@ -223,7 +223,7 @@ class GossipPool(Service):
         )
         self._own_address = node.swim.me.address
         node.swim.uses_udp = self._protocol.queues is None and self._protocol.by_name is None
-        outputs: Mapping[type, Callable[[Any], object]] = {
+        handlers: Mapping[type, Callable[[Any], object]] = {
             serf.MemberEvent: self._on_pool_event,
             serf.UserEventReceived: self._on_pool_event,
             serf.QueryReceived: self._deliver,
@@ -242,8 +242,8 @@ class GossipPool(Service):
             swim.LogLine: self._warn,
             swim.NameConflict: self._warn_conflict,
         }
-        guarded = {kind: partial(self._carry_out, handle) for kind, handle in outputs.items()}
-        self._driver = Driver(node, self.clock, guarded, drained=self._on_drained)
+        guarded_handlers = {kind: partial(self._carry_out, handle) for kind, handle in handlers.items()}
+        self._driver = Driver(node, self.clock, guarded_handlers, drained=self._on_drained)
         self._driver.schedule_drain()
         if self._snapshot is not None:
             node.restore_clocks(*self._snapshot.state.clocks)
@@ -462,30 +462,30 @@ class GossipPool(Service):
         Join through the members in the snapshot file, until one can be joined. An attempt without a response goes on
         beside the next one, so that the members of a lost datacenter do not each cost a timeout.
         """
-        others = [(name, *address) for name, address in members.items()]
-        self._random.shuffle(others)  # so that the nodes of a restarted pool do not all contact the same one first
-        joined: list[str] = []
+        candidates = [(name, *address) for name, address in members.items()]
+        self._random.shuffle(candidates)  # so that the nodes of a restarted pool do not all contact the same one first
+        joined_names: list[str] = []
         attempts: list[Deferred[None]] = []
 
         def on_joined(_: None, name: str) -> None:
             _log.info("Rejoined through {name}", name=name)
-            joined.append(name)
+            joined_names.append(name)
 
         def on_failed(failure: Failure, name: str) -> None:
             failure.trap(JoinFailed)
             _log.info("Cannot rejoin through {name}: {error}", name=name, error=failure.value)
 
         earlier_joins = self.join_count
-        for name, addr, port in others:
+        for name, addr, port in candidates:
             self._rejoin_pause = self.wait_for_turn()
             try:
                 yield self._rejoin_pause
             except CancelledError:
                 return
-            if joined or self.core.is_leaving:
+            if joined_names or self.core.is_leaving:
                 return
-            known = self.core.members.get(name)
-            if self.join_count > earlier_joins and known is not None and known.status is MemberStatus.ALIVE:
+            member = self.core.members.get(name)
+            if self.join_count > earlier_joins and member is not None and member.status is MemberStatus.ALIVE:
                 return  # another join has led to the pool of this member
             attempt = self.join(host_of(addr), port, name=name, is_automatic=True)
             attempts.append(attempt.addCallbacks(on_joined, on_failed, (name,), {}, (name,)))
@@ -496,8 +496,8 @@ class GossipPool(Service):
             if self._rejoin_pause is None:  # stopped, or replaced
                 return
         yield DeferredList(attempts)
-        if others and not joined:
-            _log.warn("Cannot rejoin through any of the {count} nodes in the snapshot", count=len(others))
+        if candidates and not joined_names:
+            _log.warn("Cannot rejoin through any of the {count} nodes in the snapshot", count=len(candidates))
 
     # ---- outputs of the core ----
 
@@ -605,16 +605,16 @@ class GossipPool(Service):
 def _coalescers(
     settings: Settings, clock: IReactorTime, deliver: Callable[[serf.Event], object]
 ) -> Mapping[type, tuple[Coalescer[Any, serf.Event], Driver]]:
-    """The configured coalescers with their drivers, by the events that they take."""
-    cores: dict[type, Coalescer[Any, serf.Event]] = {}
+    """Create the configured coalescers, which merge bursts of events, and return each with its driver by event type."""
+    coalescers: dict[type, Coalescer[Any, serf.Event]] = {}
     if settings.coalesce_period > 0 and settings.quiescent_period > 0:
-        cores[serf.MemberEvent] = MemberCoalescer(settings.coalesce_period, settings.quiescent_period)
+        coalescers[serf.MemberEvent] = MemberCoalescer(settings.coalesce_period, settings.quiescent_period)
     if settings.user_coalesce_period > 0 and settings.user_quiescent_period > 0:
-        cores[serf.UserEventReceived] = UserEventCoalescer(
+        coalescers[serf.UserEventReceived] = UserEventCoalescer(
             settings.user_coalesce_period, settings.user_quiescent_period
         )
-    carry_out: dict[type, Callable[[Any], object]] = {serf.MembersChanged: deliver, serf.UserEventReceived: deliver}
-    return {kind: (core, Driver(core, clock, carry_out)) for kind, core in cores.items()}
+    handlers: dict[type, Callable[[Any], object]] = {serf.MembersChanged: deliver, serf.UserEventReceived: deliver}
+    return {kind: (core, Driver(core, clock, handlers)) for kind, core in coalescers.items()}
 
 
 def _broadcast_timed_out(result: object, seconds: float) -> None:

@@ -125,8 +125,8 @@ class Incoming:
             connection, otherwise all its calls stop.
         """
         self._is_over = True
-        owed, self._owed = self._owed, 0
-        return owed
+        unacknowledged_bytes, self._owed = self._owed, 0
+        return unacknowledged_bytes
 
     def _process_messages(self) -> None:
         if self._is_processing or self._is_over:
@@ -146,8 +146,8 @@ class Incoming:
         if self._is_busy or self._is_over:
             return
         if self._owed:
-            owed, self._owed = self._owed, 0
-            self._taken(owed)
+            unacknowledged_bytes, self._owed = self._owed, 0
+            self._taken(unacknowledged_bytes)
         if self._is_last:
             self._is_busy = True
             self._finished()

@@ -299,7 +299,9 @@ class _Connection(TimeoutMixin, HTTP2Protocol[ServerCall]):
         super().dataReceived(data)
 
     def postpones_frames(self) -> bool:
-        """One read may bring thousands of frames. After the time of a turn, reading is paused until they are done."""
+        """
+        Return whether received frames must wait, since this turn's time is used up. If so, pause reading meanwhile.
+        """
         if self._server.clock.seconds() - self._received_at <= SLICE_SECONDS:
             return False
         if not self._is_postponed:
@@ -343,8 +345,8 @@ class _Connection(TimeoutMixin, HTTP2Protocol[ServerCall]):
 
     def timeoutConnection(self) -> None:
         """See L{TimeoutMixin}: send a ping, or abort if the client does not read or has ignored the last ping."""
-        if self._is_congested and (left := WRITE_TIMEOUT - stalled_seconds(self.transport)) > 0:
-            self.setTimeout(left)
+        if self._is_congested and (seconds_left := WRITE_TIMEOUT - stalled_seconds(self.transport)) > 0:
+            self.setTimeout(seconds_left)
             return
         if self._is_congested or self._ping_sent:
             self.transport.abortConnection()
@@ -497,15 +499,15 @@ class _Connection(TimeoutMixin, HTTP2Protocol[ServerCall]):
                 unsent += frame_message(message)
         if not unsent or stream.number not in self.streams:
             return False
-        room = self.room(stream)
-        if room <= 0:
+        sendable_bytes = self.room(stream)
+        if sendable_bytes <= 0:
             self._blocked[stream] = None
             return False
         if not stream.has_sent_headers:
             stream.has_sent_headers = True
             self.send_headers(stream, _HEADERS + encode_headers(stream.headers))
-        self.send_data(stream, unsent[:room])
-        del unsent[:room]
+        self.send_data(stream, unsent[:sendable_bytes])
+        del unsent[:sendable_bytes]
         return bool(unsent) or not is_drained
 
     def _next_message(self, stream: ServerCall) -> bytes | None:

@@ -67,12 +67,12 @@ class BodyReader:
             if phase == self.LENGTH or phase == self.DATA:
                 end = min(size, at + self.left)
                 self.left -= end - at
-                wait = self._store(data, at, end)
+                sink_ready = self._store(data, at, end)
                 at = end
                 if self.left == 0:
                     self._phase = self.DONE if phase == self.LENGTH else self.DATA_END
-                if wait is not None:
-                    return at, False, wait
+                if sink_ready is not None:
+                    return at, False, sink_ready
             elif phase == self.DONE:
                 return at, True, None
             else:

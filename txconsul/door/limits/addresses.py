@@ -90,8 +90,8 @@ class AddressLimits:
         self._buckets: OrderedDict[tuple[str, str, str], TokenBucket] = OrderedDict()
         rates = {
             (category, kind): rate
-            for category, both in entry.rates.items()
-            for kind, rate in ((READ, both.read_rate), (WRITE, both.write_rate))
+            for category, category_rates in entry.rates.items()
+            for kind, rate in ((READ, category_rates.read_rate), (WRITE, category_rates.write_rate))
             if rate > 0
         }
         #: By method: the category, kind and rate of each limit that applies.

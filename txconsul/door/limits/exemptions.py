@@ -52,7 +52,7 @@ def _is_replication(method: str, request: Any) -> bool:
 
 
 def _token_to_check(method: str, request: Any, context: Context) -> str | None:
-    """The token that must be an operator's; None if no token makes this request exempt."""
+    """Return the token whose permissions may exempt a request from rate limits; None if no token can."""
     if method in _ENTRY_WRITES:
         is_needed = request.entry.KIND in LIMIT_KINDS
     elif method in _ENTRY_READS:
@@ -99,8 +99,8 @@ class LimitExemptions:
         try:
             return bool(accessor) and self._permits(self._agent.authorizer(token), method)
         except TokenUnresolved as unresolved:
-            known = unresolved.known.addErrback(ignore_refusal)
-            return known if may_wait else False
+            lookup = unresolved.known.addErrback(ignore_refusal)
+            return lookup if may_wait else False
         except TxconsulError:
             return False
 
