@@ -148,8 +148,8 @@ class RequestResolver:
             key = verb, prefix, query
         else:
             name, key = b"", (verb, raw)
-        similar = self._cache.get(key)
-        if similar is None:
+        template = self._cache.get(key)
+        if template is None:
             if name:
                 # _match_name has found the route's prefix already.
                 route, target, suffix = (
@@ -165,12 +165,12 @@ class RequestResolver:
             if is_short and verb in _COMMON_METHODS:
                 # The last argument estimates the memory of the entry. A full cache may ignore the offer.
                 self._cache.offer(key, resolved, _CALL_BYTES + 4 * len(raw) + raw.count(b"&") * _PARAMETER_BYTES)
-            similar = resolved
+            template = resolved
         else:
             self._cache.hits += 1
-        action, target, prepared = similar.action, similar.target, similar.prepared
+        action, target, prepared = template.action, template.target, template.prepared
         # The cached call was made for another name.
-        if name and name != similar.path_suffix:
+        if name and name != template.path_suffix:
             target = RequestTarget(prefix + name, target.query, target.options)
             if self._settings.blocked:
                 # The configuration may block the path with this name, although it allows the cached one.
@@ -183,12 +183,12 @@ class RequestResolver:
         return RouteCall(
             action,
             target,
-            name or similar.path_suffix,
+            name or template.path_suffix,
             prepared,
-            similar.pretty,
-            context if similar.context is _NO_TOKEN else similar.context,  # _NO_TOKEN: the query has no ?token
-            similar.timer,
-            similar.errors,
+            template.pretty,
+            context if template.context is _NO_TOKEN else template.context,  # _NO_TOKEN: the query has no ?token
+            template.timer,
+            template.errors,
         )
 
     def path_of(self, target: bytes) -> str:
@@ -345,14 +345,14 @@ def _name_matcher(paths: list[bytes]) -> Callable[[bytes], re.Match[bytes] | Non
 
     @param paths: the paths of all routes.
     """
-    prefixes, ordered = [], sorted(paths)
+    prefixes, sorted_paths = [], sorted(paths)
     for prefix in paths:
         if prefix.startswith(b"/v1/") and prefix.endswith(b"/"):
             # The paths that start with this prefix follow it directly in sorted order.
-            longer = ordered[bisect(ordered, prefix) : bisect(ordered, prefix + b"\xff")]
-            below = [path[len(prefix) :].rstrip(b"/") for path in longer]
+            longer_paths = sorted_paths[bisect(sorted_paths, prefix) : bisect(sorted_paths, prefix + b"\xff")]
+            reserved_names = [path[len(prefix) :].rstrip(b"/") for path in longer_paths]
             # The pattern is the prefix without "/v1/", and a lookahead for each longer path: acl/token/(?!self).
-            prefixes.append(re.escape(prefix[4:]) + b"".join(b"(?!%b)" % re.escape(name) for name in below))
+            prefixes.append(re.escape(prefix[4:]) + b"".join(b"(?!%b)" % re.escape(name) for name in reserved_names))
     # Without any prefixes, the pattern (?!) stands in for them, and never matches.
     return re.compile(rb"(/v1/(?:%b))(%b)(\?.*|)" % (b"|".join(prefixes) or b"(?!)", PLAIN_NAME)).fullmatch
 

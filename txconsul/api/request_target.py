@@ -140,8 +140,8 @@ _BOOLEANS = frozenset({"cached", "consistent", "leader", "pretty", "reverse", "s
 
 def without_false(target: RequestTarget) -> RequestTarget:
     """
-    A target without the boolean parameters that are set to false. This is for txconsul's own paths: on Consul's,
-    C{?stale=false} means C{?stale}.
+    Return the target without the boolean parameters that are set to false. This is for txconsul's own paths: on
+    Consul's, C{?stale=false} means C{?stale}.
 
     @raise BadRequest: a value is not empty, true or false.
     """
@@ -259,20 +259,20 @@ def read_options(target: RequestTarget, defaults: ReadDefaults) -> QueryOptions:
     @raise BadRequest: a parameter is malformed, or two contradict each other.
     """
     query = target.query
-    discovery = defaults.discovery_max_stale > 0 and target.path.startswith((b"/v1/catalog", b"/v1/health"))
-    if _OPTIONS.isdisjoint(query) and not discovery:
+    defaults_to_stale = defaults.discovery_max_stale > 0 and target.path.startswith((b"/v1/catalog", b"/v1/health"))
+    if _OPTIONS.isdisjoint(query) and not defaults_to_stale:
         return DEFAULT
     wait, index = read_wait(target)
     stale = "stale" in query
     consistent = "consistent" in query
     cached = "cached" in query and defaults.use_cache
-    has_mode = stale or consistent or cached or "leader" in query
+    has_consistency_mode = stale or consistent or cached or "leader" in query
     max_stale = 0
     if string := target.get("max_stale"):
         max_stale = _parse_duration(string, f"Invalid max_stale value {quote_go(string)}")
         if max_stale > 0:
-            stale = has_mode = True
-    if discovery and not has_mode:
+            stale = has_consistency_mode = True
+    if defaults_to_stale and not has_consistency_mode:
         stale, max_stale = True, defaults.discovery_max_stale
     if stale and consistent:
         raise BadRequest("Cannot specify ?stale with ?consistent, conflicting semantics.")

@@ -171,7 +171,7 @@ def view_response(
     api: API, call: RouteCall, result: ReadResponse[V], to_json: Callable[[V], object], head: bytes = b""
 ) -> HTTPResponse:
     """
-    The value of a read as JSON, which is cached with the value.
+    Return a response with the value of a read as JSON. The JSON is cached with the value.
 
     @param to_json: converts the value for encoding. Pass the same function each time: it is part of the cache key.
     """
@@ -234,7 +234,7 @@ def _drop_body(call: RouteCall) -> None:
 
 
 def cache_body(api: API, call: RouteCall, source: object, data: bytes) -> None:
-    """Keep a short body with a call, from the second request on. Most calls are used only once."""
+    """Cache a short response body on the call, from its second request on. Most calls are used only once."""
     if not call.is_repeated:
         call.is_repeated = True
     elif len(data) == len(call.cached_body[1]):

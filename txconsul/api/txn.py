@@ -108,8 +108,8 @@ def _render_read(api: API, call: RouteCall, result: ReadResponse) -> HTTPRespons
     if not carried_out:
         result = ReadResponse(0, None, known_leader=False, hidden=result.hidden)
     body = {"Results": response.results, "Errors": response.errors, **meta_fields(result)}
-    known = b"true" if result.known_leader else b"false"
-    head = b"X-Consul-Knownleader: %b\r\nX-Consul-Lastcontact: %d\r\n" % (known, int(result.last_contact * 1000))
+    known_leader = b"true" if result.known_leader else b"false"
+    head = b"X-Consul-Knownleader: %b\r\nX-Consul-Lastcontact: %d\r\n" % (known_leader, int(result.last_contact * 1000))
     return _with_409_on_errors(json_value(api.settings, body, call.pretty, head), response.errors)
 
 

@@ -85,8 +85,8 @@ def _render_nodes(api: API, call: RouteCall, result: ReadResponse[Sequence[LazyR
 
     def node_json(row: LazyRow) -> object:
         node = row.record
-        with_version = None if node is None else _with_version(node, versions)
-        return row.json_value() if with_version is node else with_version
+        node_with_version = None if node is None else _with_version(node, versions)
+        return row.json_value() if node_with_version is node else node_with_version
 
     rows = result.value
     return responses.cached_json_response(

@@ -84,11 +84,11 @@ class Budget:
         self.trim()
 
     def trim(self) -> None:
-        """Evict the oldest entries until the rest fits, or is in use."""
+        """Evict the oldest entries of all caches until the remaining ones fit the budget or are in use."""
         room = self.room
         if self.size - self.pinned_bytes <= room or self._is_trimming:
             return
-        reserved = self.bytes_max * RESERVED_SHARE
+        reserved_bytes = self.bytes_max * RESERVED_SHARE
         caches = self.caches
         self._is_trimming = True
         try:
@@ -98,15 +98,15 @@ class Budget:
                 caches = [
                     cache
                     for cache in caches
-                    if (cache.size - cache._pinned_bytes > reserved or not cache._is_reserved)
+                    if (cache.size - cache._pinned_bytes > reserved_bytes or not cache._is_reserved)
                     and cache.size > cache._bytes_min
                     and cache._slots
                 ]
                 if not caches:
                     return
-                oldest = min(caches, key=SizedCache._oldest_use)
-                if not oldest.evict_oldest():
-                    caches.remove(oldest)
+                oldest_cache = min(caches, key=SizedCache._oldest_use)
+                if not oldest_cache.evict_oldest():
+                    caches.remove(oldest_cache)
             self.trim_later()
         finally:
             self._is_trimming = False
@@ -250,7 +250,7 @@ class SizedCache(Generic[K, V]):
         return self.put(key, value, size)
 
     def grow(self, key: K, size: int) -> None:
-        """Add to the size of an entry, if it is cached. @param size: may be negative."""
+        """Add C{size} bytes, which may be negative, to the recorded size of an entry, if the entry is cached."""
         slot = self._slots.get(key)
         if slot is None:
             if key not in self._pinned:
@@ -329,7 +329,7 @@ class SizedCache(Generic[K, V]):
         return ((slots.popitem(), values.popitem())[1][1] for _ in range(len(values)))
 
     def evict_oldest(self) -> bool:
-        """Evict the oldest entry that is not in use. @return: whether one was found soon."""
+        """Evict the oldest entry that is not in use. Return False if the first L{SKIPPED_MAX} tries find none."""
         for _ in range(min(SKIPPED_MAX, len(self._slots))):
             key = next(iter(self._slots))
             if self._is_in_use is None or not self._is_in_use(self._values[key]):

@@ -274,10 +274,10 @@ class Cache:
         if entry.index != before or is_amended:
             self._notify_watchers(entry)
         if kind.blocks and entry.index >= before and not is_amended and not ends_proxy_outage:
-            served = [waiter for waiter in entry.waiters if waiter.options.min_index < entry.index]
+            ready_waiters = [waiter for waiter in entry.waiters if waiter.options.min_index < entry.index]
         else:
-            served = list(entry.waiters)
-        self._deliver(entry, served, now)
+            ready_waiters = list(entry.waiters)
+        self._deliver(entry, ready_waiters, now)
         self._set_size(entry, size)
         if self._keeps(entry) and (kind.refreshes or entry.waiters):
             self._schedule_fetch(entry, now + min(backoff(entry.failures, self._rng), kind.pause_seconds_max), now)
@@ -289,9 +289,9 @@ class Cache:
 
     def on_stored(self, entry: CacheEntry, stored: CachedResponse | None, size: int, now: float) -> None:
         """
-        The source has not responded in time: use a stored response until it does.
+        Use a stored response until the source responds, because the source has not responded in time.
 
-        @param stored: None if there is none after all.
+        @param stored: None if no stored response was found.
         """
         if not entry.awaits_stored:
             return
@@ -300,13 +300,13 @@ class Cache:
             entry.index, entry.value = stored.index or 1, stored.value
             entry.is_stored, entry.is_current = True, False
             entry.fetched_at = entry.lost_at = now - stored.age
-            served = [
+            ready_waiters = [
                 waiter
                 for waiter in entry.waiters
                 if entry.satisfies(waiter.options, now)
                 or (not entry.kind.refreshes and waiter.options.stale_if_error > stored.age)
             ]
-            self._deliver(entry, served, now)
+            self._deliver(entry, ready_waiters, now)
             self._set_size(entry, size)
         if self._keeps(entry) and entry.waiters:
             self._schedule_fetch(entry, now, now)
@@ -384,8 +384,8 @@ class Cache:
 
     def _renew_if_used(self, entry: CacheEntry, now: float) -> bool:
         """
-        Whether to keep an entry at the end of its retention. Its watchers may use the response without requesting it:
-        they are notified to request it again, and the entry is kept once more for that.
+        Renew an entry at the end of its retention if it has waiters or watchers, and return whether it was renewed.
+        Watchers may use the response without requesting it, so they are notified to request it again.
         """
         if not (entry.waiters or entry.watchers):
             return False

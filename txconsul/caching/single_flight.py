@@ -167,27 +167,27 @@ class SingleFlight:
         query = call.query
         if not self._end_call(call):
             return
-        served = []
-        has_news = index > max(call.min_index, query.index)
+        ready_waiters = []
+        has_newer_index = index > max(call.min_index, query.index)
         for waiter in call.waiters:
-            # A response without news: the query's deadline has passed, or the server had a reason not to wait longer.
+            # If the index has not risen, the deadline has passed, or the server had a reason not to wait longer.
             if index > waiter.min_index or index <= call.min_index:
-                served.append(waiter)
+                ready_waiters.append(waiter)
             else:
                 query.unchanged[waiter] = None
         if index > query.index:
             query.index = index
             for waiter in [waiter for waiter in query.unchanged if waiter.min_index < index]:
                 del query.unchanged[waiter]
-                served.append(waiter)
-        if served:
-            self._output.append(DeliverShared(tuple(served), response))
+                ready_waiters.append(waiter)
+        if ready_waiters:
+            self._output.append(DeliverShared(tuple(ready_waiters), response))
         if index < call.min_index:
             # After a restore, indexes are lower and may never exceed those of the queries. They get this response.
             query.index = index
             for waiter in query.unchanged:
                 waiter.min_index = 0
-        if is_early and not has_news:
+        if is_early and not has_newer_index:
             # The server has a reason not to wait, such as changed permissions. It holds for the later queries too.
             for group in query.groups():
                 for waiter in group:
@@ -195,13 +195,13 @@ class SingleFlight:
         for waiter in () if query.is_ahead else call.waiters:
             if waiter.min_index > index and waiter in query.unchanged:
                 self._separate(waiter)
-        blocking = query.blocking_call
-        if blocking is not None and any(
-            waiter.min_index < blocking.min_index for waiter in call.waiters if waiter in query.unchanged
+        blocking_call = query.blocking_call
+        if blocking_call is not None and any(
+            waiter.min_index < blocking_call.min_index for waiter in call.waiters if waiter in query.unchanged
         ):
             # The call waits for a later index than these queries.
-            self._output.append(CancelQuery(blocking))
-            query.new.update(blocking.waiters)
+            self._output.append(CancelQuery(blocking_call))
+            query.new.update(blocking_call.waiters)
             query.blocking_call = None
 
     def _separate(self, waiter: WaitingQuery) -> None:
@@ -258,8 +258,8 @@ class SingleFlight:
             if waiters:
                 query.unchanged, query.new = {}, {}
                 indexes = set(map(_MIN_INDEX, waiters))
-                may_wait = len(indexes) == 1 or query.is_ahead  # or else some are outdated, or some are ahead
-                query.blocking_call = self._start_call(query, waiters, min(indexes) if may_wait else 0)
+                may_block = len(indexes) == 1 or query.is_ahead  # or else some are outdated, or some are ahead
+                query.blocking_call = self._start_call(query, waiters, min(indexes) if may_block else 0)
         elif query.new and query.immediate_call is None:
             waiters, query.new = query.new, {}
             query.immediate_call = self._start_call(query, waiters, 0)

@@ -238,7 +238,7 @@ class APIClient:
         return response
 
     def _exchange(self, request: APIRequest, error_prefix: str) -> APIResponse:
-        """The response after all redirects to paths of the same agent. A body in pieces cannot be sent again."""
+        """Send a request and return the response. Follow redirects within the agent, unless the body is streamed."""
         for _ in range(_REDIRECTS_MAX):
             try:
                 response = self._transport(request)

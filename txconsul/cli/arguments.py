@@ -140,10 +140,10 @@ class CommandLine:
         if not rest or declared is INTERSPERSED:
             return ""
         surplus = rest[declared.most :]
-        guarded = rest if surplus or declared is ADDRESSES else []
+        words_to_check = rest if surplus or declared is ADDRESSES else []
         if declared is PROGRAM_OPTIONS and not self._has_dashes:
-            guarded = rest[: rest.index("--")] if "--" in rest else rest
-        problem = self._problem(guarded)
+            words_to_check = rest[: rest.index("--")] if "--" in rest else rest
+        problem = self._problem(words_to_check)
         if surplus and not declared.tolerates(surplus):
             message = declared.too_many.format(most=declared.most, count=len(rest), words=self._shown_words())
             raise SurplusWords(f"{message}\n{self.advice(problem)}".lstrip() if problem else message)
@@ -231,30 +231,30 @@ class CommandLine:
         declared, rest = self._declared, self._rest
         end = rest.index("--") if "--" in rest else len(rest)
         parts = list(self._parts(rest[:end]))
-        most = 0 if declared is PROGRAM_OPTIONS else declared.most
-        arguments, literal = [], rest[end + 1 :]
-        surplus = sum(part.flag is None for part in parts) + len(literal) - most
+        arguments_max = 0 if declared is PROGRAM_OPTIONS else declared.most
+        arguments, after_dashes = [], rest[end + 1 :]
+        surplus = sum(part.flag is None for part in parts) + len(after_dashes) - arguments_max
         flags, follows_flag = list(self._head), bool(self._head)
         for part in parts:
             word = part.value or ""
             if part.flag is not None:
                 flags.append(part)
                 follows_flag = True
-            elif follows_flag and (surplus > 0 or declared is ADDRESSES) and (taken := self._take(flags[-1], word)):
-                flags[-1:] = taken
+            elif follows_flag and (surplus > 0 or declared is ADDRESSES) and (merged := self._take(flags[-1], word)):
+                flags[-1:] = merged
                 surplus -= 1
             else:
                 arguments.append(word)
                 follows_flag = False
         if declared is PROGRAM_OPTIONS:
-            return flags, literal
-        arguments += literal
-        if 0 < most < len(arguments):
-            arguments[most - 1] = " ".join(arguments[most - 1 :])
-        return flags, arguments[:most]
+            return flags, after_dashes
+        arguments += after_dashes
+        if 0 < arguments_max < len(arguments):
+            arguments[arguments_max - 1] = " ".join(arguments[arguments_max - 1 :])
+        return flags, arguments[:arguments_max]
 
     def _take(self, part: _Part, word: str) -> list[_Part]:
-        """Return what a flag becomes with the surplus word behind it; nothing if the word does not suit it."""
+        """Merge a surplus word into the flag before it, and return the new parts; none if the word does not suit it."""
         if part.flag is None or word.startswith("--"):
             return []
         if part.is_switch and word.lower() in _TRUE | _FALSE:

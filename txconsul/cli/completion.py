@@ -74,25 +74,25 @@ def completions(line: str, environment: Mapping[str, str], connect: Connect) -> 
     @param line: the program's name and what follows, up to the cursor.
     """
     words = line.split()[1:]
-    current = words.pop() if words and not line[-1:].isspace() else ""
-    name: tuple[str, ...] = ()
-    while words and (*name, words[0]) in COMMANDS:
-        name = (*name, words.pop(0))
-    flags = _flags(name)
-    flag, equals, start = current.partition("=")
-    if current.startswith("-") and not equals:
-        dashes = "--" if current.startswith("--") else "-"
+    partial_word = words.pop() if words and not line[-1:].isspace() else ""
+    command_name: tuple[str, ...] = ()
+    while words and (*command_name, words[0]) in COMMANDS:
+        command_name = (*command_name, words.pop(0))
+    flags = _flags(command_name)
+    flag, equals, start = partial_word.partition("=")
+    if partial_word.startswith("-") and not equals:
+        dashes = "--" if partial_word.startswith("--") else "-"
         candidates: Iterable[str] = [dashes + item for item in (flags or dict.fromkeys(_PROGRAM_FLAGS))]
-    elif current.startswith("-"):
+    elif partial_word.startswith("-"):
         candidates = [
             f"{flag}={value}" for value in _fetch_names(_VALUES.get(flag.lstrip("-")), start, environment, connect)
         ]
     elif words and _takes_next(words[-1], flags):
-        candidates = _fetch_names(_VALUES.get(words[-1].lstrip("-")), current, environment, connect)
+        candidates = _fetch_names(_VALUES.get(words[-1].lstrip("-")), partial_word, environment, connect)
     else:
-        candidates = [] if words else [key[-1] for key in COMMANDS if key[:-1] == name]
-        candidates = [*candidates, *_fetch_names(_ARGUMENTS.get(name), current, environment, connect)]
-    return sorted({word for word in candidates if word.startswith(current) and _PLAIN.fullmatch(word)})
+        candidates = [] if words else [key[-1] for key in COMMANDS if key[:-1] == command_name]
+        candidates = [*candidates, *_fetch_names(_ARGUMENTS.get(command_name), partial_word, environment, connect)]
+    return sorted({word for word in candidates if word.startswith(partial_word) and _PLAIN.fullmatch(word)})
 
 
 def _flags(name: tuple[str, ...]) -> dict[str, Flag | None]:

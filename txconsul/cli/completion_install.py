@@ -78,26 +78,26 @@ def _scripts_by_file(home: str) -> dict[str, str]:
 
 def _install(path: str, text: str) -> str:
     old = _read_file(path)
-    lines = b"".join(line + b"  " + _MARK + b"\n" for line in os.fsencode(text).split(b"\n"))
-    if lines in old:
+    marked_lines = b"".join(line + b"  " + _MARK + b"\n" for line in os.fsencode(text).split(b"\n"))
+    if marked_lines in old:
         return "completion is installed already"
     if old and _MARK not in old and path.endswith(".fish"):
         return "not changed, since it was not made by txconsul"
     os.makedirs(os.path.dirname(path), exist_ok=True)
-    kept = _without_completion(old)
-    _write(path, kept + (b"\n" if kept and not kept.endswith(b"\n") else b"") + lines)
+    other_content = _without_completion(old)
+    _write(path, other_content + (b"\n" if other_content and not other_content.endswith(b"\n") else b"") + marked_lines)
     return f"completion {'updated' if _MARK in old else 'installed'}; it works in new shells"
 
 
 def _uninstall(path: str) -> str:
-    old = _read_file(path)
-    if _MARK not in old:
+    old_content = _read_file(path)
+    if _MARK not in old_content:
         return "completion is not installed"
-    new = _without_completion(old)
-    if path.endswith(".fish") and not new:
+    new_content = _without_completion(old_content)
+    if path.endswith(".fish") and not new_content:
         os.remove(path)
     else:
-        _write(path, new)
+        _write(path, new_content)
     return "completion removed"
 
 

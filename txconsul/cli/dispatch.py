@@ -81,12 +81,12 @@ def dispatch(
     @param words: without the program's name.
     @return: the exit status.
     """
-    end = words.index("--") if "--" in words else len(words)
-    at = next((place for place in range(end) if words[place] and words[place][0] != "-"), end)
-    before = words[:at]
-    if any(word in _VERSION for word in before):
+    dashes_index = words.index("--") if "--" in words else len(words)
+    at = next((place for place in range(dashes_index) if words[place] and words[place][0] != "-"), dashes_index)
+    leading_flags = words[:at]
+    if any(word in _VERSION for word in leading_flags):
         return command_function(table[("version",)])("version", [], environment, stdin, stdout, stderr, connect)
-    completion_flags = {word.lstrip("-") for word in before} & _COMPLETION
+    completion_flags = {word.lstrip("-") for word in leading_flags} & _COMPLETION
     if completion_flags:
         from txconsul.cli.completion_install import configure
 
@@ -94,14 +94,14 @@ def dispatch(
             write_line(stderr, "Either install or uninstall the completion, not both")
             return 1
         return configure(completion_flags.pop(), environment, stdout, stderr)
-    wants_help = any(word in _HELP for word in words[:end])
-    name = _find_command(words[at:end], table)
-    if name is None and any(word.lstrip("-").partition("=")[0] in _AGENT_FLAGS for word in before):
+    wants_help = any(word in _HELP for word in words[:dashes_index])
+    name = _find_command(words[at:dashes_index], table)
+    if name is None and any(word.lstrip("-").partition("=")[0] in _AGENT_FLAGS for word in leading_flags):
         write_line(stderr, _START_AGENT)
         return UNKNOWN_COMMAND
     if name is None:
-        only_help = wants_help and at == end
-        if at < end:
+        only_help = wants_help and at == dashes_index
+        if at < dashes_index:
             write_line(stderr, f"{_unknown_command_message(words[at], (), table)}\n")
         from txconsul.cli.help import program_help
 
@@ -113,7 +113,7 @@ def dispatch(
     if wants_help:
         stdout.write(_help_text(name, table))
         return 0
-    if before:
+    if leading_flags:
         write_line(stderr, "Flags of a command belong behind its name: txconsul <command> [options] [args]\n")
         stderr.write(_help_text(name, table))
         return 1
@@ -161,9 +161,9 @@ def _unknown_command_message(word: str, group: tuple[str, ...], table: Table) ->
     if (*group, word) in ENTERPRISE_COMMANDS:
         return f"There is no command {go_quoted(' '.join((*group, word)))}: it belongs to Consul Enterprise"
     names = [subcommand for subcommand, _ in _subcommands(group, table)]
-    below = [name for name in table if name[-1] == word and name[: len(group)] == group]
+    nested_matches = [name for name in table if name[-1] == word and name[: len(group)] == group]
     similar = nearest(word, names)
-    meant = below[0] if len(below) == 1 else (*group, similar) if similar else ()
+    meant = nested_matches[0] if len(nested_matches) == 1 else (*group, similar) if similar else ()
     return f"There is no command {go_quoted(' '.join((*group, word)))}{did_you_mean(' '.join(meant))}"
 
 

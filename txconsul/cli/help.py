@@ -33,14 +33,14 @@ def command_help(text: str, flags: Iterable[Flag], subcommands: Iterable[Row]) -
     if flags:
         from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS
 
-        shared = {flag.name for flag in CLIENT_FLAGS + SERVER_FLAGS}
+        http_flag_names = {flag.name for flag in CLIENT_FLAGS + SERVER_FLAGS}
         sections = (
-            ("HTTP API Options", [flag for flag in flags if flag.name in shared]),
-            ("Command Options", [flag for flag in flags if flag.name not in shared]),
+            ("HTTP API Options", [flag for flag in flags if flag.name in http_flag_names]),
+            ("Command Options", [flag for flag in flags if flag.name not in http_flag_names]),
         )
-        for title, members in sections:
-            if members:
-                parts += [title, *(_flag_help(flag) for flag in members)]
+        for title, section_flags in sections:
+            if section_flags:
+                parts += [title, *(_flag_help(flag) for flag in section_flags)]
     rows = list(subcommands)
     if rows:
         parts.append("\n".join(["Subcommands:", *_align_rows(rows)]))

@@ -81,27 +81,27 @@ class Interruptions:
 
         with reader, writer:
             writer.setblocking(False)
-            before = signal.set_wakeup_fd(writer.fileno(), warn_on_full_buffer=False)
+            previous_wakeup_fd = signal.set_wakeup_fd(writer.fileno(), warn_on_full_buffer=False)
             thread = threading.Thread(target=repeat, daemon=True)
             thread.start()
             try:
                 yield
             finally:
                 ended.set()
-                signal.set_wakeup_fd(before)
+                signal.set_wakeup_fd(previous_wakeup_fd)
                 writer.shutdown(socket.SHUT_WR)
                 thread.join()
 
     @contextmanager
     def defer(self) -> Iterator[None]:
         """Raise L{Interrupted} only at the end of the block, which must not be interrupted."""
-        before = self._received
+        earlier_signal = self._received
         self._deferred = True
         try:
             yield
         finally:
             self._deferred = False
-        if self._received is not None and before is None:
+        if self._received is not None and earlier_signal is None:
             raise Interrupted(self._received)
 
     def ignore(self) -> None:
@@ -135,16 +135,16 @@ def _is_destructor(frame: FrameType | None) -> bool:
 def interruptible() -> Iterator[Interruptions]:
     """Raise L{Interrupted} inside the block when the first signal comes. The block must catch it."""
     interruptions = Interruptions()
-    before = []
+    previous_handlers = []
     try:
         with interruptions.repeating():
             try:
                 for number in _SIGNALS:
                     if number not in _MAY_BE_IGNORED or signal.getsignal(number) is not signal.SIG_IGN:
-                        before.append((number, signal.signal(number, interruptions.receive)))
+                        previous_handlers.append((number, signal.signal(number, interruptions.receive)))
                 yield interruptions
             finally:
                 interruptions.ignore()
     finally:
-        for number, handler in before:
+        for number, handler in previous_handlers:
             signal.signal(number, handler)

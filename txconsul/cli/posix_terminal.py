@@ -86,39 +86,39 @@ class SharedTerminal:
         if not self.exists:
             return
         # Popen waits for exec(2), so neither Ctrl-Z nor the child may get a helper process stopped before that.
-        blocked = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTSTP})  # other threads still get the signal
+        previous_mask = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTSTP})  # other threads still get the signal
         signal_group(child, signal.SIGSTOP)
         with suppress(OSError):  # the child's own state shows most signals too
             self._observer = subprocess.Popen(
                 ["cat"], stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, process_group=child.pid
             )
         signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTTOU})  # to use the terminal from the background
-        self._cleanup.callback(signal.pthread_sigmask, signal.SIG_SETMASK, blocked)
+        self._cleanup.callback(signal.pthread_sigmask, signal.SIG_SETMASK, previous_mask)
         self._cleanup.callback(self._take_back)
-        own = os.getpgrp()
-        self._is_group_shared = own != os.getpid() or has_running_member(own, besides=own)
+        own_group = os.getpgrp()
+        self._is_group_shared = own_group != os.getpid() or has_running_member(own_group, besides=own_group)
         if not self._is_group_shared:
-            self._change_foreground(own, child.pid)
+            self._change_foreground(own_group, child.pid)
         signal_group(child, signal.SIGCONT)
 
     def poll(self, child_stop_signal: int) -> None:
-        """Continue each group that was stopped, with the terminal if it needs that."""
-        stops = {child_stop_signal}
+        """Resume the child's or the command's process group if it was stopped, and give it the terminal if needed."""
+        stop_signals = {child_stop_signal}
         if self._observer is not None:
-            stops.add(poll_stop_signal(self._observer))
+            stop_signals.add(poll_stop_signal(self._observer))
             if self._observer.returncode is not None or self._child.returncode is not None:
                 self.stop_observing()
-        own, foreground = os.getpgrp(), self._foreground_group()
-        is_in_background = foreground not in (0, own, self._child.pid)
-        if not stops.isdisjoint(_ACCESS_SIGNALS):
+        own_group, foreground_group = os.getpgrp(), self._foreground_group()
+        is_in_background = foreground_group not in (0, own_group, self._child.pid)
+        if not stop_signals.isdisjoint(_ACCESS_SIGNALS):
             self._is_child_waiting = True
             if is_in_background:  # ask the caller for the terminal: a shell, or another of these commands
-                os.killpg(own, signal.SIGTTIN)
-        elif any(stops):
+                os.killpg(own_group, signal.SIGTTIN)
+        elif any(stop_signals):
             signal_group(self._child, signal.SIGCONT)
         if not is_in_background and not self._continue_own_group() and self._is_child_waiting:
             self._is_child_waiting = False
-            self._change_foreground(own, self._child.pid)
+            self._change_foreground(own_group, self._child.pid)
             signal_group(self._child, signal.SIGCONT)
 
     def stop_observing(self) -> None:

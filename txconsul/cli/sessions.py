@@ -62,16 +62,16 @@ class CommandConnection(Connection):
     async def _send(
         self, method: str, path: str, params: Params, body: bytes, allowed: Container[int], seconds: float, **_: bool
     ) -> Response:
-        runtime, idle = self.runtime, self._idle.pop() if self._idle else None
+        runtime, idle_client = self.runtime, self._idle.pop() if self._idle else None
         result = Future[Response](runtime)
         prefix = self.error_prefixes.get(f"{method} {path.split('/')[2]}{'?cas' if 'cas' in params else ''}", "")
         query = {name: _WAIT if name == "wait" else str(value) for name, value in params.items()}
-        statuses = (200, *(status for status in range(400, 500) if status in allowed))
+        accepted = (200, *(status for status in range(400, 500) if status in allowed))
 
         def send() -> None:
             try:
-                client = idle or self._command.client()
-                head = client.call(method, path, query, body=body or None, allowed=statuses, error_prefix=prefix)
+                client = idle_client or self._command.client()
+                head = client.call(method, path, query, body=body or None, allowed=accepted, error_prefix=prefix)
                 data = head.read()
             except Exception as error:
                 failure = RequestFailed(error.status, str(error)) if isinstance(error, Failed) else error

@@ -57,20 +57,20 @@ def _measure(
     lines: list[list[bytes]], widths: list[list[int]], start: int, end: int, column: int, width_min: int, padding: int
 ) -> Iterator[tuple[int, int, int]]:
     """Set the widths of a column's runs between two lines. Yield each run's start and end, and the next column."""
-    at = start
-    while at < end:
-        if len(lines[at]) - 1 <= column:
-            at += 1
+    run_start = start
+    while run_start < end:
+        if len(lines[run_start]) - 1 <= column:
+            run_start += 1
             continue
-        last = at
-        while last < end and len(lines[last]) - 1 > column:
-            last += 1
-        widest = max(_length(lines[row][column]) for row in range(at, last))
+        run_end = run_start
+        while run_end < end and len(lines[run_end]) - 1 > column:
+            run_end += 1
+        widest = max(_length(lines[row][column]) for row in range(run_start, run_end))
         width = max(widest + padding, width_min)
-        for row in range(at, last):
+        for row in range(run_start, run_end):
             widths[row][column] = width
-        yield at, last, column + 1
-        at = last
+        yield run_start, run_end, column + 1
+        run_start = run_end
 
 
 def _length(cell: bytes) -> int:

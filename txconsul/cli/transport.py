@@ -159,8 +159,8 @@ class _Sockets:
         except TransportFailed as failure:
             raise write_failure or failure from None
         except OSError as error:
-            is_alert = self._dialer.tls_error_text(error) not in ("", "EOF")
-            raise write_failure if write_failure and not is_alert else self.failure(error, route, "read") from None
+            is_tls_alert = self._dialer.tls_error_text(error) not in ("", "EOF")
+            raise write_failure if write_failure and not is_tls_alert else self.failure(error, route, "read") from None
         body = _Body(self, sock, reader, route, may_reuse=write_failure is None)
         return APIResponse(reader.status, reader.headers, body, body.interrupt)
 

@@ -49,9 +49,9 @@ class Watchdog:
 
     def _is_silent(self) -> bool:
         """
-        Probe the agent, without the token. A refusal is a sign of life: an agent that stops still ends its requests.
+        Return whether a tokenless probe times out. A refusal is not silence: a stopping agent ends its requests.
 
-        The probe is that of the Python client, which is imported only now, so that commands start quickly.
+        The Python client, whose probe this uses, is imported late so that commands start quickly.
         """
         from txconsul.client.agents.connections import AgentAddress, AgentConnections
         from txconsul.client.runtime.call import BlockingCall

@@ -25,8 +25,8 @@ def checked(function: Callable[P, T]) -> Callable[P, T]:
 
     @cache
     def parameters() -> dict[str, tuple[inspect.Parameter, object]]:
-        found = inspect.signature(function).parameters.values()
-        named = (one for one in found if one.kind not in (one.VAR_POSITIONAL, one.VAR_KEYWORD))
+        declared = inspect.signature(function).parameters.values()
+        named = (one for one in declared if one.kind not in (one.VAR_POSITIONAL, one.VAR_KEYWORD))
         return {one.name: (one, _evaluate(one.annotation, inspect.unwrap(function).__globals__)) for one in named}
 
     def check(name: str, value: object) -> object:
@@ -60,19 +60,19 @@ def _evaluate(annotation: object, namespace: dict[str, object]) -> object:
 
 
 def _mismatch(value: object, kind: object) -> str | None:
-    """What the value is, such as C{list with int}, if it is not of the type."""
-    origin, inner, name = get_origin(kind) or kind, get_args(kind), type(value).__name__
+    """Return None if the value has the type C{kind}. Otherwise describe its actual type, such as C{list with int}."""
+    origin, type_args, name = get_origin(kind) or kind, get_args(kind), type(value).__name__
     if origin in (Union, UnionType):
-        found = [_mismatch(value, one) for one in inner]
-        return None if None in found else max(map(str, found), key=len)
-    parts: list[tuple[object, object]] = []
+        mismatches = [_mismatch(value, member) for member in type_args]
+        return None if None in mismatches else max(map(str, mismatches), key=len)
+    items_and_types: list[tuple[object, object]] = []
     if origin in (Sequence, Iterable, Collection):
         if isinstance(value, str | bytes) or not isinstance(value, Iterable):
             return name
-        if inner and isinstance(value, Collection):  # an iterator can be read only once
-            parts = [(item, inner[0]) for item in value]
-    elif origin is Mapping and inner and isinstance(value, Mapping):
-        parts = [pair for item in value.items() for pair in zip(item, inner, strict=True)]
+        if type_args and isinstance(value, Collection):  # an iterator can be read only once
+            items_and_types = [(item, type_args[0]) for item in value]
+    elif origin is Mapping and type_args and isinstance(value, Mapping):
+        items_and_types = [pair for item in value.items() for pair in zip(item, type_args, strict=True)]
     elif isinstance(origin, type) and origin not in (Any, type) and not getattr(origin, "_is_protocol", False):
         return None if isinstance(value, _ALSO.get(origin, origin)) else name
-    return next((f"{name} with {wrong}" for part in parts if (wrong := _mismatch(*part))), None)
+    return next((f"{name} with {wrong}" for part in items_and_types if (wrong := _mismatch(*part))), None)

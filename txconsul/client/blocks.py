@@ -115,16 +115,16 @@ class Block(Part[Mode], ABC):
     async def _begin(self, use: Use | None = None) -> None:
         if self._is_in_use:
             raise ClientError(f"{self._description} is in use already")
-        self._use = begun = use or Use(self._connection.runtime)
+        self._use = current_use = use or Use(self._connection.runtime)
         _opened[id(self)] = self
         try:
             await self._connection.until_closed(self._open())
         except (Exception, TaskCancelled):
-            self._start_closing(begun)
+            self._start_closing(current_use)
             raise
         finally:
-            begun.opened.set_result(None)
-        self._if_abandoned(lambda: self._start_closing(begun))
+            current_use.opened.set_result(None)
+        self._if_abandoned(lambda: self._start_closing(current_use))
 
     def _start_closing(self, use: Use) -> None:
         if self._use is use and self._is_in_use:
@@ -151,13 +151,13 @@ class Block(Part[Mode], ABC):
             use.is_suspended, use.reopening = False, use.runtime.spawn(self._reopen())
 
     async def _reopen(self) -> None:
-        logged = ""
+        logged_error = ""
         while True:
             try:
                 return await self._open()
             except ClientError as error:
-                if logged != str(error):
-                    _log.warning("%s is not restored yet: %s", self._description, logged := str(error))
+                if logged_error != str(error):
+                    _log.warning("%s is not restored yet: %s", self._description, logged_error := str(error))
             await self._connection.clean_up(self._close())
             await self._connection.sleep(_REOPEN_SECONDS)
 
@@ -179,12 +179,12 @@ class Block(Part[Mode], ABC):
             use.is_awaited = body is not None
         try:
             await self._call(self._begin(use))
-            if (lost := self._loss()) is not None:
-                raise lost
+            if (loss_error := self._loss()) is not None:
+                raise loss_error
         except BaseException as error:
-            ending = self._call(self._end(use, CLEANUP_SECONDS))
+            cleanup = self._call(self._end(use, CLEANUP_SECONDS))
             if not isinstance(error, GeneratorExit):
-                await ending
+                await cleanup
             raise
         self._entered, use.body = use, body
         return self
@@ -195,14 +195,14 @@ class Block(Part[Mode], ABC):
             return
         body, use.body = use.body, None
         is_only_cancelled_here = use.is_cancelled and body is not None and not body.finish()
-        lost = self._loss()
-        ending = self._call(self._end(use))
+        loss_error = self._loss()
+        cleanup = self._call(self._end(use))
         if isinstance(error, GeneratorExit):
             return  # the program has ended, and nothing can be awaited
-        if lost is None:
-            await ending
+        if loss_error is None:
+            await cleanup
         elif error is None or (is_only_cancelled_here and not isinstance(error, KeyboardInterrupt | SystemExit)):
-            raise lost from error
+            raise loss_error from error
 
     async def __aenter__(self) -> Self:
         self._require_mode(blocking=False, statement="with")

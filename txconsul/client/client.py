@@ -201,10 +201,10 @@ class Client(BaseClient[Asynchronous]):
         from txconsul.client.event_loop import current_network
         from txconsul.client.runtime.async_results import running_loop
 
-        last = self._loop_network
-        if last is None or last[0] is not running_loop():
-            last = self._loop_network = running_loop(), current_network()
-        return last[1]
+        cached = self._loop_network
+        if cached is None or cached[0] is not running_loop():
+            cached = self._loop_network = running_loop(), current_network()
+        return cached[1]
 
     async def __aenter__(self) -> Self:
         return self

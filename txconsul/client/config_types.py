@@ -120,8 +120,8 @@ def fields_of(record: Any) -> list[RecordField]:
         tag = (get_origin(record) or record).__struct_config__.tag_field
         return [*fields, RecordField((tag,), Any)] if tag else fields
     arguments, record = get_args(record), get_origin(record) or record
-    variables = dict(zip(getattr(record, "__parameters__", ()), arguments, strict=False))
-    hints = {name: _field_type(hint, variables) for name, hint in get_type_hints(record, include_extras=True).items()}
+    type_vars = dict(zip(getattr(record, "__parameters__", ()), arguments, strict=False))
+    hints = {name: _field_type(hint, type_vars) for name, hint in get_type_hints(record, include_extras=True).items()}
     names = [field.name for field in dataclasses.fields(record)] if dataclasses.is_dataclass(record) else hints
     return [RecordField((name,), hints[name]) for name in names]
 
@@ -140,12 +140,12 @@ def _pydantic_fields(model: Any) -> list[RecordField]:
     if hasattr(model, "model_rebuild"):
         model.model_rebuild(raise_errors=False)  # resolves the names of classes that were defined after it
     config = getattr(model, "model_config", None) or getattr(model, "__pydantic_config__", {})
-    by_name = config.get("populate_by_name") or config.get("validate_by_name")
+    accepts_field_names = config.get("populate_by_name") or config.get("validate_by_name")
     fields = []
     for name, info in (model.model_fields if hasattr(model, "model_fields") else model.__pydantic_fields__).items():
         alias = (config.get("validate_by_alias", True) and (info.validation_alias or info.alias)) or name
         paths = [getattr(choice, "path", [choice]) for choice in getattr(alias, "choices", [alias])]
-        names = [path[0] for path in paths if len(path) == 1] + ([name] if by_name else [])
+        names = [path[0] for path in paths if len(path) == 1] + ([name] if accepts_field_names else [])
         parses_json = any(type(item).__name__ == "Json" for item in info.metadata)
         if names:
             fields.append(RecordField(tuple(names), str if parses_json else info.annotation))
@@ -178,7 +178,7 @@ def simple_value(value: object, kind: object) -> object:
 
 
 def expected_forms(kinds: Iterable[object]) -> str:
-    """What to write for a type that L{simple_value} converts; empty if another type is among these."""
+    """Describe the text that L{simple_value} accepts for these types. Return "" if it does not convert one of them."""
     forms = []
     for kind in kinds:
         if kind is timedelta:

@@ -150,11 +150,11 @@ class Connection:
 
     def read_token_again(self) -> bool:
         """In the runtime: read the token's file, if it has one. Return whether that has another token now."""
-        before = self.first_agent.settings
-        if (token := before.with_present_token().token) == before.token:
+        old_settings = self.first_agent.settings
+        if (token := old_settings.with_present_token().token) == old_settings.token:
             return False
         self.has_token = True
-        self._addresses = [one._replace(settings=one.settings._replace(token=token)) for one in self._addresses]
+        self._addresses = [entry._replace(settings=entry.settings._replace(token=token)) for entry in self._addresses]
         for agent, address in zip(self._pool.agents, self._addresses, strict=True):
             agent.use_credentials(address.settings)
         return True
@@ -171,10 +171,10 @@ class Connection:
         self.has_token, self.first_address, self._params = bool(settings.token), settings.address, dict(settings.params)
         self._addresses = [self._address(settings, {})]
         if (pool := self._last_pool) is not None:
-            old = pool.agents[0]
+            old_agent = pool.agents[0]
             pool.agents = [AgentConnections(pool.runtime, self._addresses[0], self._options.idle_max, None)]
             pool.failover = Failover(pool.runtime, pool.agents)
-            pool.runtime.submit(lambda: old.give_up("the client uses another agent now"))
+            pool.runtime.submit(lambda: old_agent.give_up("the client uses another agent now"))
 
     def _address(self, settings: ClientSettings, environment: Mapping[str, str]) -> AgentAddress:
         url = urlsplit(f"{settings.scheme}://{settings.host}")
@@ -300,7 +300,7 @@ class Connection:
         @param wait_max: shortens the wait, but not below L{TURN_SECONDS}.
         """
         pool = self._pool
-        longest = max(TURN_SECONDS, min(wait_max, WAIT_SECONDS))
+        longest_wait = max(TURN_SECONDS, min(wait_max, WAIT_SECONDS))
         if not index:
             send = partial(self._send, "GET", path, params, b"", allowed, probed=True)
             return await pool.ordinary.send(f"GET {path}", self.timeout, send)
@@ -311,13 +311,13 @@ class Connection:
                     pool.long_waits.pop(0).fail(_TurnIsOver())
             async with pool.watches:
                 with suppress(_TurnIsOver), Scope(self.runtime) as scope:
-                    wait = TURN_SECONDS if self.seconds() < pool.take_turns_until else longest
+                    wait = TURN_SECONDS if self.seconds() < pool.take_turns_until else longest_wait
                     if wait > TURN_SECONDS:
                         pool.long_waits.append(scope)
-                    waiting = {**params, "index": str(index), "wait": f"{wait:g}s"}
+                    wait_params = {**params, "index": str(index), "wait": f"{wait:g}s"}
                     seconds = wait * (1 + _WAIT_SPREAD) + self.timeout
                     try:
-                        return await self._send("GET", path, waiting, b"", allowed, seconds, probed=True)
+                        return await self._send("GET", path, wait_params, b"", allowed, seconds, probed=True)
                     finally:
                         if scope in pool.long_waits:
                             pool.long_waits.remove(scope)
@@ -339,23 +339,23 @@ class Connection:
         query = urlencode({**self._params, **params}, doseq=True, errors="surrogateescape")
         target = f"{path}{'&' if '?' in path else '?'}{query}" if query else path
         count, first = len(pool.agents), pool.failover.current
-        order = [0] if path.startswith("/v1/agent/") else [(first + step) % count for step in range(count)]
+        agents_to_try = [0] if path.startswith("/v1/agent/") else [(first + step) % count for step in range(count)]
         failures: list[str] = []
         leaderless = None  # the first agent that knew no leader. It is asked again at the end, and then waits for one.
         while True:
-            number = order.pop(0)
+            agent_index = agents_to_try.pop(0)
             try:
-                needs_leader = bool(order) and "stale" not in params
-                with pool.agents[number].probed(needs_leader=needs_leader) if probed else nullcontext():
+                needs_leader = bool(agents_to_try) and "stale" not in params
+                with pool.agents[agent_index].probed(needs_leader=needs_leader) if probed else nullcontext():
                     token = self.first_agent.settings.token
-                    response = await pool.agents[number].request(method, target, body, seconds)
+                    response = await pool.agents[agent_index].request(method, target, body, seconds)
                 if (response.status == 403 or is_all_filtered(response)) and self.is_token_replaced(token):
-                    order.insert(0, number)
+                    agents_to_try.insert(0, agent_index)
                     continue
                 status = f"{response.status} {response.reason}".strip()
                 if 200 <= response.status <= 299 or response.status in allowed:
                     if path.startswith("/v1/") and _is_from_other_server(response):
-                        settings = self._addresses[number].settings
+                        settings = self._addresses[agent_index].settings
                         text = f"{method} {path}: {settings.address}{settings.prefix} {NO_AGENT}: {status}"
                         raise Unreachable(text, was_sent=response.status != 404)
                     return response
@@ -363,12 +363,12 @@ class Connection:
             except (Unreachable, Refused) as error:
                 if isinstance(error, Refused) and not error.is_temporary:
                     raise
-                pool.failover.leave(number, error)
+                pool.failover.leave(agent_index, error)
                 failures.append(str(error))
                 if isinstance(error, KnowsNoLeader) and leaderless is None:
-                    order.append(leaderless := number)
+                    agents_to_try.append(leaderless := agent_index)
                 may_be_applied = error.was_sent if isinstance(error, Unreachable) else error.status != 429
-                if not order or (may_be_applied and not repeatable and method not in ("GET", "HEAD")):
+                if not agents_to_try or (may_be_applied and not repeatable and method not in ("GET", "HEAD")):
                     error.args = ("; ".join(failures),)
                     raise
 

@@ -55,7 +55,7 @@ class Election(Part[Mode]):
 
     async def _run(self, lead: Callable[[Any], Any]) -> object:
         """This runs in the user's thread or loop, as C{lead} does."""
-        failure = ""
+        logged_error = ""
         while True:
             has_led = False
             try:
@@ -70,8 +70,8 @@ class Election(Part[Mode]):
                 lost_own_lock = isinstance(error, LockLost) and error.key == self._lock.key
                 if not lost_own_lock and (has_led or not error.is_temporary):
                     raise
-                if failure != str(error):  # log a repeated error once
-                    failure = str(error)
+                if logged_error != str(error):  # log a repeated error once
+                    logged_error = str(error)
                     _log.warning("election of %s: not the leader: %s", self._lock.key, error)
             await self._call(self._connection.until_closed(self._connection.sleep(RETRY_SECONDS)))
 

@@ -41,16 +41,16 @@ async def register(connection: Connection, definition: _Fields, check: _Fields) 
 
     id, program_id = definition["ID"], check["CheckID"]
     own = {_id_of(one) or f"{program_id}:{number}" for number, one in enumerate(definition.get("Checks", ()), 2)}
-    before = await checks_of(connection, id)
-    obsolete = _former_ids(before, program_id) - own
+    old_checks = await checks_of(connection, id)
+    obsolete = _former_ids(old_checks, program_id) - own
     await send(own | obsolete)  # they stay listed until they are gone, since this program can be killed too
-    if replaced := (own | {program_id}) & before.keys():
+    if replaced := (own | {program_id}) & old_checks.keys():
         # Consul keeps running a check that one of another type has replaced, and both then set the status.
         after = await checks_of(connection, id)
-        obsolete |= {one for one in replaced & after.keys() if before[one].get("Type") != after[one].get("Type")}
+        obsolete |= {one for one in replaced & after.keys() if old_checks[one].get("Type") != after[one].get("Type")}
     if obsolete:
-        remaining = {one for one in sorted(obsolete) if not await _remove(connection, one)}
-        await send(own | (remaining - {program_id}))
+        unremoved_ids = {one for one in sorted(obsolete) if not await _remove(connection, one)}
+        await send(own | (unremoved_ids - {program_id}))
 
 
 async def checks_of(connection: Connection, id: str) -> dict[str, _Fields]:
@@ -74,13 +74,13 @@ def _id_of(check: _Fields) -> str:
 
 def _former_ids(checks: Mapping[str, _Fields], program_id: str) -> set[str]:
     """Return which of an instance's checks a program has registered beside its TTL check."""
-    program = checks.get(program_id, {})
-    if program.get("Name") != PROGRAM_CHECK:
+    ttl_check = checks.get(program_id, {})
+    if ttl_check.get("Name") != PROGRAM_CHECK:
         return set()
-    if not program.get("Notes"):  # releases up to 0.11.0 wrote no list
+    if not ttl_check.get("Notes"):  # releases up to 0.11.0 wrote no list
         return {id for id, check in checks.items() if id != program_id and _came_with_instance(check, program_id)}
     try:
-        return set(checks).intersection(json.loads(program["Notes"].removeprefix(_NOTES)))
+        return set(checks).intersection(json.loads(ttl_check["Notes"].removeprefix(_NOTES)))
     except (ValueError, TypeError):
         return set()
 

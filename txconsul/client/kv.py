@@ -279,13 +279,13 @@ class _MissingKeys:
         self._keys: set[str] | None = None
 
     async def verify(self, response: Response) -> None:
-        """@raise Refused: the token may not read a key that is missing in this list."""
+        """Read each key that a folder's listing lacks. @raise Refused: the token may not read one of those keys."""
         keys = {entry.key for entry in entries_of(response.status, response.body)}
-        missing = (self._keys or set()) - keys
+        missing_keys = (self._keys or set()) - keys
         if is_filtered(response) or (self._keys is None and not self._connection.has_token):
-            missing |= self._missing_fields(keys)
+            missing_keys |= self._missing_fields(keys)
         try:
-            for key in sorted(missing):
+            for key in sorted(missing_keys):
                 # A transaction can write a key that is too long for a URL, or is refused in one.
                 await self._options.read(self._connection, key_path(key), {}, allowed=(400, 404, 414, 431))
         except Refused as error:

@@ -201,7 +201,7 @@ class Lock(Block[Mode]):
             raise self._timeout_error()
 
     async def _compete(self) -> RenewedSession:
-        """Acquire the lock. Losing the session before that only means to start again."""
+        """Create a session, acquire the lock with it, and return it. If the session is lost first, start again."""
         is_first, with_node = True, self._ends_with_node and not self._connection.has_failover
         fields = session_fields(self._session_name, self._ttl, self._lock_delay, self._behavior, with_node=with_node)
         while True:
@@ -214,9 +214,9 @@ class Lock(Block[Mode]):
                 await self._pause(error)
                 continue
             is_first = False
-            token = await self._acquire_when_free(session)
-            if token and session.seconds_left:  # servers keep a session for longer than this client trusts it
-                self.fencing_token = token
+            fencing_token = await self._acquire_when_free(session)
+            if fencing_token and session.seconds_left:  # servers keep a session for longer than this client trusts it
+                self.fencing_token = fencing_token
                 return session
             self._connection.clean_up(session.end(self._release, self._session_lifetime))
 
@@ -229,14 +229,14 @@ class Lock(Block[Mode]):
         index = 0
         while session.seconds_left:
             try:
-                token, index = await self._acquire_if_free(session, index)
+                fencing_token, index = await self._acquire_if_free(session, index)
             except ClientError as error:
                 if not error.is_temporary:
                     raise
-                token = index = 0
+                fencing_token = index = 0
                 await self._pause(error)
-            if token:
-                return token
+            if fencing_token:
+                return fencing_token
         return 0
 
     async def _acquire_if_free(self, session: RenewedSession, index: int) -> tuple[int, int]:
@@ -250,15 +250,15 @@ class Lock(Block[Mode]):
         if entry is not None and entry.session not in ("", session.id):
             self._record_obstacle(f"session {entry.session} holds it")
             return 0, index
-        token, reason = await session.write(self._transact(self._lock_operation(session.id, self._value)))
+        fencing_token, reason = await session.write(self._transact(self._lock_operation(session.id, self._value)))
         if "invalid session" in reason:
             session.lose(reason)
         elif "lock delay" in reason:
             self._record_obstacle("its last holder was lost, and the lock delay is not over")
             await self._connection.sleep(RETRY_SECONDS)
-        elif not token and "already held" not in reason:
+        elif not fencing_token and "already held" not in reason:
             raise Refused(transactions.CONFLICT, f"lock {self.key!r}: {reason}")
-        return token, 0
+        return fencing_token, 0
 
     def _require_lock(self, entry: Entry | None) -> None:
         if entry is not None and entry.flags != MUTEX_FLAGS:

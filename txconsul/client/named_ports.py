@@ -47,7 +47,7 @@ def find_port(ports: Mapping[str, int], name: str) -> int:
 
 async def require_support(connection: Connection, response: Response, datacenter: str) -> None:
     """
-    Tell instances without named ports from those whose ports an agent or a server has dropped.
+    Raise an error if the instances may lack named ports only because Consul has dropped them.
 
     @param response: lists the instances.
     @raise Unsupported: none has named ports, and the agent or the servers run Consul.

@@ -81,14 +81,14 @@ def operation(function: Callable[Concatenate[Any, P], Coroutine[Any, Any, T]]) -
     A decorator for a coroutine method of a L{Part}. A call checks the arguments and starts it in the runtime. It
     returns the value in the blocking client, a C{Result} in the asynchronous one, and the coroutine in an operation.
     """
-    checking = checked(function)
+    checked_function = checked(function)
 
     @wraps(function, updated=())
     def start(part: Part[Any], /, *args: P.args, **kwargs: P.kwargs) -> object:
-        coroutine, connection = checking(part, *args, **kwargs), part._connection
+        coroutine, connection = checked_function(part, *args, **kwargs), part._connection
         if connection.runtime.is_inside:
             return coroutine
-        started = part._call(connection.until_closed(coroutine))
-        return started.wait() if isinstance(started, BlockingCall) else started
+        pending_call = part._call(connection.until_closed(coroutine))
+        return pending_call.wait() if isinstance(pending_call, BlockingCall) else pending_call
 
     return cast("ClientOperation[P, T]", start)

@@ -89,9 +89,9 @@ class ReadOptions:
         self, connection: Connection, path: str, params: Params, allowed: Container[int] = (), body: bytes = b""
     ) -> Response:
         """Read, and ask the leader if the response is too old. Only a transaction has a body."""
-        for own in (self.params, self._at_leader):
+        for consistency_params in (self.params, self._at_leader):
             response = await connection.request(
-                "PUT" if body else "GET", path, {**params, **own}, body, allowed=allowed, repeatable=True
+                "PUT" if body else "GET", path, {**params, **consistency_params}, body, allowed=allowed, repeatable=True
             )
             if age_of(response) <= self._max_age:
                 break
@@ -131,7 +131,7 @@ def with_age(value: T, age: float) -> T:
     if age and isinstance(value, AgedResult):
         return replace(value, age=age)
     if age and isinstance(value, ResultList):
-        results = ResultList(with_age(one, age) for one in value)
+        results = ResultList(with_age(item, age) for item in value)
         results.age = age
         return cast("T", results)
     return value

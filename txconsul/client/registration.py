@@ -141,16 +141,16 @@ class Registration(Block[Mode]):
         self._renewing = runtime.spawn(self._keep_renewing(pause))
 
     async def _close(self) -> None:
-        renewing, registering, workers = self._renewing, self._registering, self._workers
+        renewing, registering, worker_lock = self._renewing, self._registering, self._workers
         self._renewing = self._registering = self._workers = None
         if renewing is not None:
             renewing.cancel()
         if registering is None or (renewing is None and registering.error is not None):
-            if workers is not None:
-                workers.leave()
-                workers.close()
+            if worker_lock is not None:
+                worker_lock.leave()
+                worker_lock.close()
             return  # nothing was registered
-        self._deregistering = self._connection.runtime.spawn(self._deregister(registering, workers))
+        self._deregistering = self._connection.runtime.spawn(self._deregister(registering, worker_lock))
         if await self._deregistering and renewing is not None:
             await self._connection.sleep(self._drain)
 
@@ -179,9 +179,9 @@ class Registration(Block[Mode]):
         """Repeat a deregistration that has failed, unless a successor has taken the instance over meanwhile."""
         if not await self._is_own_definition_registered():
             return
-        opened = find_blocks(Registration, [self._connection.first_address])
+        blocks = find_blocks(Registration, [self._connection.first_address])
         network = self._connection.network  # simulations use the same addresses, and have no workers' lock
-        if any(one.id == self.id and one._is_in_use and one._connection.network is network for one in opened):
+        if any(one.id == self.id and one._is_in_use and one._connection.network is network for one in blocks):
             return
         try:
             if workers is not None and not workers.join():  # another worker is deregistering it
@@ -196,8 +196,8 @@ class Registration(Block[Mode]):
         if checks.get(self._check_id, {}).get("Name") != former_checks.PROGRAM_CHECK:
             return False
         response = await self._connection.request_for_registration("GET", api_path("/v1/agent/service", self.id))
-        found = response.json()
-        return found.get("Service") == self._definition["Name"] and _details(found) == _details(self._definition)
+        service = response.json()
+        return service.get("Service") == self._definition["Name"] and _details(service) == _details(self._definition)
 
     def _is_simulated(self) -> bool:
         """Whether the host exists only in memory, and so has no files and no other processes."""

@@ -50,13 +50,13 @@ class Semaphore(Lock[Mode]):
 
     async def _acquire_if_free(self, session: RenewedSession, index: int) -> tuple[int, int]:
         holders, index = await self._read_holders(index)
-        others = holders.sessions - {session.id}  # it is listed if the response to an earlier try was lost
-        if holders.limit != self.limit and (others or not self._changes_limit):
+        other_holders = holders.sessions - {session.id}  # it is listed if the response to an earlier try was lost
+        if holders.limit != self.limit and (other_holders or not self._changes_limit):
             raise LockConflict(
                 f"semaphore {self.key!r} is held with the limit {holders.limit}, not {self.limit}",
                 f"semaphore limit conflict (lock: {holders.limit}, local: {self.limit})",
             )
-        if len(others) >= self.limit:
+        if len(other_holders) >= self.limit:
             self._record_obstacle(f"all {self.limit} places are taken")
             return 0, index
         value = b64encode(holders._replace(limit=self.limit).value_with(session.id)).decode()

@@ -212,23 +212,23 @@ class RenewedSession:
 
     async def _renew(self) -> None:
         """Renew the session each third of its TTL, and after a failure sooner, until it is lost."""
-        third = self._ttl / 3
-        pause = third
+        interval = self._ttl / 3
+        pause = interval
         while True:
             await self._connection.sleep(pause)
             sent_at = self._connection.seconds()
             try:
                 exists = await renew(
-                    self._connection, self.id, timeout=third / 2 if self._connection.has_failover else third
+                    self._connection, self.id, timeout=interval / 2 if self._connection.has_failover else interval
                 )
             except ClientError as error:
                 if self._error != str(error):
                     self._error = str(error)
                     _log.warning("session %s was not renewed: %s", self.id, error)
-                pause = third / 5
+                pause = interval / 5
                 continue
             if not exists:
                 return self.lose(f"session {self.id} has ended: it was destroyed, or its node or a check failed")
             if not self.seconds_left:
                 return self.lose(self._expiry_message)
-            self._valid_until, self._error, pause = sent_at + self._ttl, _PAUSED, third
+            self._valid_until, self._error, pause = sent_at + self._ttl, _PAUSED, interval

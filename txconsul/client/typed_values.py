@@ -100,30 +100,30 @@ class ConfigDecoder:
         raise InvalidValue(f"configuration {self._name!r}: {problem}")
 
     def _warn(self, conversion: _Conversion) -> None:
-        new = [key for key in conversion.unknown if key not in self._warned]
-        self._warned = (self._warned & conversion.texts.keys()).union(new)
-        for key in new[:WARNINGS_MAX]:
+        new_keys = [key for key in conversion.unknown if key not in self._warned]
+        self._warned = (self._warned & conversion.texts.keys()).union(new_keys)
+        for key in new_keys[:WARNINGS_MAX]:
             name, fields = conversion.unknown[key]
             field = nearest(name, fields, similarity_min=0)
             hint = f"; the nearest is {field!r}" if field else ""
             _log.warning("configuration %r: key %r matches no field%s", self._name, key, hint)
-        if len(new) > WARNINGS_MAX:
-            _log.warning("configuration %r: %d more keys match no field", self._name, len(new) - WARNINGS_MAX)
+        if len(new_keys) > WARNINGS_MAX:
+            _log.warning("configuration %r: %d more keys match no field", self._name, len(new_keys) - WARNINGS_MAX)
 
 
 def _field_names(record: object) -> list[str]:
     """List the keys of a record and its inner ones, and the folders of mappings. No type is followed into itself."""
-    found = [(item.names[0], item.kind, [get_origin(record) or record]) for item in types.fields_of(record)]
-    for name, kind, outer in found:  # it grows, level by level
-        if len(found) >= _FIELD_NAMES_MAX:
+    queue = [(item.names[0], item.kind, [get_origin(record) or record]) for item in types.fields_of(record)]
+    for name, kind, outer in queue:  # it grows, level by level
+        if len(queue) >= _FIELD_NAMES_MAX:
             break
         with suppress(Exception):  # an inner class whose fields cannot be read is an error only when it has keys
             for member in types.data_types(kind):
                 if types.is_mapping(member):
-                    found.append((f"{name}/", str, outer))
+                    queue.append((f"{name}/", str, outer))
                 elif types.is_record(member) and (origin := get_origin(member) or member) not in outer:
-                    found += [(f"{name}/{one.names[0]}", one.kind, [*outer, origin]) for one in types.fields_of(member)]
-    return [name for name, _, _ in found]
+                    queue += [(f"{name}/{one.names[0]}", one.kind, [*outer, origin]) for one in types.fields_of(member)]
+    return [name for name, _, _ in queue]
 
 
 class _Invalid(Exception):
@@ -199,41 +199,41 @@ class _Conversion:
             raise _Invalid(f"{place}: {type(error).__name__}: {self._without_values(str(error))}") from None
 
     def _plain(self, data: object, members: list[object], place: _Place) -> object:
-        below: dict[str, str] = {}
+        subkeys: dict[str, str] = {}
         if isinstance(data, _Stored):
-            below, text = data.below, data.text
-            data = {} if text is None or (below and not text.strip()) else _parse(text, members)
-            if below and not isinstance(data, dict):
+            subkeys, text = data.below, data.text
+            data = {} if text is None or (subkeys and not text.strip()) else _parse(text, members)
+            if subkeys and not isinstance(data, dict):
                 if not _is_any(members):
                     raise _Invalid(f"{place}: Expected a JSON object, since there are keys below it")
                 data = {}
         if isinstance(data, dict) and _takes_folder(members):
-            return self._object(data, below, members, place) if below or not _is_any(members) else data
+            return self._object(data, subkeys, members, place) if subkeys or not _is_any(members) else data
         if isinstance(data, list) and (lists := list(filter(types.is_list, members))):
             return [
                 self.convert(item, [types.item_type(kind, index) for kind in lists], place.at(index))
                 for index, item in enumerate(data)
             ]
-        simple = (types.simple_value(data, member) for member in members if str not in members)
-        return next((value for value in simple if value is not None), data)
+        conversions = (types.simple_value(data, member) for member in members if str not in members)
+        return next((value for value in conversions if value is not None), data)
 
     def _object(self, data: dict[str, object], below: dict[str, str], members: list[object], place: _Place) -> object:
         """Convert the fields in a key's JSON and the keys below it, which replace them."""
         fields = self._field_types(members)
         mappings = list(filter(types.is_mapping, members))
-        others = [types.item_type(mapping) for mapping in mappings]
+        value_kinds = [types.item_type(mapping) for mapping in mappings]
         if _is_any(members) or any(map(types.takes_any_field, members)):
-            others = [Any]
-        items = [member for kind in others for member in types.data_types(kind)]
+            value_kinds = [Any]
+        item_types = [member for kind in value_kinds for member in types.data_types(kind)]
         children: dict[str, _Stored] = {}
         for name, text in below.items():
-            first, slash, rest = name.partition("/")
-            if slash and (not mappings or self._is_field_of_item(rest, text, items)):
-                children.setdefault(first, _Stored()).below[rest] = text
+            child_name, slash, rest = name.partition("/")
+            if slash and (not mappings or self._is_field_of_item(rest, text, item_types)):
+                children.setdefault(child_name, _Stored()).below[rest] = text
             else:
                 children.setdefault(name, _Stored()).text = text
         for name, child in list(children.items()):
-            if not self._keep_known(name, child, fields.get(name, others), list(fields), place):
+            if not self._keep_known(name, child, fields.get(name, value_kinds), list(fields), place):
                 del children[name]
         result = {}
         for name, value in data.items():
@@ -241,10 +241,10 @@ class _Conversion:
                 children[name].text = json.dumps(value)
             elif name not in children:
                 # The names in a mapping are a part of the value, and may be secret.
-                inner = place.at(name if name in fields else "*")
-                result[name] = self.convert(value, fields.get(name, others) or [Any], inner)
+                field_place = place.at(name if name in fields else "*")
+                result[name] = self.convert(value, fields.get(name, value_kinds) or [Any], field_place)
         for name, child in children.items():
-            result[name] = self.convert(child, fields.get(name, others) or [Any], place.below(name))
+            result[name] = self.convert(child, fields.get(name, value_kinds) or [Any], place.below(name))
         return result
 
     def _keep_known(self, name: str, child: _Stored, kinds: list[object], fields: list[str], place: _Place) -> bool:
@@ -267,15 +267,15 @@ class _Conversion:
         return rest.partition("/")[0] in self._field_types(items) or not text.lstrip().startswith("{")
 
     def _field_types(self, members: list[object]) -> dict[str, list[object]]:
-        found: dict[str, list[object]] = {}
+        types_by_name: dict[str, list[object]] = {}
         for record in filter(types.is_record, members):
             if record not in self._fields:
                 self._fields[record] = types.fields_of(record)
             for item in self._fields[record]:
                 for name in item.names:
-                    if item.kind not in found.setdefault(name, []):
-                        found[name].append(item.kind)
-        return found
+                    if item.kind not in types_by_name.setdefault(name, []):
+                        types_by_name[name].append(item.kind)
+        return types_by_name
 
     def _validate(self, data: object, kind: object, place: _Place) -> object:
         try:

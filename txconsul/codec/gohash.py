@@ -91,14 +91,14 @@ def go_hash(entry: Record) -> int:
 
 def hash_in_steps(entry: Record) -> Steps[int]:
     """Compute Consul's hash of an entry in steps. Fields contribute independently; long lists are hashed in parts."""
-    long = [part for part in _lists(type(entry)) if len(getattr(entry, part.field.attribute) or ()) > STEP_ELEMENTS]
-    digest = go_hash(replace(entry, **{part.field.attribute: part.field.default for part in long}) if long else entry)
-    for field, narrow, name, usual in long:
-        rows, hashed = getattr(entry, field.attribute), 0
+    large = [part for part in _lists(type(entry)) if len(getattr(entry, part.field.attribute) or ()) > STEP_ELEMENTS]
+    digest = go_hash(replace(entry, **{part.field.attribute: part.field.default for part in large}) if large else entry)
+    for field, narrow, name, default_hash in large:
+        rows, list_hash = getattr(entry, field.attribute), 0
         for at in range(0, len(rows), STEP_ELEMENTS):
-            hashed = _hash_list(_hash_elements(field, field.shape, rows[at : at + STEP_ELEMENTS], narrow), hashed)
+            list_hash = _hash_list(_hash_elements(field, field.shape, rows[at : at + STEP_ELEMENTS], narrow), list_hash)
             yield
-        digest ^= usual ^ _hash_pair(name, hashed)
+        digest ^= default_hash ^ _hash_pair(name, list_hash)
     return digest
 
 
@@ -138,7 +138,7 @@ _NOTHING = _fnv(bytes(8))
 
 @cache
 def _layout(type_: type[Record], entry: bool) -> tuple[int, tuple[_Part, ...]]:
-    """The hash of a record with default values in all fields, and its fields."""
+    """Return the hash of a record whose fields all have their defaults, and a L{_Part} for each hashed field."""
     name = type_.__name__
     digest = _hash_str(name)
     if entry or name in _TENANTED:
@@ -147,22 +147,22 @@ def _layout(type_: type[Record], entry: bool) -> tuple[int, tuple[_Part, ...]]:
     for field in fields_of(type_):
         if not field.hide_wire and not (entry and field.wire in _IGNORED):
             narrow, label = (name, field.wire) in _NARROW, _hash_str(field.wire)
-            usual = 0 if field.newer else _hash_pair(label, _hash_field(field, field.shape, field.default, narrow))
-            digest ^= usual
-            parts.append(_Part(field, narrow, label, usual))
+            base_hash = 0 if field.newer else _hash_pair(label, _hash_field(field, field.shape, field.default, narrow))
+            digest ^= base_hash
+            parts.append(_Part(field, narrow, label, base_hash))
     return digest, tuple(parts)
 
 
 def _hash_record(record: Record, entry: bool = False) -> int:
     digest, parts = _layout(type(record), entry)
-    for field, narrow, label, usual in parts:
+    for field, narrow, name_hash, default_hash in parts:
         value = getattr(record, field.attribute)
         # most fields of most records have their defaults
         if value is not field.default and not (field.newer and field.is_empty(value)):
             if (type(value) is str and len(value) <= _SHORT) or type(value) is int:
-                digest ^= usual ^ _scalar_hash(label, value, narrow)
+                digest ^= default_hash ^ _scalar_hash(name_hash, value, narrow)
             else:
-                digest ^= usual ^ _hash_pair(label, _hash_field(field, field.shape, value, narrow))
+                digest ^= default_hash ^ _hash_pair(name_hash, _hash_field(field, field.shape, value, narrow))
     return digest
 
 

@@ -194,10 +194,10 @@ def decode(record: type[R], data: bytes | memoryview) -> R:
     @raise BadMessage: the data is malformed, or a value has the wrong type.
     """
     try:
-        read: R = from_wire(record)(unpack(data))
+        decoded: R = from_wire(record)(unpack(data))
     except RecursionError:  # records that contain their own class can nest without limit
         raise BadMessage("malformed msgpack: nested too deeply") from None
-    return read
+    return decoded
 
 
 # ---- compiling ----

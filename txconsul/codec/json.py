@@ -106,7 +106,7 @@ def _without_objects(value: object) -> object:
 
 
 def _compile_encoder(record: type[Record], writers: Mapping[type, _Writer]) -> Callable[[Record], _Object]:
-    """@param writers: convert nested values, by their types."""
+    """Compile a function that converts a record for the JSON encoder. C{writers} convert nested values by type."""
     fields = sorted([f for f in fields_of(record) if not f.hide_json], key=lambda f: f.omit_json)
     json_names = {f.attribute: f.json for f in fields}
     names: dict[str, object] = {
@@ -277,11 +277,11 @@ def fits(data: bytes, limit: Size) -> bool:
     """Whether a document is within a limit, without parsing it. An empty list or object counts as two values."""
     if b"\\" in data:
         data = data.replace(b"\\\\", b"  ").replace(b'\\"', b"  ")
-    signs = data.translate(None, _NO_SIGNS)
-    if signs.count(b'"') > 4 * limit.values:  # a member has up to two strings
+    punctuation = data.translate(None, _NO_SIGNS)
+    if punctuation.count(b'"') > 4 * limit.values:  # a member has up to two strings
         return False
-    signs = b"".join(signs.replace(b'""', b"").split(b'"')[::2])
-    return len(signs) <= limit.values and signs.count(b"{") <= limit.objects
+    punctuation = b"".join(punctuation.replace(b'""', b"").split(b'"')[::2])
+    return len(punctuation) <= limit.values and punctuation.count(b"{") <= limit.objects
 
 
 def parse(data: bytes) -> Any:
@@ -398,20 +398,20 @@ def _decode_record(record: type[R], value: object, where: str, options: _DecodeO
         return record()
     if not isinstance(value, dict):
         raise _wrong_type_error(value, where or record.__name__, record.__name__)
-    table = _fields_by_json_name(record)
+    fields_by_name = _fields_by_json_name(record)
     values: dict[str, object] = {}
     for name, item in value.items():
-        field_and_type = table.get(name) or table.get(name.lower())
+        field_and_type = fields_by_name.get(name) or fields_by_name.get(name.lower())
         if field_and_type is None:
             if options.strict:
                 raise BadJSON(f'json: unknown field "{name}"')
             continue
-        field, plain = field_and_type
-        if type(item) is plain:
+        field, plain_type = field_and_type
+        if type(item) is plain_type:
             values[field.attribute] = item
         elif item is not None:
-            inner = f"{where}.{field.wire}" if where else field.wire
-            values[field.attribute] = _decode_value(field, field.shape, item, inner, options)
+            field_path = f"{where}.{field.wire}" if where else field.wire
+            values[field.attribute] = _decode_value(field, field.shape, item, field_path, options)
     return record(**values)
 
 

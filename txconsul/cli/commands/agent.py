@@ -35,7 +35,7 @@ def run(call: Call) -> int:
         flags = agent_flags(call.arguments)
         configuration = load(flags, for_start=True)
         # Before the other imports, which take a while. Other transports are validated first, and open their own ports.
-        early = open_early(configuration) if configuration.transports.are_default else {}
+        early_listeners = open_early(configuration) if configuration.transports.are_default else {}
 
         from txconsul.process.own_process import handle_signals, limit_exit, monotonic, stop_once
         from txconsul.system.memory import collecting_new_garbage
@@ -70,7 +70,7 @@ def run(call: Call) -> int:
 
     try:
         reread = partial(load_and_validate, flags, reactor)
-        agent = assemble(configuration, reactor, stop_failed, reread, change_log_level, early, logs=logs)
+        agent = assemble(configuration, reactor, stop_failed, reread, change_log_level, early_listeners, logs=logs)
     except (TxconsulError, OSError) as error:
         call.print_error(f"==> {explain_error(error)}")
         return 1

@@ -74,16 +74,16 @@ def monitor(call: Call) -> int:
 
 def _show_log(call: Call, response: APIResponse) -> None:
     """Print the agent's log stream as it arrives, in whole lines."""
-    rest = b""
+    partial_line = b""
     try:
         for piece in response.pieces():
-            lines, newline, rest = (rest + piece).rpartition(b"\n")
+            lines, newline, partial_line = (partial_line + piece).rpartition(b"\n")
             if newline:
                 call.print(lines, raw=call.flags["log-json"])
     except ApiError:
         pass  # the agent stopped, or the connection broke
-    if rest:
-        call.print(rest, raw=call.flags["log-json"])
+    if partial_line:
+        call.print(partial_line, raw=call.flags["log-json"])
 
 
 _NODE = "_node_maintenance"
@@ -104,12 +104,12 @@ def _refuse_service_name(call: Call) -> None:
         services: dict[str, Any] = call.client().call("GET", "/v1/agent/services").fields()
     except ApiError:
         return
-    named = [id for id, service in services.items() if word.lower() in (id.lower(), service["Service"].lower())]
-    if named and call.flags["service"] not in named:
-        ids = [word] if word in named else sorted(named)
-        others = f"\nThe other instances are: {', '.join(ids[1:])}" if ids[1:] else ""
+    matching_ids = [id for id, service in services.items() if word.lower() in (id.lower(), service["Service"].lower())]
+    if matching_ids and call.flags["service"] not in matching_ids:
+        ids = [word] if word in matching_ids else sorted(matching_ids)
+        other_instances_hint = f"\nThe other instances are: {', '.join(ids[1:])}" if ids[1:] else ""
         problem = f"{go_quoted(word)} is a service, which needs the flag -service with its ID."
-        raise Failed(call.line.advice(problem, f"-service={ids[0]}") + others)
+        raise Failed(call.line.advice(problem, f"-service={ids[0]}") + other_instances_hint)
 
 
 @command(

@@ -102,7 +102,7 @@ def _node_row(node: Mapping[str, object], detailed: bool) -> list[str]:
     id = str(node.get("ID") or "")
     row = [str(node.get("Node", "")), id, str(node.get("Address", "")), str(node.get("Datacenter", ""))]
     if detailed:
-        meta = node.get("NodeMeta", node.get("Meta"))  # an instance of a service has the first name
+        meta = node.get("NodeMeta", node.get("Meta"))  # an instance of a service calls it NodeMeta
         return [*row, _format_pairs(node.get("TaggedAddresses")), _format_pairs(meta)]
     dash = id.find("-")
     row[1] = id[:dash] if dash > 0 else id

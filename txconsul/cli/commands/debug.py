@@ -170,11 +170,11 @@ def _prepare(call: Call, client: APIClient) -> tuple[CapturePlan, str]:
     version = config.get("Version") if isinstance(config, dict) else None
     if not isinstance(version, str):
         raise Failed("agent response did not contain version key")
-    names = call.flags["capture"] or list(TARGETS)
-    for target in names:
+    requested_targets = call.flags["capture"] or list(TARGETS)
+    for target in requested_targets:
         if target not in TARGETS and target not in _FORMER_NAMES:
             raise Failed(f"target not found: {target}")
-    targets = tuple(dict.fromkeys(_FORMER_NAMES.get(target, target) for target in names))
+    targets = tuple(dict.fromkeys(_FORMER_NAMES.get(target, target) for target in requested_targets))
     allowed = isinstance(debug_config, dict) and (debug_config.get("EnableDebug") or debug_config.get("ACLsEnabled"))
     if _PROFILES in targets and not allowed:
         call.print_error(
@@ -197,9 +197,9 @@ def pack(folder: str, name: str) -> None:
 
     @raise Failed: the archive cannot be written. Then the folder stays.
     """
-    temporary = ""
+    temporary_path = ""
     try:
-        descriptor, temporary = tempfile.mkstemp(
+        descriptor, temporary_path = tempfile.mkstemp(
             prefix=f"{os.path.basename(name)}.tmp", dir=os.path.dirname(name) or "."
         )
         with os.fdopen(descriptor, "wb") as file:
@@ -207,14 +207,14 @@ def pack(folder: str, name: str) -> None:
                 archive.add(folder, os.path.basename(os.path.normpath(folder)))
             file.flush()
             sync(file.fileno())
-        replace_file(temporary, name)
-        temporary = ""
+        replace_file(temporary_path, name)
+        temporary_path = ""
         shutil.rmtree(folder)
     except OSError as error:
         raise Failed(f"Archive creation failed: {system_error(error)}") from None
     finally:
-        if temporary:
-            os.unlink(temporary)
+        if temporary_path:
+            os.unlink(temporary_path)
 
 
 #: Responses that do not change: target, path and parameters.
@@ -276,8 +276,8 @@ def capture_streams(call: Call, recording: CapturePlan, wait: Callable[[float], 
         for target, name, path, params in _STREAMS
         if target in recording.targets
     ]
-    profiled = "pprof" in recording.targets
-    if profiled:
+    wants_profiles = "pprof" in recording.targets
+    if wants_profiles:
         cpu_seconds = str(int(recording.duration / SECOND - _LAST_SECONDS))  # the agent sends it as a whole, at its end
         streams.append(
             _Stream(call.client(), recording.path("profile.prof"), "/debug/pprof/profile", {"seconds": cpu_seconds})
@@ -288,7 +288,7 @@ def capture_streams(call: Call, recording: CapturePlan, wait: Callable[[float], 
         for stream in streams:
             stream.start()
         for count, seconds in enumerate(_intervals(recording)):
-            if profiled:
+            if wants_profiles:
                 streams += _start_profiles(call, recording)
             call.print(f"==> Capture successful {_timestamp()} ({count})")
             wait(seconds)

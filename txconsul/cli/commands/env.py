@@ -41,15 +41,15 @@ def run(call: Call) -> None:
 
           $ txconsul env -management | source
     """
-    line = {"sh": "export {}={}", "fish": "set -gx {} {}"}.get(call.flags["shell"])
-    if line is None:
+    line_template = {"sh": "export {}={}", "fish": "set -gx {} {}"}.get(call.flags["shell"])
+    if line_template is None:
         raise Failed(f"Unknown shell: {call.flags['shell']}. Use sh or fish.")
     directory = secured_directory(call.flags["data-dir"])
     ports = _read_ports(directory)
     variables = _variables(ports, os.path.join(directory, "secure", "ca.pem"))
     if call.flags["management"]:
         variables["CONSUL_HTTP_TOKEN_FILE"] = _token_file(directory, bool(ports.get("founder")))
-    call.print_lines((line.format(name, shell_quoted(value)) for name, value in variables.items()), raw=True)
+    call.print_lines((line_template.format(name, shell_quoted(value)) for name, value in variables.items()), raw=True)
 
 
 def shell_quoted(text: str) -> str:
@@ -65,7 +65,7 @@ def shell_quoted(text: str) -> str:
 
 
 def _exists(path: str) -> bool:
-    """@raise Failed: the user may not look."""
+    """Return whether a path exists. @raise Failed: that cannot be checked, as without permission."""
     try:
         os.stat(path)
     except (FileNotFoundError, NotADirectoryError):
@@ -97,8 +97,8 @@ def secured_directory(given: str) -> str:
     @raise Failed: no secured agent has used it.
     """
     candidates = [os.path.abspath(path) for path in ([given] if given else DATA_DIRS)]
-    if found := _wait_for([os.path.join(directory, "secure") for directory in candidates], _DIRECTORY_SECONDS):
-        return os.path.dirname(found)
+    if secure_path := _wait_for([os.path.join(directory, "secure") for directory in candidates], _DIRECTORY_SECONDS):
+        return os.path.dirname(secure_path)
     advice = "" if given else ", or name its directory with -data-dir"
     raise Failed(
         f"There is no data of a secured agent in {' or '.join(candidates)}. "

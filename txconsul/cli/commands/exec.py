@@ -212,29 +212,29 @@ class OutputPrinter:
         @param quiet: the seconds of C{-wait}.
         @raise Failed: the session has ended, a request is refused, or requests fail for too long.
         """
-        silence = recovery = 0.0
-        while (left := quiet + (quiet + OVERDUE_SECONDS if self.running else recovery) - silence) > 0:
-            seconds, started_at = min(left, _WAIT_SECONDS_MAX), time.monotonic()
-            has_news = self._poll(seconds)
+        silent_seconds = grace = 0.0
+        while (remaining := quiet + (quiet + OVERDUE_SECONDS if self.running else grace) - silent_seconds) > 0:
+            wait_seconds, started_at = min(remaining, _WAIT_SECONDS_MAX), time.monotonic()
+            has_new_keys = self._poll(wait_seconds)
             elapsed = time.monotonic() - started_at
-            silence = 0.0 if has_news else silence + min(elapsed, max(seconds, 0.001))
-            if elapsed >= seconds + RETRY_SECONDS:
-                recovery = _RECOVERY_SECONDS
+            silent_seconds = 0.0 if has_new_keys else silent_seconds + min(elapsed, max(wait_seconds, 0.001))
+            if elapsed >= wait_seconds + RETRY_SECONDS:
+                grace = _RECOVERY_SECONDS
 
     def _poll(self, seconds: float) -> bool:
         """
-        Wait at most so long for new keys, and show them.
+        Wait at most C{seconds} for new keys, and print what they report.
 
-        @return: whether there were some.
+        @return: whether there were new keys.
         """
         keys = _retry(partial(self._list_keys, seconds), "Failed to read results")
         if self._directory + JOB not in keys:
             raise Failed(_SESSION_ENDED)
-        new = [key for key in keys if key not in self._seen]
-        self._seen.update(new)
-        for key in sorted(new, key=lambda key: key.endswith(f"/{EXIT}")):  # by its name, it precedes the output
+        new_keys = [key for key in keys if key not in self._seen]
+        self._seen.update(new_keys)
+        for key in sorted(new_keys, key=lambda key: key.endswith(f"/{EXIT}")):  # by its name, it precedes the output
             self._show_key(key)
-        return any(key != self._directory + JOB for key in new)
+        return any(key != self._directory + JOB for key in new_keys)
 
     def _list_keys(self, seconds: float) -> list[str]:
         wait = format_duration(max(1, int(seconds * 1000)) * SECOND // 1000)
@@ -299,9 +299,9 @@ def _retry(read: Callable[[], T], error_prefix: str) -> T:
             return read()
         except ApiError as error:
             failed_at = time.monotonic() if failed_at is None else failed_at
-            seconds = OUTAGE_SECONDS if isinstance(error, StatusError) else TTL_SECONDS
+            retry_limit_seconds = OUTAGE_SECONDS if isinstance(error, StatusError) else TTL_SECONDS
             is_refused = error.status < 500 and error.status != 429
-            if is_refused or time.monotonic() - failed_at >= seconds:
+            if is_refused or time.monotonic() - failed_at >= retry_limit_seconds:
                 raise Failed(f"{error_prefix}: {error}") from None
         time.sleep(RETRY_SECONDS)
 

@@ -43,8 +43,8 @@ def export(call: Call) -> None:
     partitions = _split_names(call.flags["consumer-partitions"], "partition")
     client = call.client("Error connect to Consul agent: ")
     entry = _read_entry(client, call.flags["partition"] or "default")
-    new = [{"Peer": peer} for peer in peers] + [{"Partition": partition} for partition in partitions]
-    _add_consumers(entry, name, call.flags["namespace"] or "", new)
+    new_consumers = [{"Peer": peer} for peer in peers] + [{"Partition": partition} for partition in partitions]
+    _add_consumers(entry, name, call.flags["namespace"] or "", new_consumers)
     _write_entry(client, entry)
     consumers = [f"cluster peers {go_quoted(call.flags['consumer-peers'])}"] if peers else []
     if partitions:
@@ -128,7 +128,7 @@ def list_imported(call: Call) -> None:
 
 
 def _list(call: Call, what: str, heading: str, peers: Callable[[dict[str, Any]], str]) -> None:
-    """@param what: C{exported} or C{imported}. @param peers: returns the column below the heading."""
+    """Print the C{exported} or C{imported} services, as C{what} says. C{peers} returns a row's second column."""
     wants_json = call.wants_json("Invalid format, valid formats are {pretty|json}")
     client = call.client("Error connect to Consul agent: ")
     services = client.call("GET", f"/v1/{what}-services", error_prefix=f"Error reading {what} services").objects()

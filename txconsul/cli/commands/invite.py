@@ -102,7 +102,7 @@ def _create(call: Call, body: Mapping[str, object]) -> Mapping[str, object]:
 
 
 def _request_body(call: Call) -> dict[str, object]:
-    """@raise Failed: a flag has a value that the servers would take for a missing one."""
+    """Build the request's body from the flags. @raise Failed: servers would take a flag's value for missing."""
     flags = call.flags
     if flags["uses"] < 1:
         raise Failed("-uses must be at least 1")
@@ -128,7 +128,7 @@ def _request_body(call: Call) -> dict[str, object]:
 
 
 def _next_step(invitation: Mapping[str, object]) -> str:
-    """What the invitation allows, and the command that uses it."""
+    """Return a text that says what the invitation allows, and shows the command that uses it."""
     role, datacenter, uses = invitation.get("Role"), invitation.get("Datacenter"), invitation.get("Uses")
     if role == "datacenter":
         agents, flags = "the first server", f" --server --dc {datacenter}"

@@ -77,11 +77,11 @@ def _change_keyring(call: Call, flag: str, params: Mapping[str, str]) -> None:
 def _list_keys(call: Call, text: str, column: str, params: Mapping[str, str]) -> None:
     as_json, client = call.wants_json(), call.client()
     (call.print_error if as_json else call.print)(f"==> {text}")
-    local = {"local-only": "true"} if call.flags["local-only"] else {}
-    pools = client.call("GET", "/v1/operator/keyring", {**params, **local}, error_prefix="error").objects()
+    local_params = {"local-only": "true"} if call.flags["local-only"] else {}
+    pools = client.call("GET", "/v1/operator/keyring", {**params, **local_params}, error_prefix="error").objects()
     if as_json:
-        left_out = "Keys" if call.flags["list-primary"] else None
-        call.print_json([{name: value for name, value in pool.items() if name != left_out} for pool in pools])
+        omitted_field = "Keys" if call.flags["list-primary"] else None
+        call.print_json([{name: value for name, value in pool.items() if name != omitted_field} for pool in pools])
         return
     for pool in pools:
         call.print(_pool_text(pool, column))

@@ -113,10 +113,10 @@ def _run_program(call: Call, lock: CommandLock, words: list[str], interruptions:
     call.print_verbose("Starting handler")
     if call.flags["pass-stdin"]:
         call.print_verbose("Stdin passed to handler process")
-    done, lost, number = threading.Event(), lock.lost, 0
+    program_ended, lock_lost, signal_number = threading.Event(), lock.lost, 0
 
     def watch() -> None:
-        if lost.wait() and not done.is_set():
+        if lock_lost.wait() and not program_ended.is_set():
             interruptions.interrupt()
 
     try:
@@ -131,23 +131,23 @@ def _run_program(call: Call, lock: CommandLock, words: list[str], interruptions:
         call.print_error(f"Error starting handler: {error}")
         return _PROGRAM_FAILED
     except Interrupted as interruption:
-        number = interruption.number
-        step = "Lock lost, killing child" if lost.is_set() else "Shutdown triggered, killing child"
-        if not child.end(number, lost):
+        signal_number = interruption.number
+        kill_message = "Lock lost, killing child" if lock_lost.is_set() else "Shutdown triggered, killing child"
+        if not child.end(signal_number, lock_lost):
             call.print_error("Error ending handler: what it started cannot be ended; the lock is held until it ends")
             child.wait_for_all()
-    done.set()
+    program_ended.set()
     child.release_terminal()
-    if number:  # only after the program's end, since a write to a pager can block or fail
-        call.print_verbose(step)
-    if is_lost := lost.is_set():
+    if signal_number:  # only after the program's end, since a write to a pager can block or fail
+        call.print_verbose(kill_message)
+    if is_lost := lock_lost.is_set():
         call.print_error(f"Lock lost: {lock.loss_cause}")
-    elif number:
+    elif signal_number:
         call.print_error("Interrupted by a signal: the program was ended")
     problem = exit_message(child.status)
     if problem:
         call.print_error(f"Error running handler: {problem}")
-    if is_lost or number:
+    if is_lost or signal_number:
         return _LOCK_LOST if is_lost else _PROGRAM_FAILED
     call.print_verbose("Child terminated, releasing lock")
     return _PROGRAM_FAILED if problem else 0

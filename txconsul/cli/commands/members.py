@@ -107,8 +107,8 @@ def _fetch_members(call: Call) -> list[_Member]:
     if call.flags["filter"]:
         params["filter"] = call.flags["filter"]
     members = [
-        _Member(str(one.get("Name", "")), _address(one), _status(one), _tags(one.get("Tags"), segment), one)
-        for one in client.call("GET", "/v1/agent/members", params, error_prefix="Error retrieving members").objects()
+        _Member(str(row.get("Name", "")), _address(row), _status(row), _tags(row.get("Tags"), segment), row)
+        for row in client.call("GET", "/v1/agent/members", params, error_prefix="Error retrieving members").objects()
     ]
     return [member for member in members if pattern is None or pattern.search(member.status)]
 

@@ -76,18 +76,18 @@ def _find_plugins() -> Iterator[_Row]:
 
 
 def _find_absent(kind: plugin_loading.PluginKind[Any], modules: Mapping[str, ModuleType | str]) -> Iterator[_Row]:
-    """Find the objects and classes that have the interface of a kind, and that no agent would find."""
+    """Yield a row for each object or class that has the interface of a plugin kind, but that no agent would load."""
     interface: Any = kind.interface
-    values = [
+    module_variables = [
         (name, variable, value)
         for name, module in modules.items()
         if not isinstance(module, str)
         for variable, value in vars(module).items()
     ]
-    installed = {id(plugin) for _, plugin in kind.installed()}
-    instances = [value for _, _, value in values if interface.providedBy(value)]
-    for module_name, variable, value in values:
-        if id(value) in installed or variable.startswith("_"):
+    installed_ids = {id(plugin) for _, plugin in kind.installed()}
+    instances = [value for _, _, value in module_variables if interface.providedBy(value)]
+    for module_name, variable, value in module_variables:
+        if id(value) in installed_ids or variable.startswith("_"):
             continue
         if interface.providedBy(value):
             problem = f"{variable} does not provide IPlugin: use @implementer(IPlugin, {interface.__name__})"

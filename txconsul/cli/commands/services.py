@@ -117,14 +117,14 @@ def register(call: Call) -> None:
       The services stay registered, also over restarts of the agent, until
       "txconsul services deregister".
     """
-    single = _service_of_flags(call)
-    if not call.rest and not single["Name"]:
+    flag_service = _service_of_flags(call)
+    if not call.rest and not flag_service["Name"]:
         raise Failed("Service registration requires at least one argument or flags.")
-    if call.rest and single["Name"]:
+    if call.rest and flag_service["Name"]:
         raise Failed("Service registration requires arguments or -id, not both.")
     if call.rest and (conflicting := [f"-{flag.name}" for flag in _SERVICE_FLAGS if call.flags[flag.name]]):
         raise Failed(f"Service registration requires arguments or {', '.join(conflicting)}, not both.")
-    services = _services_of_files(call) if call.rest else [single]
+    services = _services_of_files(call) if call.rest else [flag_service]
     if not services:
         call.print_error(f"No service is defined in {', '.join(call.rest)}")
     client = call.client()

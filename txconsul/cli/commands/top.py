@@ -60,12 +60,12 @@ def _first_rows(head: list[str], cells: list[list[str]]) -> str:
 
 
 def _table(column: str, rows: Iterable[Mapping[str, Any]], seconds: float) -> str:
-    sums: dict[str, list[int]] = {}
+    totals_by_name: dict[str, list[int]] = {}
     for row in rows:
-        total = sums.setdefault(str(row[column]), [0, 0, 0])
+        total = totals_by_name.setdefault(str(row[column]), [0, 0, 0])
         for position, name in enumerate(("CPUTime", "Requests", "Blocking")):
             total[position] += row[name]
-    busiest = sorted(sums.items(), key=lambda item: ([-value for value in item[1]], item[0]))
+    busiest = sorted(totals_by_name.items(), key=lambda item: ([-value for value in item[1]], item[0]))
     cells = [
         [name, f"{requests / seconds:.1f}", str(blocking), _percent(cpu, seconds)]
         for name, (cpu, requests, blocking) in busiest
@@ -109,8 +109,8 @@ def run(call: Call) -> None:
 
       With -format=json, it prints the counts of one interval, and ends.
     """
-    interval, part = divmod(call.flags["interval"], SECOND)
-    if part or not 1 <= interval <= COUNTED_SECONDS_MAX:
+    interval, fraction = divmod(call.flags["interval"], SECOND)
+    if fraction or not 1 <= interval <= COUNTED_SECONDS_MAX:
         raise Failed(f"-interval must be whole seconds from 1s to {COUNTED_SECONDS_MAX}s")
     as_json, client = call.wants_json(), call.client()
     clear = _CLEAR if not call.flags["once"] and _can_clear(call) else ""

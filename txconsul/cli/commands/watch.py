@@ -80,8 +80,8 @@ def run(call: Call) -> int:
         raise Failed(f"Type {plan.type} is not supported in the CLI tool")
     if plan.type == "event":
         call.warn_ignored("with -type=event: an agent has only the events that it has received itself", "datacenter")
-    cursors = CursorFile(call.flags["cursor-file"])
-    progress = ChangeDetector(plan, cursors.load())
+    cursor_file = CursorFile(call.flags["cursor-file"])
+    detector = ChangeDetector(plan, cursor_file.load())
     # a request without token and leader, to report a wrong address at once
     client.call("GET", "/v1/status/leader", error_prefix="Error querying Consul agent").read()
 
@@ -90,7 +90,7 @@ def run(call: Call) -> int:
             _run_program(call, change, interruptions)
         else:
             call.print(render(change.data, indent=4), raw=True)
-        cursors.save(change.cursor)
+        cursor_file.save(change.cursor)
         return bool(call.rest)
 
     def failed(error: Exception, seconds: float) -> None:
@@ -98,7 +98,7 @@ def run(call: Call) -> int:
         call.log("ERROR", "watch", f"Watch errored: {details}")
 
     with interruptible() as interruptions, suppress(Interrupted):
-        follow(client, plan, progress, handle, failed, sleep)
+        follow(client, plan, detector, handle, failed, sleep)
     return 0
 
 

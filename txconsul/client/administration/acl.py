@@ -262,7 +262,7 @@ def _grant(
     nodes: Sequence[NodeIdentityInfo],
 ) -> None:
     holder.policies = [LinkInfo(name) for name in policies]
-    holder.service_identities = [ServiceIdentityInfo(one) if isinstance(one, str) else one for one in services]
+    holder.service_identities = [ServiceIdentityInfo(item) if isinstance(item, str) else item for item in services]
     holder.node_identities = list(nodes)
 
 

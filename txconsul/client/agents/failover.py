@@ -39,7 +39,7 @@ class Failover:
         self._return_until = 0.0
 
     def leave(self, number: int, error: Unreachable | Refused) -> None:
-        """Note the temporary failure of an agent."""
+        """Switch to the next agent if agent C{number} is the current one. After an election error, try to return."""
         if number != self.current or len(self._agents) == 1:
             return
         self.current = (number + 1) % len(self._agents)

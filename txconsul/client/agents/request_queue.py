@@ -56,8 +56,8 @@ class RequestQueue:
             self._limit.release()
 
     async def _wait(self, what: str, seconds: float) -> float:
-        """Acquire a place, and return the seconds that are left for an agent."""
-        runtime, start, reserve = self._runtime, self._runtime.seconds(), seconds * _SENDING_SHARE
+        """Wait for a free place in the queue, and return the seconds that remain for the request to one agent."""
+        runtime, start, send_seconds = self._runtime, self._runtime.seconds(), seconds * _SENDING_SHARE
         cancel: Function
 
         def seconds_left() -> float:
@@ -65,16 +65,16 @@ class RequestQueue:
 
         def expire() -> None:
             nonlocal cancel
-            if (pause := round(seconds_left() - reserve, 3)) > 0:
+            if (pause := round(seconds_left() - send_seconds, 3)) > 0:
                 cancel = runtime.call_later(pause, expire)
             else:
                 text = f"{what}: no free connection within the timeout of {seconds:g} s: earlier requests still wait"
                 scope.fail(Unreachable(text, was_sent=False))
 
         with Scope(runtime) as scope:
-            cancel = runtime.call_later(seconds - reserve, expire)
+            cancel = runtime.call_later(seconds - send_seconds, expire)
             try:
                 await self._limit.acquire()
             finally:
                 cancel()
-        return min(seconds, max(reserve, round(seconds_left(), 2)))
+        return min(seconds, max(send_seconds, round(seconds_left(), 2)))

@@ -71,18 +71,18 @@ class Events(Values[Event]):
 
     async def _next(self) -> Event:
         """Wait for the next event. Unlike a watch, it keeps its position after an error, so that none is lost."""
-        failures, failure = 0, ""
+        failures, logged_error = 0, ""
         while not self._events:
             try:
                 await self._poll()
-                failures, failure = 0, ""
+                failures, logged_error = 0, ""
             except ClientError as error:
                 if isinstance(error, Refused) and error.status == EventsGone.status:
                     raise EventsLost(f"events of {self._prefix!r} are lost: {error}") from None
                 if not error.is_temporary:
                     raise
-                if failure != str(error):  # log a repeated error once
-                    failure = str(error)
+                if logged_error != str(error):  # log a repeated error once
+                    logged_error = str(error)
                     _log.warning("reading the events of %r failed, and is tried again: %s", self._prefix, error)
                 failures += 1
                 await self._connection.sleep(RETRY.pause(failures))

@@ -160,12 +160,12 @@ class TransactionRequest:
         The reads to send beforehand, if any. Agents do not refuse a C{get} of a key that the token may not read: they
         leave out its result, and apply the rest. For the key of a write or a check, they do require the permission.
         """
-        enforced = {one.key for one in self._operations if one.name not in ("get", "get_all", "delete_all")}
-        reads = Transaction()
-        for one in self._operations:
-            if one.name == "get" and one.key not in enforced:
-                reads.get(one.key)
-        return TransactionRequest(reads) if reads and not self.only_reads else None
+        checked_keys = {op.key for op in self._operations if op.name not in ("get", "get_all", "delete_all")}
+        read_transaction = Transaction()
+        for op in self._operations:
+            if op.name == "get" and op.key not in checked_keys:
+                read_transaction.get(op.key)
+        return TransactionRequest(read_transaction) if read_transaction and not self.only_reads else None
 
     def results(self, body: bytes) -> list[OperationResult]:
         """
@@ -195,13 +195,13 @@ def _take_result(operation: _Operation, entries: deque[Entry], *, has_written: b
     if operation.verb in ("delete", "delete-cas", "delete-tree", "check-not-exists"):
         return None
     if operation.name == "get_all":
-        # They are sorted. An existing key with this prefix that a later operation gives is among them already.
-        tree: list[Entry] = ResultList()
+        # The results are sorted. If a later operation gives an existing key with this prefix, that key is a repeat.
+        prefix_entries: list[Entry] = ResultList()
         while entries and entries[0].modify_index and entries[0].key.startswith(operation.key):
-            if tree and entries[0].key <= tree[-1].key:
+            if prefix_entries and entries[0].key <= prefix_entries[-1].key:
                 break
-            tree.append(entries.popleft())
-        return tree
+            prefix_entries.append(entries.popleft())
+        return prefix_entries
     if not entries or entries[0].key != operation.key:
         applied = "the transaction was applied, but " if has_written else ""
         raise Refused(403, f"{applied}the token may not read the result of {operation}")

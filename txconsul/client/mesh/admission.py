@@ -150,17 +150,17 @@ class CallerAdmission(Service):
         Deferred.fromCoroutine(self._review()).addErrback(self._on_error)
 
     async def _review(self) -> None:
-        """Close the connections whose callers the intentions now deny. Missing or outdated ones prove nothing."""
-        transports: dict[ServiceID, list[Any]] = {}
+        """Close connections whose callers the intentions now deny, unless the intentions are missing or outdated."""
+        transports_by_caller: dict[ServiceID, list[Any]] = {}
         serials = {admitted.caller: admitted.serial for admitted in self._admitted.values()}
         for transport, admitted in self._admitted.items():
-            transports.setdefault(admitted.caller, []).append(transport)
+            transports_by_caller.setdefault(admitted.caller, []).append(transport)
         try:
             _, rules = self.inbound.present()
-            for caller in () if self.inbound.has_outdated_intentions() else transports:
+            for caller in () if self.inbound.has_outdated_intentions() else transports_by_caller:
                 if denial := await self.inbound.denial(rules, caller, serials[caller]):
                     _log.warn("Closing the connections of {caller}: {denial}", caller=str(caller), denial=denial)
-                    for transport in transports[caller]:
+                    for transport in transports_by_caller[caller]:
                         if self._admitted.pop(transport, None) is not None:
                             transport.abortConnection()
         except Unavailable:  # an agent without streams may fail to respond, and no change follows that

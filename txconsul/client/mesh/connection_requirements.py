@@ -103,8 +103,8 @@ class Requirements:
 
         @param registered: C{Proxy} of a proxy's registration, for the protocols of the service and its upstreams.
         """
-        rows = [row for row in registered.get("Upstreams") or () if row.get("DestinationName") == upstream]
-        protocols = [self.protocol, *map(_protocol, (registered, *rows))]
+        upstreams = [row for row in registered.get("Upstreams") or () if row.get("DestinationName") == upstream]
+        protocols = [self.protocol, *map(_protocol, (registered, *upstreams))]
         is_http = any(protocol.lower() in HTTP_LIKE for protocol in protocols)
         extensions = tuple(
             EnvoyExtension(

@@ -98,10 +98,10 @@ class DataPlane:
 
     def subscribe(self, key: MeshSubscription, used_at: float = -inf) -> Subscribed:
         """Return the state of a subscription, and begin it if it is new. @param used_at: the time of a caller's use."""
-        known = self.subscriptions.get(key)
-        subscribed = known or Subscribed(key)
+        existing = self.subscriptions.get(key)
+        subscribed = existing or Subscribed(key)
         subscribed.used_at = max(subscribed.used_at, used_at)
-        if known is None:
+        if existing is None:
             subscribed = self.subscriptions.setdefault(key, subscribed)
             self.runtime.submit(self._on_subscriptions_changed)
         return subscribed
@@ -133,8 +133,8 @@ class DataPlane:
     def _end_unused(self, since: float) -> None:
         """End the subscriptions without a holder that were not used since a time, or that are too many."""
         unheld = sorted((one for one in [*self.subscriptions.values()] if not one.holders), key=lambda one: one.used_at)
-        excess = len(self.subscriptions) - SUBSCRIPTIONS_MAX
-        ended = [one for place, one in enumerate(unheld) if place < excess or one.used_at < since]
+        surplus = len(self.subscriptions) - SUBSCRIPTIONS_MAX
+        ended = [one for rank, one in enumerate(unheld) if rank < surplus or one.used_at < since]
         for subscribed in ended:
             del self.subscriptions[subscribed.key]
             self._logged.pop(subscribed.key, None)
@@ -177,10 +177,10 @@ class DataPlane:
     # ---- the stream ----
 
     async def _run(self) -> None:
-        failures, tidying = 0, self.runtime.spawn(self._keep_tidying())
+        failures, cleanup_task = 0, self.runtime.spawn(self._keep_tidying())
         try:
             while True:
-                began, self._is_outdated = self.runtime.seconds(), False
+                started_at, self._is_outdated = self.runtime.seconds(), False
                 leaves = self._leaves()
                 try:
                     await self._follow_stream()
@@ -194,12 +194,12 @@ class DataPlane:
                     # The agent judges a token by the certificates. Another thread may have asked for one too late.
                     if not _refuses_token(error) or (leaves and leaves >= self._leaves()):
                         self._on_stream_error(error)
-                    failures = 1 if self.runtime.seconds() - began > RETRY.longest else failures + 1
+                    failures = 1 if self.runtime.seconds() - started_at > RETRY.longest else failures + 1
                     pause = RETRY.pause(failures)
                 with suppress(_Interrupted), Scope(self.runtime) as self._waiting:
                     await self.runtime.sleep(0 if self._is_outdated and not self.is_polling else pause)
         finally:
-            tidying.cancel()
+            cleanup_task.cancel()
 
     def _leaves(self) -> set[MeshSubscription]:
         return {key for key in [*self.subscriptions] if key.kind == LEAF}
@@ -216,7 +216,7 @@ class DataPlane:
         self._stream_token = self.connection.first_agent.settings.token
         self._end_unused(-inf)
         subscriptions = [*self.subscriptions.values()]
-        lines = await self._open([replace(one.key, digest=one.digest) for one in subscriptions])
+        lines = await self._open([replace(subscribed.key, digest=subscribed.digest) for subscribed in subscriptions])
         try:
             self._has_streamed = True
             self._on_agent_responds(is_polling=False)
@@ -356,9 +356,9 @@ class DataPlane:
 
     async def _poll(self, subscribed: Subscribed, index: int) -> int | None:
         """Send one query. Return the next index; None after an error."""
-        reached = None
+        next_index = None
         try:
-            reached = await poll(self.connection, subscribed, index)
+            next_index = await poll(self.connection, subscribed, index)
             if index:  # the first response after an error may come from the cache, while the outage goes on
                 self._logged.pop(subscribed.key, None)
         except Unreachable as error:
@@ -368,7 +368,7 @@ class DataPlane:
         except ClientError as error:
             self._fail(subscribed, str(error), is_withdrawn=isinstance(error, Refused) and error.status == 403)
         self._announce()
-        return reached
+        return next_index
 
 
 def _refuses_token(error: ClientError) -> bool:

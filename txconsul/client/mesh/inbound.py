@@ -47,16 +47,16 @@ class InboundState:
 
     def present(self) -> tuple[MeshCredentials, IntentionRules]:
         """
-        Return what decides about a new connection.
+        Return the current credentials and intention rules, which decide whether a new connection is admitted.
 
         @raise Unavailable: something is missing, so no caller may come in.
         """
         if not self._is_running:
             raise Unavailable("the server does not run")
         plane = self.subscriber.plane
-        source = plane, plane.version
-        if self._last is None or source != self._last_source or self.identity.has_ended(self._last[0]):
-            self._last, self._last_source = self._read(), source
+        plane_version = plane, plane.version
+        if self._last is None or plane_version != self._last_source or self.identity.has_ended(self._last[0]):
+            self._last, self._last_source = self._read(), plane_version
         return self._last
 
     def _read(self) -> tuple[MeshCredentials, IntentionRules]:
@@ -85,9 +85,9 @@ class InboundState:
         plane = self.subscriber.plane
         serial_text = hex_text(serial.to_bytes((serial.bit_length() + 7) // 8, "big"))
         fields = {"Target": self.identity.service, "ClientCertURI": str(caller), "ClientCertSerial": serial_text}
-        asking = plane.connection.request("POST", "/v1/agent/connect/authorize", body=json.dumps(fields).encode())
+        request = plane.connection.request("POST", "/v1/agent/connect/authorize", body=json.dumps(fields).encode())
         try:
-            verdict = (await AwaitableResult(ExternalTask(plane.runtime, asking))).json()
+            verdict = (await AwaitableResult(ExternalTask(plane.runtime, request))).json()
         except (ClientError, ValueError) as error:
             raise Unavailable(f"a request to the agent failed: {error}") from None
         if verdict["Authorized"]:

@@ -38,10 +38,10 @@ class InstanceGroup:
         rows = self.rows
         if not (self.has_weight if weighted else rows):
             return
-        sums = self._weight_sums if weighted else range(1, len(rows) + 1)
-        first = bisect(sums, random.randrange(sums[-1]))
-        yield Instance(*rows[first][:-1])
-        others = [row for place, row in enumerate(rows) if place != first and (row[-1] > 0 or not weighted)]
+        cumulative_weights = self._weight_sums if weighted else range(1, len(rows) + 1)
+        first_index = bisect(cumulative_weights, random.randrange(cumulative_weights[-1]))
+        yield Instance(*rows[first_index][:-1])
+        others = [row for index, row in enumerate(rows) if index != first_index and (row[-1] > 0 or not weighted)]
         random.shuffle(others)
         yield from (Instance(*row[:-1]) for row in others)
 

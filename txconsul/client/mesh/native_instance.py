@@ -61,11 +61,11 @@ class NativeInstance(Part[Asynchronous]):
         if self.registration.id == self._id_without_address:
             return
         with suppress(ClientError):  # usually there is none; otherwise its failed check removes it later
-            former = (
+            old_service = (
                 await self._connection.request("GET", api_path("/v1/agent/service", self._id_without_address))
             ).json()
-            if (former.get("Connect") or {}).get("Native") and all(
-                former.get(name) == value for name, value in self._place.items()
+            if (old_service.get("Connect") or {}).get("Native") and all(
+                old_service.get(name) == value for name, value in self._place.items()
             ):
                 await self._connection.request(
                     "PUT", api_path("/v1/agent/service/deregister", self._id_without_address)

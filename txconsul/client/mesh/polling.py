@@ -31,15 +31,15 @@ async def poll(connection: Connection, subscribed: Subscribed, min_index: int) -
     """
     key = subscribed.key
     path, params = _request(key)
-    waiting = {"index": str(min_index)} if min_index else {}
+    index_params = {"index": str(min_index)} if min_index else {}
     allowed = (404,) if key.kind in kinds.ENTRY_KINDS else (403,) if key.kind == kinds.INSTANCES else ()
-    seconds = WATCH_SECONDS if min_index else None
-    response = await connection.request("GET", path, {**params, **waiting}, allowed=allowed, timeout=seconds)
+    timeout = WATCH_SECONDS if min_index else None
+    response = await connection.request("GET", path, {**params, **index_params}, allowed=allowed, timeout=timeout)
     index, is_stored = index_of(response), response.headers.get("age", "0") != "0" and key.kind != kinds.LEAF
     if key.kind == kinds.INSTANCES and response.headers.get("x-cache") == "MISS":
         with suppress(ClientError):  # Consul fills its cache from a snapshot that may be 10 s old
-            uncached = {name: value for name, value in params.items() if name not in CACHED}
-            response = await connection.request("GET", path, uncached, timeout=CONFIRM_SECONDS)
+            uncached_params = {name: value for name, value in params.items() if name not in CACHED}
+            response = await connection.request("GET", path, uncached_params, timeout=CONFIRM_SECONDS)
     try:
         subscribed.update(_value(key, response), index, is_stored=is_stored)
     except (ValueError, TypeError, LookupError) as error:
@@ -76,7 +76,7 @@ def _health_request(key: MeshSubscription) -> tuple[str, dict[str, str]]:
 
 
 def _value(key: MeshSubscription, response: Response) -> Any:
-    """Return what a stream would have for a response."""
+    """Convert an HTTP response to the value that the agent's stream would send for the same subscription."""
     match key.kind:
         case kinds.INSTANCES:
             return _instance_rows(key, response)

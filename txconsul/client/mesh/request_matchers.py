@@ -49,7 +49,7 @@ class JudgedRequest(NamedTuple):
                 return self.values_of(b"x-forwarded-proto") or [b"https"]
             case b":authority":
                 name = b"host"
-        return [value for other, value in self.headers if other == name]
+        return [value for header_name, value in self.headers if header_name == name]
 
 
 Matcher = Callable[[JudgedRequest], bool]
@@ -64,8 +64,8 @@ def any_matcher(permissions: Sequence[Mapping[str, Any]], *, for_decoded_path: b
     @param for_decoded_path: the request's path is decoded, so decode the exact paths and prefixes too.
     @raise BadRegexp: a pattern is not valid, or only Envoy supports it.
     """
-    made: dict[int, Matcher] = {}
-    matchers = [_matcher(permission, for_decoded_path, made) for permission in permissions]
+    matcher_cache: dict[int, Matcher] = {}
+    matchers = [_matcher(permission, for_decoded_path, matcher_cache) for permission in permissions]
 
     def matches(request: JudgedRequest) -> bool:
         _allowance.refill()
@@ -91,11 +91,11 @@ def _new_matcher(permission: Mapping[str, Any], for_decoded_path: bool, made: di
             negated = _matcher(value, for_decoded_path, made)
             return lambda request: not negated(request)
         case "and_rules":
-            parts = [_matcher(rule, for_decoded_path, made) for rule in value["rules"]]
-            return lambda request: all(part(request) for part in parts)
+            matchers = [_matcher(rule, for_decoded_path, made) for rule in value["rules"]]
+            return lambda request: all(part(request) for part in matchers)
         case "url_path":
-            is_path = _string_matcher(value["path"], for_decoded_path)
-            return lambda request: is_path(request.path)
+            matches_path = _string_matcher(value["path"], for_decoded_path)
+            return lambda request: matches_path(request.path)
         case "header":
             return _header_matcher(value, for_decoded_path)
     raise ValueError(f"the permission {kind!r} is not supported")
@@ -105,11 +105,11 @@ def _header_matcher(fields: Mapping[str, Any], for_decoded_path: bool) -> Matche
     name, is_inverted = fields["name"].encode().lower(), bool(fields.get("invert_match"))
     if fields.get("present_match"):
         return lambda request: bool(request.values_of(name)) != is_inverted
-    is_value = _string_matcher(fields["string_match"], for_decoded_path and name == b":path")
+    matches_value = _string_matcher(fields["string_match"], for_decoded_path and name == b":path")
 
     def matches(request: JudgedRequest) -> bool:
         values = request.values_of(name)  # a missing header matches no comparison, not even an inverted one
-        return bool(values) and any(map(is_value, values)) != is_inverted
+        return bool(values) and any(map(matches_value, values)) != is_inverted
 
     return matches
 

@@ -42,13 +42,13 @@ class IntentionRules:
         self.service = service
         self.default_allow = default_allow
         self._by_source: dict[str, list[tuple[int, Mapping[str, Any]]]] = {}
-        for place, intention in enumerate(intentions):
+        for position, intention in enumerate(intentions):
             if not intention.get("SourcePeer"):  # the certificates of peers are refused before
-                self._by_source.setdefault(intention["SourceName"], []).append((place, intention))
+                self._by_source.setdefault(intention["SourceName"], []).append((position, intention))
         self._has_permissions = any(intention.get("Permissions") for intention in intentions)
-        own = (intention for intention in intentions if intention.get("DestinationName") == service)
+        for_this_service = (intention for intention in intentions if intention.get("DestinationName") == service)
         #: Intentions without IDs were written as a config entry, which C{intention create} refuses to change.
-        self._has_config_entry = not all(intention.get("ID") for intention in own)
+        self._has_config_entry = not all(intention.get("ID") for intention in for_this_service)
         self._denials: dict[ServiceID, str] = {}
         self._matchers: dict[ServiceID, tuple[Matcher, Matcher] | None] = {}
 
@@ -102,8 +102,8 @@ class IntentionRules:
                 return "its path has a hidden dot segment"
             if matchers is None:
                 return self.denial(caller)
-            as_sent, as_decoded = matchers
-            if self.default_allow in (as_sent(request), *map(as_decoded, _as_applications_see(request))):
+            matches_sent, matches_decoded = matchers
+            if self.default_allow in (matches_sent(request), *map(matches_decoded, _as_applications_see(request))):
                 return "the permissions of its intention do not allow the request"
         except (InvalidRequest, BadRegexp) as error:
             return f"its intention cannot be applied: {error}"
@@ -163,7 +163,7 @@ def _is_principal(principal: Mapping[str, Any], uri: str) -> bool:
         case "authenticated":
             return re.fullmatch(value["principal_name"]["safe_regex"]["regex"], uri) is not None
         case "and_ids":
-            return all(_is_principal(one, uri) for one in value["ids"])
+            return all(_is_principal(member, uri) for member in value["ids"])
         case "not_id":
             return not _is_principal(value, uri)
     raise ValueError(f"the principal {kind!r} is not supported")

@@ -168,14 +168,14 @@ def of_description(
             f"mesh:{service} needs an endpoint with an IP address and a port, and adds TLS itself, as in"
             f" mesh:web:tcp:8443. It cannot use {args[0]}:"
         )
-    pairs = [item.partition("=") for item in _items(meta)]
-    if not all(name and equals for name, equals, _ in pairs):
+    meta_pairs = [item.partition("=") for item in _items(meta)]
+    if not all(name and equals for name, equals, _ in meta_pairs):
         raise ValueError(f"meta needs pairs KEY=VALUE, separated by commas, not {meta!r}")
-    named = (f"{name}={quoteStringArgument(value)}" for name, value in kwargs.items())
-    endpoint = serverFromString(reactor, ":".join([*map(quoteStringArgument, args), *named]))
-    fields = {name: value for name, _, value in pairs}
+    keyword_args = (f"{name}={quoteStringArgument(value)}" for name, value in kwargs.items())
+    endpoint = serverFromString(reactor, ":".join([*map(quoteStringArgument, args), *keyword_args]))
+    meta_dict = {name: value for name, _, value in meta_pairs}
     return MeshServerEndpoint(
-        client_on(reactor), service, endpoint, id=id, address=address, tags=_items(tags), meta=fields
+        client_on(reactor), service, endpoint, id=id, address=address, tags=_items(tags), meta=meta_dict
     )
 
 

@@ -39,9 +39,7 @@ class Subscribed:
         self._index = 0
 
     def update(self, data: Any, index: int, digest: str = "", *, is_stored: bool) -> None:
-        """
-        Take the JSON of a value. An older one is ignored if the agent has stored it, and has restarted in an outage.
-        """
+        """Set the value from JSON. Ignore an older value that the agent had stored before it restarted in an outage."""
         is_outdated = is_stored and index < self._index
         self.problem = ""
         if is_outdated and self.value is not None:

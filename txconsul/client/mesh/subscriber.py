@@ -92,11 +92,11 @@ class PlaneView:
     def derived(self, key: MeshSubscription, make: Callable[..., T], *values: object) -> T:
         """Return C{make(*values)}. It is kept with a subscription, for as long as the values are the same objects."""
         subscribed = self.plane.subscribe(key)
-        sources, made = subscribed.derived
-        if len(sources) != len(values) or not all(map(is_, sources, values)):
-            made = make(*values)
-            subscribed.derived = values, made
-        return made  # type: ignore[no-any-return]
+        cached_inputs, result = subscribed.derived
+        if len(cached_inputs) != len(values) or not all(map(is_, cached_inputs, values)):
+            result = make(*values)
+            subscribed.derived = values, result
+        return result  # type: ignore[no-any-return]
 
 
 class Subscriber:
@@ -142,12 +142,12 @@ class Subscriber:
     def hold(self, keys: Sequence[MeshSubscription]) -> None:
         """Keep these subscriptions whether they are used or not, instead of those of the last call."""
         plane = self.plane if keys else self._plane  # a mere release needs no new data plane
-        before, self._held = self._held, keys
-        if plane is not None and plane.process == os.getpid() and (keys or before):
+        old_keys, self._held = self._held, keys
+        if plane is not None and plane.process == os.getpid() and (keys or old_keys):
 
             def change() -> None:
                 plane.hold(keys, is_watched=self._watches)
-                plane.release(before)
+                plane.release(old_keys)
 
             plane.runtime.submit(change)
 

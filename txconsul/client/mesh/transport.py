@@ -144,7 +144,9 @@ class CheckedTransport(TLSMemoryBIOProtocol):
             self._clock.callLater(0, self._release_or_block)
 
     def _release_or_block(self) -> None:
-        """Deliver what has waited and read again, unless the check goes on or the application has paused."""
+        """
+        Deliver buffered data and resume reading, unless the peer's check still runs or the application has paused.
+        """
         if self._check is None and self._owes_handshake_event and self.is_usable:
             self._owes_handshake_event = False
             try:

@@ -122,12 +122,12 @@ class MeshUpstream:
     def instances(self, destination: Destination) -> Iterator[Instance]:
         """Yield the instances of a destination, in the order in which a connection tries them."""
         group, weighted = destination.group, self._routing
-        found = (
+        ordered = (
             group.in_order(weighted=weighted)
             if self._instances.near
             else group.at_random(self._random, weighted=weighted)
         )
-        return (replace(instance, service=destination.service) for instance in found)
+        return (replace(instance, service=destination.service) for instance in ordered)
 
     def warn_of_ignored_entries(self, view: PlaneView, remedy: str) -> None:
         """Log once which config entries of the service have no effect. @param remedy: for a caller without routing."""

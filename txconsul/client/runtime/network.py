@@ -133,11 +133,11 @@ class NetworkConnector:
 def _tls_options(settings: ClientSettings) -> TLSOptions:
     """Return the options for connections with these settings. @raise ValueError: a file cannot be used."""
     try:
-        own = identity(settings.client_cert, settings.client_key, settings.ca_file, settings.ca_path)
+        client_identity = identity(settings.client_cert, settings.client_key, settings.ca_file, settings.ca_path)
     except TLSUnusable as error:
         raise ValueError(str(error)) from None
     name = settings.server_name or ("localhost" if settings.unix else "")
-    return TLSOptions(OutgoingTLS(own, name), verify=settings.verify)
+    return TLSOptions(OutgoingTLS(client_identity, name), verify=settings.verify)
 
 
 class _NetworkStream(AgentStream):

@@ -75,12 +75,12 @@ class Runtime(ABC):
 
     async def sleep(self, seconds: float) -> None:
         """Wait for some seconds."""
-        over = Future[None](self)
-        cancel = self.call_later(seconds, lambda: over.set_result(None))
+        elapsed = Future[None](self)
+        cancel_timer = self.call_later(seconds, lambda: elapsed.set_result(None))
         try:
-            await over
+            await elapsed
         finally:
-            cancel()
+            cancel_timer()
 
     def timeout(self, seconds: float | None) -> Scope:
         """For C{with}: cancel the block after some seconds, and raise C{TimeoutError}. None means never."""
@@ -168,7 +168,7 @@ class Task(Future[T]):
         if getattr(self._coroutine, "cr_frame", True) is None:
             return  # the garbage collector has closed it, with a simulation that has ended
         runtime, self._awaited = self.runtime, None
-        outer, runtime.current = runtime.current, self
+        outer_task, runtime.current = runtime.current, self
         try:
             coroutine = self._coroutine
             awaited = coroutine.throw(self._cancellations.pop(0)) if self._cancellations else coroutine.send(None)
@@ -184,7 +184,7 @@ class Task(Future[T]):
             self._awaited = awaited
             awaited.add_callback(self._step)
         finally:
-            runtime.current = outer
+            runtime.current = outer_task
 
 
 class Scope:

@@ -69,12 +69,12 @@ class RegisteredApp:
         @param client: by default one with the settings of the environment.
         @param options: for L{Services.registered<txconsul.client.services.Services.registered>}, such as C{tags}.
         """
-        used = Client() if client is None else client
+        agent_client = Client() if client is None else client
         if options.get("address") and not options.get("id"):  # containers of one node often have the same port
             number = default_port(port, options.get("ports"))
             options["id"] = f"{name}-{options['address']}" + (f"-{number}" if number else "")
-        registration = used.services.registered(name, port, drain=0, ttl=ttl, **options)
-        self._set_up(app, used, registration, drain, owns_client=client is None)
+        registration = agent_client.services.registered(name, port, drain=0, ttl=ttl, **options)
+        self._set_up(app, agent_client, registration, drain, owns_client=client is None)
 
     def _set_up(
         self, app: Application, client: Client, registration: Registration, drain: float, *, owns_client: bool
@@ -198,7 +198,7 @@ class _Worker:
             self._registering = self._loop.create_task(self._keep_registered(server))
 
     async def stop(self) -> None:
-        """The listener is closed, so it is too late to drain."""
+        """Deregister and restore the signal handlers. The listener is closed, so it is too late to drain."""
         self.is_stopped = True
         if self._draining is not None:
             self._draining.cancel()
@@ -222,8 +222,8 @@ class _Worker:
         return send_response
 
     async def _keep_registered(self, server: object) -> None:
-        """@param server: uvicorn's, which starts to listen only after the application's startup. Or anything else."""
-        failure = ""
+        """Keep the instance registered until the stop. If C{server} is uvicorn's, first wait until it listens."""
+        logged_error = ""
         while not self._is_stopping.is_set():
             if not getattr(server, "started", True) or getattr(server, "should_exit", False) or not self._is_ready():
                 await self._wait_for_stop(_POLL_SECONDS)
@@ -232,8 +232,8 @@ class _Worker:
                 async with self._registration:
                     await self._is_stopping.wait()
             except ClientError as error:
-                if failure != str(error):
-                    failure = str(error)
+                if logged_error != str(error):
+                    logged_error = str(error)
                     _log.error("service %s is not registered: %s", self._registration.id, error)
                 await self._wait_for_stop(RETRY_SECONDS)
 

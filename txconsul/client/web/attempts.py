@@ -149,8 +149,8 @@ class Attempts:
             self.destination = self._instances.destination
             self._tried.append(address)
             return address
-        wanted = {"tag": name.tag, "port": name.port, "dc": name.datacenter}
-        service = f"service {name.name!r}" + "".join(f" {key}={value}" for key, value in wanted.items() if value)
+        filters = {"tag": name.tag, "port": name.port, "dc": name.datacenter}
+        service = f"service {name.name!r}" + "".join(f" {key}={value}" for key, value in filters.items() if value)
         if isinstance(result, str):
             raise Unavailable(f"{service} cannot be looked up: {result}")
         raise Unavailable(f"{service} has no healthy instance{self._instances.acl_hint}")
@@ -178,20 +178,20 @@ class Attempts:
 
         @param repeats: if all were tried, return one of them. It may have other workers.
         """
-        failed, worse = self._instances.failed.present(), []
+        recently_failed, fallbacks = self._instances.failed.present(), []
         for instance in self._instances.candidates():
             address = instance.address, self._port(instance)
-            if address[1] and address not in self._tried and address not in failed:
+            if address[1] and address not in self._tried and address not in recently_failed:
                 return address
             if address[1] and (repeats or address not in self._tried):
-                worse.append(address)
-        return min(worse, key=lambda address: (address in self._tried, address in failed), default=None)
+                fallbacks.append(address)
+        return min(fallbacks, key=lambda address: (address in self._tried, address in recently_failed), default=None)
 
     def _port(self, instance: Instance) -> int:
         """Return the port of the URL, as with DNS, or else that of the instance. 0 if it lacks the named port."""
-        written, default, port = self._request.port, _DEFAULT_PORTS[self._request.scheme], instance.port
+        url_port, scheme_port, port = self._request.port, _DEFAULT_PORTS[self._request.scheme], instance.port
         if self._name.port:
             port = next((number for name, number in instance.ports.items() if name.lower() == self._name.port), 0)
             if not port:
                 return 0
-        return written if written and written != default else port or default
+        return url_port if url_port and url_port != scheme_port else port or scheme_port

@@ -34,10 +34,10 @@ class ExposedServer:
         """Prepare the server. @param config: the loaded one of the mesh's server."""
         self._app, self._listener = app, exposure.listener
         self._raw_paths = {(config.root_path + path).encode() for path in exposure.paths}
-        own = copy(config)
-        own.loaded_app, own.timeout_keep_alive = self._serve_request, REQUEST_SECONDS
-        own.ws_protocol_class = own.limit_concurrency = own.limit_max_requests = None
-        self._server = uvicorn.Server(own)
+        exposed_config = copy(config)
+        exposed_config.loaded_app, exposed_config.timeout_keep_alive = self._serve_request, REQUEST_SECONDS
+        exposed_config.ws_protocol_class = exposed_config.limit_concurrency = exposed_config.limit_max_requests = None
+        self._server = uvicorn.Server(exposed_config)
         self._state: Any = self._server.server_state
         self._accepting: asyncio.Server | None = None
 

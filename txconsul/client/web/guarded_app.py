@@ -124,7 +124,7 @@ class GuardedApp:
         return rules.request_denial(peer.id, request, is_normalized=is_normalized)
 
     async def _keep_reviewing(self) -> None:
-        """Close the WebSockets that changed intentions would deny. Missing or outdated ones prove nothing."""
+        """Close the WebSockets that changed intentions deny, unless the intentions are missing or outdated."""
         subscriber = self._inbound.subscriber
         while True:
             state = subscriber.state()  # before the pause, since present() has a new value a little later than this

@@ -114,9 +114,9 @@ class InstanceLists:
                 self._watches = _Watches(self._make_client())
             if len(self._lists) >= self._watches_max:
                 self._watches.end_watch(self._lists.popitem(last=False)[1])
-            found = self._lists[query] = InstanceList(RecentFailures())
-            self._watches.start_watch(query, found)
-            return found
+            instance_list = self._lists[query] = InstanceList(RecentFailures())
+            self._watches.start_watch(query, instance_list)
+            return instance_list
 
     def close(self, wait: bool = True) -> None:
         """End all watches. @param wait: until their connections are closed."""

@@ -50,13 +50,13 @@ class MeshLists:
         upstream = MeshUpstream(
             query.service, self._random, tag=query.tag, datacenter=datacenter, routing=self._routing
         )
-        found, view = _MeshList(self._failed, self._source, upstream), subscriber.view()
+        instance_list, view = _MeshList(self._failed, self._source, upstream), subscriber.view()
         try:
-            found.fill(view)
+            instance_list.fill(view)
         except NotArrived:
-            task = subscriber.task_for(found.fill, view)
-            task.start(lambda: found.finish(task.result))
-        return found
+            task = subscriber.task_for(instance_list.fill, view)
+            task.start(lambda: instance_list.finish(task.result))
+        return instance_list
 
     def close(self, wait: bool = True) -> None:
         """Close the client. Its subscriptions end unless others use them. @param wait: until that is done."""

@@ -73,8 +73,8 @@ class ConsulAdapter(BaseAdapter):
             watches_max=watches_max,
         )
         self._others = HTTPAdapter(**options)
-        own = {"pool_connections": _ADDRESSES_MAX, **options, "max_retries": 0}
-        self._pools: VerifiedPools[HTTPAdapter] = VerifiedPools(lambda name: _make_pool(name, own), watches_max)
+        pool_args = {"pool_connections": _ADDRESSES_MAX, **options, "max_retries": 0}
+        self._pools: VerifiedPools[HTTPAdapter] = VerifiedPools(lambda name: _make_pool(name, pool_args), watches_max)
 
     def send(
         self,

@@ -170,7 +170,7 @@ class _MeshConfig(uvicorn.Config):
         self.lifespan = self.lifespan if has_lifespan else "on"  # the registration needs its events
         super().load()
         _check_protocols(self.http_protocol_class, self.ws_protocol_class)
-        exposed = self._exposure and ExposedServer(self._app_without_caller(), self._exposure, self)
+        exposed_server = self._exposure and ExposedServer(self._app_without_caller(), self._exposure, self)
         if self.interface == "wsgi":
             adapter = _wsgi_adapter(self.loaded_app)
             adapter.app = with_caller(adapter.app)
@@ -178,9 +178,9 @@ class _MeshConfig(uvicorn.Config):
         guarded = GuardedApp(self.loaded_app, self.listener, self.root_path, has_lifespan=has_lifespan)
         self.loaded_app = native.registered(guarded, is_lifespan_optional=self.lifespan == "auto")
         self.http_protocol_class = _verifying(self.http_protocol_class)
-        if exposed:
+        if exposed_server:
             _check_protocols(import_from_string(HTTP_PROTOCOLS["h11"]), None)
-            self.loaded_app = exposed.during_lifespan(self.loaded_app)
+            self.loaded_app = exposed_server.during_lifespan(self.loaded_app)
 
     def _app_without_caller(self) -> Any:
         """Return the application for the exposed port. It trusts no proxy's headers, and has its own WSGI threads."""
@@ -227,9 +227,9 @@ def _check_protocols(http: Any, websockets: Any) -> None:
     """Require that each protocol takes the application from the configuration, where the guarded one is."""
     _require("app_state" in inspect.signature(http.__init__).parameters, "app_state in its protocols")
     # A protocol for HTTP/2 only chooses between others of its module.
-    chosen = [one for one in vars(sys.modules[http.__module__]).values() if isinstance(one, type) and one is not http]
-    served_by = [one for one in chosen if issubclass(one, asyncio.Protocol)] or [http]
-    for protocol in filter(None, [*served_by, websockets]):
+    classes = [one for one in vars(sys.modules[http.__module__]).values() if isinstance(one, type) and one is not http]
+    http_protocols = [one for one in classes if issubclass(one, asyncio.Protocol)] or [http]
+    for protocol in filter(None, [*http_protocols, websockets]):
         _require("loaded_app" in protocol.__init__.__code__.co_names, f"loaded_app in {protocol.__name__}")
 
 

@@ -37,14 +37,14 @@ def _kubernetes_config(call: Call) -> dict[str, str]:
     @raise Failed: a file cannot be read, or is empty.
     """
     flags = call.flags
-    authority = flags["kubernetes-ca-cert"]
-    if authority:
-        authority = load_text(authority, call.stdin)
-        if not authority:
+    ca_certificate = flags["kubernetes-ca-cert"]
+    if ca_certificate:
+        ca_certificate = load_text(ca_certificate, call.stdin)
+        if not ca_certificate:
             raise Failed("Kubernetes CA Cert is empty")
     config = {
         "Host": flags["kubernetes-host"],
-        "CACert": authority,
+        "CACert": ca_certificate,
         "ServiceAccountJWT": flags["kubernetes-service-account-jwt"],
     }
     return {name: value for name, value in config.items() if value}
@@ -52,10 +52,10 @@ def _kubernetes_config(call: Call) -> dict[str, str]:
 
 def _load_config(call: Call, error_prefix: str) -> Mapping[str, object]:
     """
-    The configuration that C{-config} gives.
+    Load the JSON object that C{-config} gives.
 
-    @param error_prefix: how the message starts where it is not JSON.
-    @raise Failed: it is not, or cannot be read.
+    @param error_prefix: the start of the error message for invalid JSON.
+    @raise Failed: the text cannot be read, or is not a JSON object.
     """
     text = load_text(call.flags["config"], call.stdin)
     with failing(error_prefix, Failed):
@@ -148,8 +148,8 @@ def update(call: Call) -> None:
     if flags["config"]:
         config = _load_config(call, "Error parsing JSON for auth method config")
     elif kubernetes_config:
-        replaced = set(map(folded, kubernetes_config))
-        config = {key: value for key, value in (config or {}).items() if folded(key) not in replaced}
+        replaced_keys = set(map(folded, kubernetes_config))
+        config = {key: value for key, value in (config or {}).items() if folded(key) not in replaced_keys}
         config |= kubernetes_config
     changes = {
         "display-name": ("DisplayName", flags["display-name"]),

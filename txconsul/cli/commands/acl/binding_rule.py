@@ -89,7 +89,7 @@ def update(call: Call) -> None:
     current = BINDING_RULE.read_for_update(client, id)
     if flags["no-merge"] and not flags["bind-name"]:
         raise Failed(f"Missing required '-bind-name' flag\n{call.command.help}")
-    old = {"AuthMethod": current["AuthMethod"]} if flags["no-merge"] else current
+    kept_fields = {"AuthMethod": current["AuthMethod"]} if flags["no-merge"] else current
     changes = {
         "description": ("Description", flags["description"]),
         "bind-type": ("BindType", flags["bind-type"]),
@@ -97,7 +97,7 @@ def update(call: Call) -> None:
         "bind-vars": ("BindVars", flags["bind-vars"]),
         "selector": ("Selector", flags["selector"]),
     }
-    fields = {"BindType": flags["bind-type"], **old, **changed_fields(call, changes), "ID": id}
+    fields = {"BindType": flags["bind-type"], **kept_fields, **changed_fields(call, changes), "ID": id}
     if fields["BindType"] != "templated-policy":
         call.warn_ignored("unless the bind type is templated-policy", "bind-vars")
         fields["BindVars"] = None

@@ -107,16 +107,16 @@ def log_in(call: Call, address: str) -> Item:
     with failing(f"Error listening at {address} (see -oidc-callback-listen-addr)", OSError, OverflowError):
         listener = _Listener(host.strip("[]"), int(port))
     with listener:
-        shared = {"AuthMethod": call.flags["method"], "ClientNonce": token_urlsafe()}
+        common_fields = {"AuthMethod": call.flags["method"], "ClientNonce": token_urlsafe()}
         redirect_uri = f"http://{host}:{listener.server_address[1]}{_PATH}"
-        fields = {**shared, "RedirectURI": redirect_uri, "Meta": call.flags["meta"] or None}
+        fields = {**common_fields, "RedirectURI": redirect_uri, "Meta": call.flags["meta"] or None}
         url = call_api(call.client(), "POST", "/v1/acl/oidc/auth-url", "Error logging in", fields)["AuthURL"]
         listener.state = dict(parse_qsl(urlsplit(url).query)).get("state", "")
         Thread(target=listener.serve_forever, daemon=True).start()
         try:
             call.print(f"Complete the login via your OIDC provider. Launching browser to:\n\n    {url}\n")
             open_browser(call, url)
-            return _finish(call, listener.callbacks.get(timeout=LOGIN_SECONDS), shared)
+            return _finish(call, listener.callbacks.get(timeout=LOGIN_SECONDS), common_fields)
         except Empty:
             raise Failed(f"Error logging in: the browser did not return within {LOGIN_SECONDS // 60} minutes") from None
         finally:

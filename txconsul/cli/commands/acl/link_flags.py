@@ -80,8 +80,8 @@ def links(client: APIClient, resource: ACLObjectKind, names: Iterable[str], ids:
     @raise Failed: no object has an id.
     """
     error_prefix = f"Error resolving {resource.name} ID"
-    result = [{"Name": name} for name in names if name]
-    return [*result, *[{"ID": resource.full_id(client, id, f"{error_prefix} {id}")} for id in ids if id]]
+    links_by_name = [{"Name": name} for name in names if name]
+    return [*links_by_name, *[{"ID": resource.full_id(client, id, f"{error_prefix} {id}")} for id in ids if id]]
 
 
 def merge(old: Sequence[Item] | None, new: Iterable[Item], *keys: str) -> list[Item]:
@@ -92,8 +92,8 @@ def merge(old: Sequence[Item] | None, new: Iterable[Item], *keys: str) -> list[I
     """
     merged = list(old or ())
     for item in new:
-        same = (item.get(key) and item[key] == present.get(key) for key in keys for present in merged)
-        if not (any(same) if keys else item in merged):
+        key_matches = (item.get(key) and item[key] == present.get(key) for key in keys for present in merged)
+        if not (any(key_matches) if keys else item in merged):
             merged.append(item)
     return merged
 
@@ -144,8 +144,8 @@ def templated_policies(call: Call, prefix: str = "") -> list[Item]:
     name, file = call.flags[f"{prefix}templated-policy"], call.flags[f"{prefix}templated-policy-file"]
     if file and call.flags["var"] and not name:
         raise Failed("-var has no effect on a templated policy from a file: set the variables in the file")
-    templates = (call.flags.values.get(f"{start}templated-policy") for start in ("", "append-", "replace-"))
-    if prefix != "replace-" and not any(templates):  # an update calls this function twice
+    template_names = (call.flags.values.get(f"{start}templated-policy") for start in ("", "append-", "replace-"))
+    if prefix != "replace-" and not any(template_names):  # an update calls this function twice
         call.warn_ignored("without the name of a templated policy", "var")
     if name:
         policies.append({"TemplateName": name, "TemplateVariables": _parse_variables(call.flags["var"])})

@@ -84,8 +84,8 @@ def create(call: Call) -> None:
     """
     flags = call.flags
     name = call.required_flag("name", f"Missing required '-name' flag\n{call.command.help}")
-    needed = ("policy-name", "policy-id", "service-identity", "node-identity")
-    require_link(call, "role", [*needed, "templated-policy-file", "templated-policy"], " or")
+    link_flags = ("policy-name", "policy-id", "service-identity", "node-identity")
+    require_link(call, "role", [*link_flags, "templated-policy-file", "templated-policy"], " or")
     client = call.client()
     fields = {
         "Name": name,
@@ -124,21 +124,21 @@ def update(call: Call) -> None:
     client = call.client()
     id = ROLE.full_id(client, id)
     new_services, new_nodes = service_identities(flags["service-identity"]), node_identities(flags["node-identity"])
-    added, replacements = templated_policies(call, "append-"), templated_policies(call, "replace-")
-    if added and (replacements or flags["replace-templated-policy-file"]):
+    added_templates, replacements = templated_policies(call, "append-"), templated_policies(call, "replace-")
+    if added_templates and (replacements or flags["replace-templated-policy-file"]):
         raise Failed("Cannot combine the use of append-templated-policy flags with replace-templated-policy")
     current = ROLE.read_for_update(client, id)
-    old = {} if flags["no-merge"] else current
+    kept_fields = {} if flags["no-merge"] else current
     new_policies = links(client, POLICY, flags["policy-name"], flags["policy-id"])
     fields = {
-        **old,
+        **kept_fields,
         **changed_fields(call, {"description": ("Description", flags["description"])}),
         "ID": id,
-        "Name": flags["name"] or old.get("Name", ""),
-        "Policies": merge(old.get("Policies"), new_policies, "ID", "Name"),
-        "ServiceIdentities": merge_services(old.get("ServiceIdentities"), new_services),
-        "NodeIdentities": merge(old.get("NodeIdentities"), new_nodes),
-        "TemplatedPolicies": templates_after_update(call, old, added, replacements),
+        "Name": flags["name"] or kept_fields.get("Name", ""),
+        "Policies": merge(kept_fields.get("Policies"), new_policies, "ID", "Name"),
+        "ServiceIdentities": merge_services(kept_fields.get("ServiceIdentities"), new_services),
+        "NodeIdentities": merge(kept_fields.get("NodeIdentities"), new_nodes),
+        "TemplatedPolicies": templates_after_update(call, kept_fields, added_templates, replacements),
     }
     show(call, ROLE.update(client, id, fields), role_lines)
 

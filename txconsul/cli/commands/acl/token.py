@@ -48,10 +48,10 @@ _MISSING_UPDATE = "Cannot update a token without specifying the -accessor-id par
 
 def _accessor_id(call: Call, client: APIClient, missing: str, error_prefix: str = "") -> str:
     """
-    The accessor ID that the flags name.
+    Return the whole accessor ID of the token that C{-accessor-id} or C{-id} names.
 
-    @param missing: the message where they name none.
-    @raise Failed: that, or there is no such token, or several.
+    @param missing: the error message if neither flag is given.
+    @raise Failed: neither flag is given, or no token matches, or several do.
     """
     id = call.flags["accessor-id"]
     if id:
@@ -151,8 +151,8 @@ def create(call: Call) -> None:
           $ txconsul acl token create -service-identity=cart -expires-ttl=8h
     """
     flags = call.flags
-    needed = "policy-name policy-id role-name role-id service-identity node-identity"
-    require_link(call, "token", [*needed.split(), "templated-policy", "templated-policy-file"], ", or")
+    link_flags = "policy-name policy-id role-name role-id service-identity node-identity"
+    require_link(call, "token", [*link_flags.split(), "templated-policy", "templated-policy-file"], ", or")
     if flags["expires-ttl"] < 0:
         raise Failed("-expires-ttl must not be negative")
     client = call.client()

@@ -20,7 +20,7 @@ def with_last_use(call: Call, tokens: list[Item], unused_ns: int) -> list[Item]:
 
     @param unused_ns: keep only those that are certainly unused for so long; 0 for all.
     """
-    client, gaps, result, uncertain = call.client(), dict[str, None](), [], 0
+    client, gaps, kept_tokens, uncertain = call.client(), dict[str, None](), [], 0
     for start in range(0, len(tokens), _PAGE):
         page = tokens[start : start + _PAGE]
         body = {"AccessorIDs": [token["AccessorID"] for token in page]}
@@ -28,19 +28,19 @@ def with_last_use(call: Call, tokens: list[Item], unused_ns: int) -> list[Item]:
         if "Now" not in reply:
             raise Failed("Failed to retrieve the use of tokens: the agent's response has no time")
         gaps |= dict.fromkeys(reply["Gaps"] or ())
-        uses = {use.pop("AccessorID"): use for use in reply["Tokens"] or ()}
-        limit = _seconds(reply["Now"]) - unused_ns / 1e9
+        use_by_accessor = {use.pop("AccessorID"): use for use in reply["Tokens"] or ()}
+        cutoff_time = _seconds(reply["Now"]) - unused_ns / 1e9
         for token in page:
-            use = uses.get(token["AccessorID"], {"Exact": False}) | {"KnownSince": reply["Since"]}
-            if not unused_ns or ("UnusedSince" in use and _seconds(use["UnusedSince"]) <= limit):
-                result.append(token | {"LastUse": use})
-            elif _seconds(use.get("LastUsed") or token["CreateTime"]) <= limit:
+            use = use_by_accessor.get(token["AccessorID"], {"Exact": False}) | {"KnownSince": reply["Since"]}
+            if not unused_ns or ("UnusedSince" in use and _seconds(use["UnusedSince"]) <= cutoff_time):
+                kept_tokens.append(token | {"LastUse": use})
+            elif _seconds(use.get("LastUsed") or token["CreateTime"]) <= cutoff_time:
                 uncertain += 1
     for gap in gaps:
         call.print_error(f"Uses are not known for: {gap}")
     if uncertain:
         call.print_error(f"Left out: {uncertain} more without a known use in that time, but it is not certain.")
-    return result
+    return kept_tokens
 
 
 def with_last_use_if_possible(call: Call, tokens: list[Item]) -> list[Item]:

@@ -63,14 +63,14 @@ def run(call: Call) -> None:
         raise Failed("Error! Missing DATA argument")
     if not call.rest[0]:
         raise Failed("Error! Empty DATA argument")
-    with _open_seekable(call, call.rest[0]) as text:
-        keys = _Writer(call)
-        start = text.tell()
-        deque(_read_entries(call, text), maxlen=0)  # a first pass, so that nothing is written of a malformed text
-        text.seek(start)
-        for entry in _read_entries(call, text):
-            keys.add(entry)
-        keys.finish()
+    with _open_seekable(call, call.rest[0]) as file:
+        writer = _Writer(call)
+        start = file.tell()
+        deque(_read_entries(call, file), maxlen=0)  # a first pass, so that nothing is written of a malformed text
+        file.seek(start)
+        for entry in _read_entries(call, file):
+            writer.add(entry)
+        writer.finish()
 
 
 @contextmanager
@@ -189,10 +189,10 @@ def _decode_entry(element: object) -> ExportEntry:
         raise ValueError(f"json: cannot unmarshal {json_kind(element)} into an entry")
     fields: dict[str, Any] = {}
     for name, value in element.items():
-        kind = _FIELD_TYPES.get(name.lower())
-        if kind is None or value is None:
+        expected_type = _FIELD_TYPES.get(name.lower())
+        if expected_type is None or value is None:
             continue
-        if type(value) is not kind or (type(value) is int and not 0 <= value < 2**64):
+        if type(value) is not expected_type or (type(value) is int and not 0 <= value < 2**64):
             number = f" {value}" if json_kind(value) == "number" else ""
             raise ValueError(f"json: cannot unmarshal {json_kind(value)}{number} into field {name.lower()}")
         fields[name.lower()] = value

@@ -52,23 +52,23 @@ def get(call: Call) -> None:
       base64.
     """
     key = kv_requests.strip_slash(call.rest[0] if call.rest else "")
-    recurse, names = call.flags["recurse"], call.flags["keys"]
-    if not key and not (recurse or names):
+    recurse, names_only = call.flags["recurse"], call.flags["keys"]
+    if not key and not (recurse or names_only):
         raise Failed("Error! Missing KEY argument")
-    if recurse or not names:
+    if recurse or not names_only:
         call.warn_ignored("with -recurse, and without -keys", "separator")
-    if names:
+    if names_only:
         call.warn_ignored("with -keys", "base64", *([] if recurse else ["detailed"]))
     client = call.client()
     with failing("Error querying Consul agent", ApiError):
         if call.wants_json():
             _print_json(call, client, key)
-        elif names and not recurse:
+        elif names_only and not recurse:
             call.print_lines(kv_requests.keys(client, key, call.flags["separator"]), raw=True)
         elif recurse:
-            between = b"\n" if call.flags["detailed"] else b""
+            separator = b"\n" if call.flags["detailed"] else b""
             entries = enumerate(kv_requests.list_entries(client, key))
-            lines = ((between if number else b"") + _format_entry(entry, call) for number, entry in entries)
+            lines = ((separator if number else b"") + _format_entry(entry, call) for number, entry in entries)
             call.print_lines(lines, raw=True)
         elif entry := kv_requests.fetch(client, key):
             call.print(_format_entry(entry, call), raw=True)
@@ -78,12 +78,12 @@ def get(call: Call) -> None:
 
 def _print_json(call: Call, client: APIClient, key: str) -> None:
     """Print one key as an object, or an array of the keys or names with a prefix."""
-    recurse, names = call.flags["recurse"], call.flags["keys"]
-    if names and not (recurse and call.flags["detailed"]):
+    recurse, names_only = call.flags["recurse"], call.flags["keys"]
+    if names_only and not (recurse and call.flags["detailed"]):
         call.print_json(kv_requests.keys(client, key, "" if recurse else call.flags["separator"]))
         return
     entries = kv_requests.api_entries(client, key, recurse=recurse)
-    if names:
+    if names_only:
         call.print_json({name: value for name, value in entry.items() if name != "Value"} for entry in entries)
     elif document := entries if recurse else next(entries, None):
         call.print_json(document, implied=["base64", "detailed"])
@@ -183,7 +183,7 @@ def put(call: Call) -> None:
         call.warn_ignored("without -acquire or -release", "session")
     client = call.client()
     index = flags["modify-index"]
-    params, done, refusal = {}, f"Success! Data written to: {key}", ""
+    params, success_message, refusal = {}, f"Success! Data written to: {key}", ""
     error_text = "Error! Failed writing data"
     if flags["cas"]:
         params = {"cas": str(index)}
@@ -191,17 +191,17 @@ def put(call: Call) -> None:
         refusal = f"{error_text}: " + ("CAS failed" if index else "CAS performed with index=0 and key already exists.")
     elif flags["acquire"]:
         params = {"acquire": flags["session"]}
-        done, refusal = f"Success! Lock acquired on: {key}", "Error! Did not acquire lock"
+        success_message, refusal = f"Success! Lock acquired on: {key}", "Error! Did not acquire lock"
     elif flags["release"]:
         params = {"release": flags["session"]}
-        done, refusal = f"Success! Lock released on: {key}", "Error! Did not release lock"
+        success_message, refusal = f"Success! Lock released on: {key}", "Error! Did not release lock"
     if key.startswith("/"):  # kv get and kv delete remove this slash
         raise Failed(f"{error_text}: Invalid key. Key must not begin with a '/': {key}")
     with failing(error_text, ApiError):
         succeeded = kv_requests.put(client, key, value, params, flags["flags"], flags["ttl"])
     if refusal and not succeeded:
         raise Failed(refusal)
-    call.print(done)
+    call.print(success_message)
 
 
 def _key_and_value(call: Call) -> tuple[str, bytes]:
@@ -301,7 +301,7 @@ def _warn_of_expiry(call: Call, client: APIClient, prefix: str) -> None:
 
 def _json_lines(entries: Iterable[KeyAndValue]) -> Iterator[str]:
     """
-    The lines of a JSON array, indented with tabs. Each entry waits until the next one is there, for the comma between.
+    Yield the lines of a JSON array, indented with tabs. An entry is delayed until the next shows it needs a comma.
     """
     previous = ""
     for entry in entries:

@@ -59,8 +59,8 @@ def read(call: Call) -> None:
         "GET", api_path("/v1/config", kind, name), error_prefix=f"Error reading config entry {kind}/{name}"
     ).fields()
     entry.pop("Hash", None)
-    first = {key: entry[key] for key in ("Kind", "Name") if key in entry}
-    call.print(json.dumps(first | entry, indent=4), raw=True)
+    leading_fields = {key: entry[key] for key in ("Kind", "Name") if key in entry}
+    call.print(json.dumps(leading_fields | entry, indent=4), raw=True)
 
 
 _INSECURE = "services take traffic without mutual TLS, which anybody on the network can send"

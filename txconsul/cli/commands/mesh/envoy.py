@@ -130,7 +130,7 @@ def _read_options(call: Call) -> BootstrapOptions:
         call.warn_ignored("without -node-name: the proxy belongs to its agent", "datacenter")
     if flags["bootstrap"] and call.rest:
         call.print_error("Warning: the words behind the flags are ignored: -bootstrap does not run Envoy.")
-    admin = parse_address("-admin-bind", flags["admin-bind"]) if flags["admin-bind"] else None
+    admin_address = parse_address("-admin-bind", flags["admin-bind"]) if flags["admin-bind"] else None
     prometheus = prometheus_options(call)
     id = gateway_id(call, proxy_id(call))
     if not id:
@@ -139,8 +139,8 @@ def _read_options(call: Call) -> BootstrapOptions:
     registration = _read_registration(call, id)
     own_agent = OwnAgent(call)
     agent, authority = agent_connection(call, own_agent)
-    if admin is None:
-        admin = resolve(
+    if admin_address is None:
+        admin_address = resolve(
             "-admin-bind", LOOPBACK_IPV6 if own_agent.is_dual_stack(registration) else "localhost", DEFAULT_PORT
         )
     _debug(call, f"Found the gRPC interface: host={agent.host} port={agent.port or ''} tls={bool(authority)}")
@@ -149,8 +149,8 @@ def _read_options(call: Call) -> BootstrapOptions:
     config = {} if flags["no-central-config"] else settings(proxy.get("Config"))
     _debug(call, f"Read the proxy's Config: settings={','.join(sorted(config))}")
     addresses = metric_addresses(call, config)
-    if ready := _ready_address(call, registration["Kind"]):
-        addresses[READY] = ready
+    if ready_address := _ready_address(call, registration["Kind"]):
+        addresses[READY] = ready_address
     if prometheus != Prometheus() and PROMETHEUS not in addresses:
         warn(call, f"the proxy has no {PROMETHEUS}. The flags -prometheus-... are ignored")
     access_logs = proxy.get("AccessLogs") or {}
@@ -167,7 +167,7 @@ def _read_options(call: Call) -> BootstrapOptions:
         datacenter=registration.get("Datacenter", ""),
         token=call.settings().token,
         agent=agent,
-        admin=admin,
+        admin=admin_address,
         authority=authority,
         node_name=flags["node-name"],
         config=config,

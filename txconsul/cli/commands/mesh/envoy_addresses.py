@@ -59,33 +59,33 @@ def warn(call: Call, text: str) -> None:
 
 
 def agent_connection(call: Call, agent: OwnAgent) -> tuple[SocketAddress, str]:
-    """The address of the agent's gRPC interface, and the certificates that verify it; empty without TLS."""
+    """Return the agent's gRPC address, and the CA certificates that verify the agent (empty without TLS)."""
     flags, environment = call.flags, call.environment
     address = flags["grpc-addr"] or environment.get("CONSUL_GRPC_ADDR", "")
-    authority = _read_authority(
+    ca_certificates = _read_authority(
         "-grpc-ca",
         flags["grpc-ca-file"] or environment.get("CONSUL_GRPC_CACERT", ""),
         flags["grpc-ca-path"] or environment.get("CONSUL_GRPC_CAPATH", ""),
     )
     if not address:
-        return _ask_agent(call, agent, authority)
+        return _ask_agent(call, agent, ca_certificates)
     scheme, _, rest = address.rpartition("://")
     if scheme.lower() == "https":
-        authority = authority or _http_authority(call, "-grpc-addr has https")
-    elif scheme.lower() == "http" and authority:
+        ca_certificates = ca_certificates or _http_authority(call, "-grpc-addr has https")
+    elif scheme.lower() == "http" and ca_certificates:
         warn(call, "-grpc-addr has http, so Envoy connects without TLS. The CA for gRPC is ignored")
-        authority = ""
-    return parse_address("-grpc-addr", rest if scheme.lower() in ("http", "https") else address), authority
+        ca_certificates = ""
+    return parse_address("-grpc-addr", rest if scheme.lower() in ("http", "https") else address), ca_certificates
 
 
 def _ask_agent(call: Call, agent: OwnAgent, authority: str) -> tuple[SocketAddress, str]:
-    """Find the agent's gRPC port. If the token may not read it, it is the default one."""
+    """Ask the agent for its gRPC address, and return it with the CA certificates. Use default ports if refused."""
     ports = _DEFAULT_PORTS if agent.description is None else (agent.description.get("xDS") or {}).get("Ports") or {}
-    plain, tls = int(ports.get("Plaintext", -1)), int(ports.get("TLS", -1))
-    if authority and tls <= 0:
+    plain_port, tls_port = int(ports.get("Plaintext", -1)), int(ports.get("TLS", -1))
+    if authority and tls_port <= 0:
         raise Failed("The agent has no TLS for Envoys: its configuration needs ports.grpc_tls and tls.grpc.cert_file")
-    if plain <= 0:
-        if tls <= 0:
+    if plain_port <= 0:
+        if tls_port <= 0:
             raise Failed("The agent does not listen for Envoys: its configuration needs ports.grpc")
         authority = authority or _http_authority(call, "The agent listens for Envoys only with TLS")
     settings = call.settings()
@@ -94,7 +94,7 @@ def _ask_agent(call: Call, agent: OwnAgent, authority: str) -> tuple[SocketAddre
         addresses = agent.setting("GRPCTLSAddrs" if authority else "GRPCAddrs")
         if all("[" in address for address in addresses) if addresses else wants_dual_stack(call):
             host = LOOPBACK_IPV6
-    return resolve("-http-addr", host or "localhost", tls if authority else plain), authority
+    return resolve("-http-addr", host or "localhost", tls_port if authority else plain_port), authority
 
 
 def _http_authority(call: Call, reason: str) -> str:

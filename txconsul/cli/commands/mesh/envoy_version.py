@@ -45,7 +45,7 @@ def _ask_program(call: Call) -> str:
     if call.flags["bootstrap"] or call.flags["ignore-envoy-compatibility"]:
         return ""
     try:
-        done = subprocess.run(
+        process = subprocess.run(
             [call.flags["envoy-binary"] or "envoy", "--version"],
             env=envoy_environment(call),
             stdin=subprocess.DEVNULL,
@@ -55,4 +55,4 @@ def _ask_program(call: Call) -> str:
         )
     except (OSError, subprocess.TimeoutExpired):
         return ""
-    return done.stdout.decode(errors="replace").rpartition("version:")[2]
+    return process.stdout.decode(errors="replace").rpartition("version:")[2]

@@ -66,7 +66,7 @@ def _update_entry(call: Call, client: APIClient, gateway: str, service: str) -> 
     if listener.setdefault("Protocol", protocol) != protocol:
         conflict = go_quoted(listener["Protocol"])
         raise Failed(f"Listener on port {port} already configured with conflicting protocol {conflict}")
-    if any(one["Name"] == service for one in listener.get("Services") or ()):
+    if any(listed["Name"] == service for listed in listener.get("Services") or ()):
         call.print(f"Updating service definition for {go_quoted(service)} on listener with port {port}")
     _find_or_add(listener, "Services", "Name", service)["Hosts"] = call.flags["host"] or None
     cas = {"cas": str(entry.get("ModifyIndex", 0))}
@@ -87,7 +87,7 @@ def _find_or_add(holder: dict[str, Any], field: str, key: str, value: object) ->
 
 
 def _allow(call: Call, client: APIClient, gateway: str, service: str) -> None:
-    """Write an intention. One with permissions for some requests stays, since a plain one would allow all."""
+    """Allow the gateway to reach the service. Keep an intention with permissions: a plain one would allow all."""
     path, params = "/v1/connect/intentions/exact", {"source": gateway, "destination": service}
     pair = f"{go_quoted(gateway)} -> {go_quoted(service)}"
     response = client.call("GET", path, params, allowed=(200, 404), error_prefix="Error looking up existing intention")

@@ -70,11 +70,11 @@ class Firewall:
         """
         places = self._places(redirection)
         listings = {place: self._list(place) if place in _VERSIONS else "" for place in places}
-        for place, present in listings.items():
-            self._load(place, _script(place, redirection, present))
-        for other in (*_VERSIONS, NFT_TABLE, NFT_DUAL_TABLE):
-            if other not in places and (removal := self._removal(other)):
-                self._load(other, removal)
+        for place, current_rules in listings.items():
+            self._load(place, _script(place, redirection, current_rules))
+        for other_place in (*_VERSIONS, NFT_TABLE, NFT_DUAL_TABLE):
+            if other_place not in places and (removal_script := self._removal(other_place)):
+                self._load(other_place, removal_script)
 
     def _places(self, redirection: Redirection) -> list[str]:
         """Where the rules go: programs of iptables, or a table of nftables."""

@@ -109,8 +109,8 @@ def _register(call: Call, kind: str, id: str) -> str:
     """
     name = call.flags["service"] or kind
     id = id or name
-    flag_addresses = {what: _parse_address(flag, call.flags[flag]) for what, flag in _ADDRESS_FLAGS.items()}
-    addresses = {what: _address(*value) for what, value in flag_addresses.items() if value[0]}
+    flag_addresses = {tag: _parse_address(flag, call.flags[flag]) for tag, flag in _ADDRESS_FLAGS.items()}
+    addresses = {tag: _address(*value) for tag, value in flag_addresses.items() if value[0]}
     host, port = flag_addresses["lan"]
     check = {
         "Name": f"{kind} listening",
@@ -148,11 +148,11 @@ def _bind_settings(call: Call, addresses: dict[str, dict[str, str | int]]) -> di
         texts = call.flags["bind-address"]
         bind_addresses = {name: _address(*_parse_address("bind-address", text)) for name, text in texts.items()}
         return {"envoy_gateway_no_default_bind": True, "envoy_gateway_bind_addresses": bind_addresses}
-    local = {what for what, tagged in addresses.items() if _is_local_address(str(tagged["Address"]))}
-    if "lan" in addresses and "lan" not in local:
+    local_tags = {tag for tag, tagged in addresses.items() if _is_local_address(str(tagged["Address"]))}
+    if "lan" in addresses and "lan" not in local_tags:
         address = addresses["lan"]["Address"]
         raise Failed(f"-address: {address} is not an address of this machine. Say with -bind-address where to listen")
-    if local == {"lan", "wan"}:
+    if local_tags == {"lan", "wan"}:
         return {"envoy_gateway_no_default_bind": True, "envoy_gateway_bind_tagged_addresses": True}
     return {}
 

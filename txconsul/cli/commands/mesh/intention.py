@@ -201,10 +201,10 @@ def _from_arguments(call: Call) -> dict[str, object]:
         raise Failed("Error: Must specify two arguments: source and destination")
     intention: dict[str, object] = {"SourceType": "consul", "Action": "deny" if call.flags["deny"] else "allow"}
     for side, argument in zip(("Source", "Destination"), call.rest, strict=True):
-        *before, name = argument.split("/")
-        if len(before) > 2:
+        *qualifiers, name = argument.split("/")
+        if len(qualifiers) > 2:
             raise Failed(f"Error: Invalid intention {side.lower()}: input can contain at most two '/'")
-        fields = dict(zip(("NS", "Partition"), reversed(before), strict=False))
+        fields = dict(zip(("NS", "Partition"), reversed(qualifiers), strict=False))
         intention |= {f"{side}{field}": value for field, value in {"Name": name, **fields}.items()}
     if call.flags["meta"]:
         intention["Meta"] = call.flags["meta"]

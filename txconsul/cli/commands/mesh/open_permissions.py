@@ -16,7 +16,7 @@ _NAMES_MAX = 5
 
 
 def warn_of_open_permissions(call: Call, client: APIClient, is_concerned: Callable[[Intention], bool]) -> None:
-    """Write the warning for those intentions that concern a command. A failed request only omits it."""
+    """Warn of the intentions with open permissions that C{is_concerned} selects. Say nothing if a request fails."""
     with suppress(ApiError):
         response = client.call("GET", "/v1/connect/intentions")
         found = [*filter(is_concerned, open_permissions(from_json(Intention, one) for one in response.objects()))]

@@ -89,11 +89,11 @@ def _settings_of_flags(call: Call) -> BuiltinProxySettings:
 
     if not call.flags["service"]:
         raise InvalidRequest("One of -sidecar-for, -proxy-id and -service says what the proxy is to do")
-    default = loopback_host(wants_dual_stack(call))
+    default_host = loopback_host(wants_dual_stack(call))
     upstreams = tuple(
         [
             replace(upstream, address=host)
-            for upstream in (read_upstream(text, default) for text in call.flags["upstream"])
+            for upstream in (read_upstream(text, default_host) for text in call.flags["upstream"])
             for host in bound_hosts(upstream.address)
         ]
     )
@@ -103,14 +103,14 @@ def _settings_of_flags(call: Call) -> BuiltinProxySettings:
 def _public_listener(call: Call) -> Public | None:
     from txconsul.proxy.settings import Public
 
-    listen, program = call.flags["listen"], call.flags["service-addr"]
+    listen, service_address = call.flags["listen"], call.flags["service-addr"]
     if not listen:
         return None
-    if not program:
+    if not service_address:
         raise InvalidRequest("-service-addr must be specified with -listen so the proxy knows the service's address")
     try:
         address, port = split_address(listen)
-        return Public(address, port, split_address(program))
+        return Public(address, port, split_address(service_address))
     except ValueError as error:
         raise InvalidRequest(str(error)) from None
 

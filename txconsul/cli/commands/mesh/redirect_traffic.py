@@ -90,7 +90,7 @@ def run(call: Call) -> None:
 
 
 def _redirection(call: Call) -> Redirection:
-    """@raise ValueError: a flag or the registration has an invalid value."""
+    """Read the redirection from the flags and the registration. @raise ValueError: one has an invalid value."""
     flags = call.flags
     call.required_flag("proxy-uid", "-proxy-uid is required")
 
@@ -103,15 +103,15 @@ def _redirection(call: Call) -> Redirection:
 
     ports, registration = _proxy_ports(call)
     dns_address = one("consul-dns-ip", _address) if flags["consul-dns-ip"] else None
-    exposed = [Span(port, port) for port in ports.exposed]
-    networks = [network for several in each("exclude-outbound-cidr", _networks) for network in several]
+    exposed_ports = [Span(port, port) for port in ports.exposed]
+    networks = [network for group in each("exclude-outbound-cidr", _networks) for network in group]
     return Redirection(
         proxy_uid=one("proxy-uid", _uids),
         inbound_port=ports.inbound,
         outbound_port=ports.outbound,
         dns_address=dns_address,
         dns_port=_port("-consul-dns-port", flags["consul-dns-port"]) if flags["consul-dns-port"] else 0,
-        excluded_inbound_ports=tuple(dict.fromkeys([*exposed, *each("exclude-inbound-port", _ports)])),
+        excluded_inbound_ports=tuple(dict.fromkeys([*exposed_ports, *each("exclude-inbound-port", _ports)])),
         excluded_outbound_ports=tuple(each("exclude-outbound-port", _ports)),
         excluded_networks=tuple(networks),
         excluded_uids=tuple(each("exclude-uid", _uids)),
@@ -130,7 +130,7 @@ def _is_dual_stack(call: Call, registration: dict[str, Any]) -> bool:
 
 
 def _proxy_ports(call: Call) -> tuple[_ProxyPorts, dict[str, Any]]:
-    """From the flags, or from the registration. Also return that; empty if there is none."""
+    """Return the proxy's ports and its registration. Without C{-proxy-id}, use the flags and an empty registration."""
     flags = call.flags
     id, node = flags["proxy-id"], flags["node-name"]
     inbound, outbound = flags["proxy-inbound-port"], flags["proxy-outbound-port"]
@@ -208,7 +208,7 @@ def _port(what: str, value: object) -> int:
 
 
 def _span(text: str, highest: int) -> Span | None:
-    """A number or a range; None for a name."""
+    """Parse a number or a range of numbers up to C{highest}. Return None if the text is neither, such as a name."""
     match = _SPAN.fullmatch(text)
     if match is None:
         return None
@@ -257,13 +257,13 @@ def _without_zone(text: str) -> str:
 
 
 def _networks(text: str) -> list[IPNetwork]:
-    """Networks, addresses or host names, with commas between them. A name stands for its present addresses."""
+    """Parse networks, addresses or host names with commas between them. A name stands for its present addresses."""
     networks: list[IPNetwork] = []
     for part in text.split(","):
         try:
             if re.fullmatch(r"[A-Za-z][\w.-]*", part):
-                found = socket.getaddrinfo(part, None, type=socket.SOCK_STREAM)
-                networks += dict.fromkeys(ip_network(_without_zone(str(result[4][0]))) for result in found)
+                resolved = socket.getaddrinfo(part, None, type=socket.SOCK_STREAM)
+                networks += dict.fromkeys(ip_network(_without_zone(str(result[4][0]))) for result in resolved)
             else:
                 networks.append(ip_network(_without_zone(part), strict=False))
         except (ValueError, OSError):

@@ -115,14 +115,14 @@ def _dns_rules(redirection: Redirection, version: int) -> Iterator[_Rule]:
     if address.version != version:
         return
     if redirection.dns_port:
-        network, to = ip_network(address), join_address(address, redirection.dns_port)
+        network, destination = ip_network(address), join_address(address, redirection.dns_port)
     elif redirection.dns_address is not None:
-        network, to = None, str(redirection.dns_address)
+        network, destination = None, str(redirection.dns_address)
     else:
         return
     for protocol in ("udp", "tcp"):
         yield _Rule(_OUTPUT, _DNS, "", protocol, network, Span(53, 53), version=version)
-        yield _Rule(_DNS, "DNAT", to, protocol, network, Span(53, 53), version=version)
+        yield _Rule(_DNS, "DNAT", destination, protocol, network, Span(53, 53), version=version)
 
 
 # ---- iptables ----

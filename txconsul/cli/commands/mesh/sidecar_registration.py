@@ -27,8 +27,8 @@ def proxy_id(call: Call) -> str:
 
     def is_sidecar(registration: Mapping[str, object]) -> bool:
         proxy = registration.get("Proxy")
-        owner = str(proxy.get("DestinationServiceID", "")) if isinstance(proxy, dict) else ""
-        return registration.get("Kind") == "connect-proxy" and owner.lower() == service.lower()
+        destination_id = str(proxy.get("DestinationServiceID", "")) if isinstance(proxy, dict) else ""
+        return registration.get("Kind") == "connect-proxy" and destination_id.lower() == service.lower()
 
     return only_registration(call, is_sidecar, f"sidecar proxy registered for {service}")
 

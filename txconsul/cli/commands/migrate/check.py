@@ -58,8 +58,8 @@ def run(call: Call) -> int:
         problems, notes = _check(call, state)
     if wants_json:
         findings = [
-            {"Kind": one.kind, "Name": one.name, "Effect": one.effect, "Cause": one.cause, "Action": one.action}
-            for one in problems
+            {"Kind": item.kind, "Name": item.name, "Effect": item.effect, "Cause": item.cause, "Action": item.action}
+            for item in problems
         ]
         call.print_json({"Findings": findings, "Notes": notes})
     else:

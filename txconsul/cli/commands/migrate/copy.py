@@ -73,7 +73,7 @@ def run(call: Call) -> None:
 
 
 def _validate_old(old: Path) -> None:
-    """@raise Failed: it is no data directory, that of a secured agent, or in use."""
+    """Check the old data directory. @raise Failed: it is none, belongs to a secured agent, or is in use."""
     if not {"node-id", "serf", "raft"} & set(os.listdir(old)):
         raise Failed(f"{old} is not a data directory: it has neither node-id nor serf")
     if (old / SECURED_AGENT_FILE).exists() or (old / LISTENERS_FILE).exists():
@@ -105,20 +105,20 @@ def _copy(old: Path, new: Path, found: list[str], is_from_group: bool) -> None:
     @param is_from_group: also record that the server must not found a cluster alone.
     """
     parents = {Path(name).parent for name in found} - {Path()}
-    names = [*parents, *(name for top in found for name in _walk(old, Path(top)))]
-    facts = {name: (old / name).lstat() for name in (Path(), *names)}
-    for name, status in facts.items():
+    paths = [*parents, *(name for root in found for name in _walk(old, Path(root)))]
+    stats = {name: (old / name).lstat() for name in (Path(), *paths)}
+    for name, status in stats.items():
         if not stat.S_ISREG(status.st_mode) and not stat.S_ISDIR(status.st_mode):
             raise Failed(f"Nothing was copied: {old / name} is a link or a special file. Put a plain one in its place.")
     new.mkdir(0o700, parents=True, exist_ok=True)
-    has_owner = other_owner(new) is not None
-    with as_owner(old) if has_owner else nullcontext(old) as source:
-        contents = {name: _read(source / name, facts[name]) for name in names if stat.S_ISREG(facts[name].st_mode)}
+    has_other_owner = other_owner(new) is not None
+    with as_owner(old) if has_other_owner else nullcontext(old) as source:
+        contents = {name: _read(source / name, stats[name]) for name in paths if stat.S_ISREG(stats[name].st_mode)}
     with as_owner(new) as target:
-        if has_owner:
+        if has_other_owner:
             owner = target.stat()[stat.ST_UID : stat.ST_GID + 1]
-            facts = {name: os.stat_result((*one[:4], *owner, *one[6:])) for name, one in facts.items()}
-        _write(target, facts, contents, is_from_group)
+            stats = {name: os.stat_result((*one[:4], *owner, *one[6:])) for name, one in stats.items()}
+        _write(target, stats, contents, is_from_group)
 
 
 def _write(new: Path, facts: dict[Path, os.stat_result], contents: dict[Path, bytes], is_from_group: bool) -> None:

@@ -21,7 +21,7 @@ _DAMAGE = (ValueError, KeyError, TypeError, msgpack.UnpackException, msgspec.Msg
 
 def had_other_servers(directory: Path) -> bool:
     """
-    Return whether the last group of a server had another one. That of a server which has left has only the others.
+    Return whether a server's newest Raft configuration has other servers. If this one has left, only they are listed.
 
     @raise OSError: a file cannot be read.
     """
@@ -29,8 +29,8 @@ def had_other_servers(directory: Path) -> bool:
     logs = [path for path in sorted([*raft.glob("*"), *raft.glob("wal/*.wal")]) if path.is_file()]
     groups = [*_groups_of_snapshots(raft), *[group for path in logs for group in _groups_of_log(path)]]
     _, ids = max(reversed(groups), key=lambda group: group[0], default=(0, []))
-    if len(ids) == 1 and id_file.is_file() and (own := id_file.read_text(errors="replace").strip().lower()):
-        return ids != [own] and any(own in earlier for _, earlier in groups)  # node_id may override the file
+    if len(ids) == 1 and id_file.is_file() and (node_id := id_file.read_text(errors="replace").strip().lower()):
+        return ids != [node_id] and any(node_id in earlier for _, earlier in groups)  # node_id may override the file
     return len(ids) > 1
 
 
@@ -53,11 +53,11 @@ def _groups_of_log(path: Path) -> Iterator[tuple[float, list[str]]]:
         return
     with path.open("rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as data:
         for start in [match.start() for match in _CONFIGURATION.finditer(data)]:
-            values = msgpack.Unpacker(max_buffer_size=_ENTRY_BYTES)
-            values.feed(data[start : start + _ENTRY_BYTES])
+            unpacker = msgpack.Unpacker(max_buffer_size=_ENTRY_BYTES)
+            unpacker.feed(data[start : start + _ENTRY_BYTES])
             with suppress(*_DAMAGE):
-                ids = [server["ID"] for server in values.unpack()["Servers"]]
+                ids = [server["ID"] for server in unpacker.unpack()["Servers"]]
                 if path.name == "raft.db":
-                    yield int({values.unpack(): values.unpack() for _ in range(2)}["Index"]), ids
+                    yield int({unpacker.unpack(): unpacker.unpack() for _ in range(2)}["Index"]), ids
                 else:
                     yield float("inf"), ids

@@ -91,7 +91,7 @@ def remove_agent(call: Call) -> None:
     if not call.rest or not call.rest[0]:
         raise Failed('Must specify the name of a node, as "txconsul operator list-agents" shows it')
     client = call.client()
-    asked, path = _asked_agent(client), api_path("/v1/operator/agent", call.rest[0])
+    contacted_agent, path = _asked_agent(client), api_path("/v1/operator/agent", call.rest[0])
     agent = client.call("DELETE", path, error_prefix="Error removing the agent").fields()
     name, datacenter, is_server = agent.get("Name"), str(agent.get("Datacenter")), agent.get("Role") == "server"
     subject = f"{'server' if is_server else 'client agent'} {name} from datacenter {datacenter}"
@@ -100,7 +100,7 @@ def remove_agent(call: Call) -> None:
         return name not in (status.get("Removing") or ()) and not (is_server and status.get("Distrusting"))
 
     try:
-        if asked == (name, datacenter):
+        if contacted_agent == (name, datacenter):
             raise Failed("it is the removed one")
         status = _wait(client, datacenter, is_done)
     except Failed as error:
@@ -205,7 +205,7 @@ def _wait(
 
 
 def _warn_of_unconfirmed(call: Call, client: APIClient, status: Mapping[str, Any]) -> None:
-    """Give the other datacenters a moment to confirm a distrust, and name those that do not."""
+    """Wait briefly for other datacenters to confirm that they distrust the old roots, and warn of any that do not."""
     late = [*(status.get("UnconfirmedDatacenters") or ())]
 
     def is_confirmed(status: Mapping[str, Any]) -> bool:

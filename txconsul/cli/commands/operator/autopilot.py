@@ -89,18 +89,18 @@ def set_config(call: Call) -> int:
       at the same time.
     """
     client = call.client("Error initializing client: ")
-    present = _fetch_config(client)
-    config = dict(present)
+    stored_config = _fetch_config(client)
+    config = dict(stored_config)
     for flag, name in _FIELDS.items():
         value = call.flags[flag]
         if value is not None:
             config[name] = format_duration(value) if flag in _DURATIONS else value
     # A tag that an earlier release has stored is set again by a write that changes nothing else.
-    keeps_tag = bool(present.get(_ZONE_TAG)) and config[_ZONE_TAG] == present[_ZONE_TAG]
-    if not keeps_tag:
+    keeps_zone_tag = bool(stored_config.get(_ZONE_TAG)) and config[_ZONE_TAG] == stored_config[_ZONE_TAG]
+    if not keeps_zone_tag:
         is_written = _write_config(client, config)
     else:
-        is_written = config == present or _write_config(client, config)
+        is_written = config == stored_config or _write_config(client, config)
         if is_written and call.flags["redundancy-zone-tag"]:
             is_written = _write_config(client, _fetch_config(client))
     if is_written:

@@ -97,10 +97,10 @@ def run(call: Call) -> int:
         _print_list(call, "Tried with success:", [probe["Title"] for probe in probes if probe["State"] == "ok"])
         _print_list(call, "Checked:", diagnosis.get("Checked") or [])
     retrying = (diagnosis.get("Retrying") or [])[: None if call.flags["detailed"] else _RETRYING_MAX]
-    room = (
+    lines_max = (
         inf if call.flags["detailed"] else _SCREEN_LINES - sum(1 + len(note) // _WIDTH for note in notes + retrying) - 4
     )
-    for text in _fit(findings, diagnosis.get("Time", ""), room):
+    for text in _fit(findings, diagnosis.get("Time", ""), lines_max):
         call.print(text)
     if datacenter and any(finding.get("Commands") for finding in findings):
         call.print(paragraph("", f"Run these commands with an agent of {datacenter}."))
@@ -120,8 +120,8 @@ def _verify_state(call: Call, as_json: bool) -> int:
                 raise Failed(_CANNOT_COMPARE) from None
             raise
     compared, differences = comparison.get("Compared") or [], comparison.get("Differences") or []
-    others = comparison.get("NotCompared") or []
-    status = TROUBLE if differences else 1 if others and len(compared) < 2 else 0
+    not_compared = comparison.get("NotCompared") or []
+    status = TROUBLE if differences else 1 if not_compared and len(compared) < 2 else 0
     if as_json:
         call.print_json(comparison, implied=["detailed"])
         return status
@@ -135,7 +135,7 @@ def _verify_state(call: Call, as_json: bool) -> int:
         call.print(paragraph("", f"The states are equal at index {comparison['Index']}: {', '.join(compared)}"))
     else:
         call.print("Nothing was compared: that needs two servers.")
-    _print_list(call, "Not compared:", [f"{one['Server']}: {one['Reason']}" for one in others])
+    _print_list(call, "Not compared:", [f"{one['Server']}: {one['Reason']}" for one in not_compared])
     return status
 
 
@@ -149,20 +149,18 @@ def _untried(probes: Iterable[dict[str, Any]]) -> list[str]:
 
 
 def _fit(findings: Sequence[dict[str, Any]], now: str, room: float) -> list[str]:
-    """
-    Describe the findings in so many lines: the first ones in full, the next ones by their titles, and count the rest.
-    """
-    full = [_describe(number, finding, now, room == inf) for number, finding in enumerate(findings, 1)]
-    if _height(full) <= room:
-        return full
+    """Fit the findings into C{room} lines: describe the first in full, list the next by title, and count the rest."""
+    descriptions = [_describe(number, finding, now, room == inf) for number, finding in enumerate(findings, 1)]
+    if _height(descriptions) <= room:
+        return descriptions
     titles = [
         _heading(number, finding, finding.get("Title") or finding.get("Cause"))
         for number, finding in enumerate(findings[:_TITLES_MAX], 1)
     ]
-    fitting = [count for count in range(1, len(titles) + 1) if _height([*full[:count], *titles[count:]]) < room]
+    fitting = [count for count in range(1, len(titles) + 1) if _height([*descriptions[:count], *titles[count:]]) < room]
     count, rest = max(fitting, default=1), len(findings) - len(titles)
     more = f"There are {rest} more. " if rest else ""
-    return [*full[:count], *titles[count:], f"{more}Use -detailed to see all in full."]
+    return [*descriptions[:count], *titles[count:], f"{more}Use -detailed to see all in full."]
 
 
 def _height(texts: Iterable[str]) -> int:
@@ -177,7 +175,7 @@ def _heading(number: int, finding: dict[str, Any], text: object) -> str:
 
 
 def _describe(number: int, finding: dict[str, Any], now: str, detailed: bool) -> str:
-    """A cause, its start, what to do, and its consequences."""
+    """Format a finding: its cause, when it began, what to do, and its consequences."""
     indent = " " * len(f"{number}. ")
     lines = [_heading(number, finding, finding.get("Cause"))]
     if since := finding.get("Since"):
@@ -238,8 +236,8 @@ def paragraph(prefix: str, text: str, commands: Iterable[str] = ()) -> str:
     from other agents, so their control characters are replaced.
     """
     text = "".join([character if character.isprintable() else "?" for character in " ".join(text.split())])
-    for one in commands:
-        text = text.replace(one, one.replace(" ", _JOINED))
+    for command_text in commands:
+        text = text.replace(command_text, command_text.replace(" ", _JOINED))
     indent = " " * len(prefix)
     return fill(
         text, _WIDTH, initial_indent=prefix, subsequent_indent=indent, break_long_words=False, break_on_hyphens=False

@@ -130,20 +130,20 @@ def exported_files(agent: AgentFile, target: str, now: float) -> dict[str, str]:
     from txconsul.connect.agents_authority import ordinary_chain, public_key_of, sign_agent
     from txconsul.connect.certificate_parsing import extension, read_certificate
 
-    credentials, copy = agent.credentials, agent.server_copy
+    credentials, server_copy = agent.credentials, agent.server_copy
     assert credentials is not None
     authority, certificate = credentials.authority, credentials.certificate
     # The active root comes first: "consul tls cert create" signs with the first one.
     roots = [*reversed(authority.roots), *(root for other in credentials.datacenters for root in other.authority.roots)]
     files = {_CA: "".join(roots)}
-    if copy is not None and copy.cluster.authority.roots[-1] == authority.roots[-1]:
-        names = extension(read_certificate(certificate), x509.SubjectAlternativeName)
-        addresses = map(str, names.get_values_for_type(x509.IPAddress) if names else ())
+    if server_copy is not None and server_copy.cluster.authority.roots[-1] == authority.roots[-1]:
+        alt_names = extension(read_certificate(certificate), x509.SubjectAlternativeName)
+        addresses = map(str, alt_names.get_values_for_type(x509.IPAddress) if alt_names else ())
         key = public_key_of(agent.private_key)
         certificate = sign_agent(
-            copy.cluster, credentials.role, agent.node_name, key, addresses, now, os.urandom, SERVER_SECONDS
+            server_copy.cluster, credentials.role, agent.node_name, key, addresses, now, os.urandom, SERVER_SECONDS
         )
-        files[_CA_KEY] = copy.cluster.private_key
+        files[_CA_KEY] = server_copy.cluster.private_key
     files[_CERTIFICATE] = "".join(ordinary_chain(certificate, authority))
     files[_KEY] = agent.private_key
     files["consul.hcl"] = _configuration(agent, credentials, target)

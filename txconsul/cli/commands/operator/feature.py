@@ -32,16 +32,16 @@ _VALUES = {"enabled": True, "true": True, "disabled": False, "false": False}
 def _arguments(call: Call) -> list[str]:
     """Return the arguments, and parse the flags between and behind them too."""
     flags: list[str] = []
-    words: list[str] = []
-    rest = call.arguments
+    positional: list[str] = []
+    unparsed = call.arguments
     with failing("Failed to parse args", FlagError, HelpRequested):
-        while rest:
-            left = parse(call.command.flags, rest).rest
-            flags += [word for word in rest[: len(rest) - len(left)] if word != "--"]
-            words, rest = words + left[:1], left[1:]
+        while unparsed:
+            after_flags = parse(call.command.flags, unparsed).rest
+            flags += [word for word in unparsed[: len(unparsed) - len(after_flags)] if word != "--"]
+            positional, unparsed = positional + after_flags[:1], after_flags[1:]
         call.flags = parse(call.command.flags, flags)
     call.wants_json()  # an unknown format is refused before anything is written
-    return words
+    return positional
 
 
 def _print(call: Call, gates: Sequence[Mapping[str, Any]]) -> None:

@@ -24,8 +24,8 @@ def peers_table(configuration: Mapping[str, object]) -> str:
     """
     rows = configuration.get("Servers")
     servers = [server for server in rows if isinstance(server, dict)] if isinstance(rows, list) else []
-    last = next((_last_index(server) for server in servers if server.get("Leader")), None)
-    return table([_COLUMNS, *(_server_row(server, last) for server in servers)])
+    leader_index = next((_last_index(server) for server in servers if server.get("Leader")), None)
+    return table([_COLUMNS, *(_server_row(server, leader_index) for server in servers)])
 
 
 def _last_index(server: Mapping[str, object]) -> int:

@@ -74,12 +74,12 @@ def save_archive(meta: SnapshotMeta, state: BinaryIO, path: Path) -> None:
 
 def _choose_snapshot(log: ILogStore, metas: Sequence[SnapshotMeta], before: int) -> tuple[SnapshotMeta, int]:
     """Return the snapshot to begin with, whose index is 0 for the empty state, and the last entry to apply."""
-    bases = [*metas, SnapshotMeta()]
+    snapshots = [*metas, SnapshotMeta()]
     # A log that does not continue the newest snapshot was replaced by it, and a start would erase it.
-    log_end = log.last if continues_snapshot(log, bases[0].index, bases[0].term) else 0
-    newest = max(log_end, bases[0].index)
-    last = min(before - 1, newest) if before else newest
-    for base in bases:
+    log_end = log.last if continues_snapshot(log, snapshots[0].index, snapshots[0].term) else 0
+    newest_index = max(log_end, snapshots[0].index)
+    last = min(before - 1, newest_index) if before else newest_index
+    for base in snapshots:
         if base.index == last or (base.index < last <= log_end and continues_snapshot(log, base.index, base.term)):
             return base, last
     choices = " or ".join(f"-before={meta.index + 1}" for meta in metas)

@@ -48,28 +48,28 @@ def run(call: Call) -> None:
     if call.flags["detach"]:
         call.print(f"The rotation has begun. {_GOES_ON}")
         return
-    begun: Any = response.fields()
-    number, origin = begun["Pools"][0]["Rotation"], begun["Pools"][0]["Datacenter"]
-    has_responded = {origin}
-    shown: dict[str, str] = {}
-    waits = 0
+    rotation_status: Any = response.fields()
+    rotation, origin = rotation_status["Pools"][0]["Rotation"], rotation_status["Pools"][0]["Datacenter"]
+    responders = {origin}
+    printed_states: dict[str, str] = {}
+    extra_polls = 0
     while True:
         pools = [pool for pool in _progress(client, params) if not (local_only and pool["WAN"])]
-        number = next((pool["Rotation"] for pool in pools if pool["WAN"] or local_only), number)
+        rotation = next((pool["Rotation"] for pool in pools if pool["WAN"] or local_only), rotation)
         for pool in pools:
-            if shown.get(_name(pool)) != (text := _state(pool, number)):
-                shown[_name(pool)] = text
+            if printed_states.get(_name(pool)) != (text := _state(pool, rotation)):
+                printed_states[_name(pool)] = text
                 call.print(f"{_name(pool)}: {text}")
-        has_responded |= {pool["Datacenter"] for pool in pools if not pool["Error"]}
-        missing = [pool for pool in pools if pool["Error"] or pool["Rotation"] != number]
-        if all(pool["Phase"] == "done" for pool in pools if pool not in missing):
-            waits += 1
-            if waits > _WAITS_MAX or has_responded.isdisjoint(pool["Datacenter"] for pool in missing):
+        responders |= {pool["Datacenter"] for pool in pools if not pool["Error"]}
+        lagging = [pool for pool in pools if pool["Error"] or pool["Rotation"] != rotation]
+        if all(pool["Phase"] == "done" for pool in pools if pool not in lagging):
+            extra_polls += 1
+            if extra_polls > _WAITS_MAX or responders.isdisjoint(pool["Datacenter"] for pool in lagging):
                 break
         sleep(_POLL_SECONDS)
-    if any(pool["Datacenter"] == origin for pool in missing):
+    if any(pool["Datacenter"] == origin for pool in lagging):
         raise Failed(f"Datacenter {origin} no longer responds. It goes on with the rotation when it returns.")
-    _print_result(call, pools, missing)
+    _print_result(call, pools, lagging)
 
 
 def _progress(client: APIClient, params: Mapping[str, str]) -> list[Pool]:

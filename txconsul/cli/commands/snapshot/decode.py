@@ -69,10 +69,10 @@ def run(call: Call) -> None:
         readers = _readers()
         with failing("Error extracting snapshot data", BadMessage):
             reader.value("the header")
-            while (number := reader.type_byte()) is not None:
-                name = type_name(number)
+            while (record_type := reader.type_byte()) is not None:
+                name = type_name(record_type)
                 value = reader.value(f"msg type {name}")
-                call.print(_json_line(name, readers.get(number, _to_json_value)(value)), raw=True)
+                call.print(_json_line(name, readers.get(record_type, _to_json_value)(value)), raw=True)
 
 
 def _readers() -> dict[int, Callable[[object], object]]:
@@ -100,12 +100,12 @@ def _read_coordinates(value: object) -> list[Coordinate]:
 
 def _virtual_ip_reader(record: type[ServiceVirtualIP | FreeVirtualIP]) -> Callable[[object], object]:
     """A function that decodes a record of a virtual IP, and turns its address from bytes into a string."""
-    read, show = from_wire(record), json.to_json(record)
+    decode_record, record_to_json = from_wire(record), json.to_json(record)
 
     def convert(value: object) -> object:
-        virtual = read(value)
-        address = ip_address(virtual.ip) if virtual.ip and len(virtual.ip) in (4, 16) else None
-        return {**show(virtual), "IP": str(getattr(address, "ipv4_mapped", None) or address or "")}
+        virtual_ip = decode_record(value)
+        address = ip_address(virtual_ip.ip) if virtual_ip.ip and len(virtual_ip.ip) in (4, 16) else None
+        return {**record_to_json(virtual_ip), "IP": str(getattr(address, "ipv4_mapped", None) or address or "")}
 
     return convert
 

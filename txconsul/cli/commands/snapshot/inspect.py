@@ -103,13 +103,13 @@ def survey(read: Callable[[int], bytes], groups: KeyGrouping | None) -> Survey:
     statistics = Survey()
     reader = StateReader(read)
     reader.value("the header")
-    while (number := reader.type_byte()) is not None:
-        name = type_name(number)
+    while (record_type := reader.type_byte()) is not None:
+        name = type_name(record_type)
         value = reader.value(f"msg type {name}")
         size = reader.offset - statistics.size
         statistics.size = reader.offset
         _count_record(statistics.types, name, size)
-        if groups is not None and number == Command.KVS and isinstance(value, dict):
+        if groups is not None and record_type == Command.KVS and isinstance(value, dict):
             key = value.get(b"Key")
             if isinstance(key, bytes) and key.startswith(groups.prefix):
                 group_name = b"/".join(key.split(b"/")[: groups.depth])

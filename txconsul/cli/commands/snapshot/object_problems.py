@@ -33,9 +33,9 @@ def warnings_after_restore(call: Call, name: str, own_primary: str) -> list[str]
         return [f"Warning: the restored objects were not checked: {error}"]
     warnings = []
     if lines := [*format_problems([problem for problem in problems if problem.effect == FAILS])]:
-        first = "Warning: the restored state has objects that do not work."
-        last = "'txconsul operator doctor' shows them until they are repaired."
-        warnings.append("\n".join([first, "", *lines, last]))
+        heading = "Warning: the restored state has objects that do not work."
+        advice = "'txconsul operator doctor' shows them until they are repaired."
+        warnings.append("\n".join([heading, "", *lines, advice]))
     if own_primary and stored_role(store, own_primary) is False:
         warnings.append(
             "Warning: this is the snapshot of a secondary datacenter. Tokens and config entries can be written here"
@@ -61,8 +61,8 @@ class ProgressLines:
 def format_problems(problems: Sequence[ObjectProblem]) -> Iterator[str]:
     """Yield a paragraph for each cause, with the objects that have it."""
     names: dict[tuple[str, str, str, str], list[str]] = {}
-    for one in problems:
-        names.setdefault((one.effect, one.kind, one.cause, one.action), []).append(one.name)
+    for problem in problems:
+        names.setdefault((problem.effect, problem.kind, problem.cause, problem.action), []).append(problem.name)
     for (effect, kind, cause, action), all_names in names.items():
         more = f" and {len(all_names) - _NAMES_MAX} more" if len(all_names) > _NAMES_MAX else ""
         yield wrap(f"{effect.upper()}: {kind} {', '.join(all_names[:_NAMES_MAX])}{more}")

@@ -57,14 +57,14 @@ def save(call: Call) -> None:
             f"Warning: -append-filename ignores {go_quoted(unknown[0])}. It knows version, dc, node and status."
         )
     name = _file_name(client, file, words, call.flags["datacenter"])
-    unverified = f"{name}.{os.urandom(4).hex()}.unverified"  # another run may save to the same name
+    unverified_path = f"{name}.{os.urandom(4).hex()}.unverified"  # another run may save to the same name
     try:
         response = client.call("GET", "/v1/snapshot", error_prefix="Error saving snapshot")
-        _write(response, unverified)
-        expiring = verify_snapshot(unverified)
-        _rename_durably(unverified, name)
+        _write(response, unverified_path)
+        expiring = verify_snapshot(unverified_path)
+        _rename_durably(unverified_path, name)
     finally:
-        _remove_file(unverified)
+        _remove_file(unverified_path)
     call.print(f"Saved and verified snapshot to index {response.index}")
     if expiring:
         call.print_error(f"Warning: {expiring} keys in this snapshot expire. A server of Consul would keep them.")
@@ -161,9 +161,9 @@ def restore(call: Call) -> None:
             status = os.fstat(file.fileno())
             if stat.S_ISREG(status.st_mode):  # a pipe is sent in chunks
                 headers["Content-Length"] = str(status.st_size)
-                settings = _agent_settings(client) if (origin := datacenter_of(name)) else {}
+                settings = _agent_settings(client) if (snapshot_datacenter := datacenter_of(name)) else {}
                 target = str(call.flags["datacenter"] or settings.get("Datacenter", ""))
-                _warn_if_foreign(call, origin, target)
+                _warn_if_foreign(call, snapshot_datacenter, target)
                 # Before the restore, so that a script can read the restored catalog before the agents change it.
                 if sys.platform != "win32":  # a server's code does not run there
                     is_primary = settings.get("PrimaryDatacenter") == target

@@ -33,7 +33,7 @@ class CheckOutcome(NamedTuple):
 
 
 def check_certificates(certs: Message, config: EnvoyConfig, now: datetime) -> list[CheckOutcome]:
-    """@param certs: the page C{/certs}. It has the certificates of listeners and clusters, and those of SDS."""
+    """Check that Envoy's certificates have arrived and are valid now. C{certs} is its admin page C{/certs}."""
     contexts = certs.get("certificates", ())
     failures = [
         CheckOutcome(f"Certificate {go_quoted(name)} has not arrived", [_AGENT_LOG]) for name in config.missing_secrets
@@ -41,10 +41,10 @@ def check_certificates(certs: Message, config: EnvoyConfig, now: datetime) -> li
     if not contexts:
         failures.append(CheckOutcome("No certificates found", [_AGENT_LOG]))
     for field, what in (("ca_cert", "CA certificate"), ("cert_chain", "Certificate chain")):
-        certificates = [one for context in contexts for one in context.get(field, ()) if "expiration_time" in one]
-        if any(datetime.fromisoformat(one["expiration_time"]) < now for one in certificates):
+        certificates = [cert for context in contexts for cert in context.get(field, ()) if "expiration_time" in cert]
+        if any(datetime.fromisoformat(cert["expiration_time"]) < now for cert in certificates):
             failures.append(CheckOutcome(f"{what} is expired", [_AGENT_LOG]))
-        if any(datetime.fromisoformat(one["valid_from"]) > now for one in certificates):
+        if any(datetime.fromisoformat(cert["valid_from"]) > now for cert in certificates):
             failures.append(
                 CheckOutcome(f"{what} is not valid yet", ["Compare this machine's clock with the servers'"])
             )
@@ -52,8 +52,8 @@ def check_certificates(certs: Message, config: EnvoyConfig, now: datetime) -> li
 
 
 def check_statistics(stats: Message) -> list[CheckOutcome]:
-    """@param stats: the page C{/stats}."""
-    values: dict[str, int] = {one["name"]: one["value"] for one in stats.get("stats", ()) if "value" in one}
+    """Report rejected configurations, failed connections and a lost agent from Envoy's admin page C{/stats}."""
+    values: dict[str, int] = {stat["name"]: stat["value"] for stat in stats.get("stats", ()) if "value" in stat}
     rejected, failed = (
         sum(value for name, value in values.items() if name.endswith(suffix))
         for suffix in (".update_rejected", ".upstream_cx_connect_fail")
@@ -97,16 +97,16 @@ def check_upstream(name: str, chains: Sequence[Message], config: EnvoyConfig, cl
 def _check_cluster(
     name: str, upstream: str, config: EnvoyConfig, hosts: Mapping[str, Sequence[Message]]
 ) -> Iterator[CheckOutcome]:
-    members = config.failover_clusters(name) if name in config.clusters else []
-    for cluster in (name, *members):
+    failover_clusters = config.failover_clusters(name) if name in config.clusters else []
+    for cluster in (name, *failover_clusters):
         yield _result(cluster in config.clusters, f"cluster {go_quoted(cluster)} {upstream}", _NO_RESOURCE)
     if name not in config.clusters:
         return
     if config.clusters[name].get("type") == "ORIGINAL_DST":
         yield CheckOutcome(f"Cluster {go_quoted(name)} is a passthrough cluster, skipping endpoint healthiness check")
         return
-    is_healthy = any(_is_healthy(host) for cluster in members or [name] for host in hosts.get(cluster, ()))
-    kind = "aggregate cluster" if members else "cluster"
+    is_healthy = any(_is_healthy(host) for cluster in failover_clusters or [name] for host in hosts.get(cluster, ()))
+    kind = "aggregate cluster" if failover_clusters else "cluster"
     yield _result(is_healthy, f"healthy endpoints for {kind} {go_quoted(name)} {upstream}", _NO_ENDPOINT)
 
 

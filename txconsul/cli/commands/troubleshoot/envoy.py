@@ -37,11 +37,11 @@ def _admin_reader(call: Call, error_prefix: str) -> Callable[..., Message]:
     address = call.flags["envoy-admin-endpoint"] or call.environment.get("ENVOY_ADMIN_ENDPOINT")
     if address:
         return _reader_at(call, address, error_prefix)
-    first, second = (_reader_at(call, default, error_prefix) for default in ("localhost:19000", "[::1]:19000"))
+    read_localhost, second = (_reader_at(call, default, error_prefix) for default in ("localhost:19000", "[::1]:19000"))
 
     def read(path: str, **params: str) -> Message:
         try:
-            return first(path, **params)
+            return read_localhost(path, **params)
         except ApiError as error:
             with suppress(ApiError):  # on some machines, localhost has no IPv6 address
                 return second(path, **params)
