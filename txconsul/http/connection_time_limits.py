@@ -81,7 +81,7 @@ class _Limited(HTTPConnection):
         self._responding = request  # the next request has its whole time
 
     def _update_limit(self) -> None:
-        """Start the limit for what the connection does now, unless it runs already."""
+        """Start the time limit for the connection's current activity, unless that limit is already running."""
         if self._lost:
             return
         limits = self._limits

@@ -118,7 +118,7 @@ class HTTP2Connection(HTTP2Frames[RequestStream]):
                 self._work()
 
     def _choose_version(self) -> bool:
-        """Look at the first bytes, and return whether HTTP/2 has begun. HAProxy's probes offer it, and speak HTTP/1."""
+        """Return whether the first bytes begin HTTP/2, or switch to HTTP/1: HAProxy's probes offer 2, but speak 1."""
         transport: object = self.transport
         if isinstance(transport, TLSTransport):
             if _match_method(self.unhandled):
@@ -171,7 +171,7 @@ class HTTP2Connection(HTTP2Frames[RequestStream]):
         self._work()
 
     def _work(self) -> None:
-        """Receive, send and release for the time of one turn. Each of them makes some progress."""
+        """Receive frames, send responses and release closed streams. Each makes some progress in its slice of time."""
         if self._is_working:
             return
         self._is_working = True
@@ -223,10 +223,10 @@ class HTTP2Connection(HTTP2Frames[RequestStream]):
 
     def _finish_turn(self) -> None:
         """Write the frames, and decide what the connection waits for."""
-        size = self._decoding[2] if self._decoding is not None else self.unfinished_header_bytes or 0
-        self._memory.count(size - self._held_headers)
-        self._held_headers = size
-        if size > FRAME_BYTES_MAX and self._memory.is_exceeded:
+        header_bytes = self._decoding[2] if self._decoding is not None else self.unfinished_header_bytes or 0
+        self._memory.count(header_bytes - self._held_headers)
+        self._held_headers = header_bytes
+        if header_bytes > FRAME_BYTES_MAX and self._memory.is_exceeded:
             self.close_for(HTTP2Violation("the client's requests hold too much memory", ErrorCode.ENHANCE_YOUR_CALM))
         elif self._is_stopping and not self.streams:
             self.close()
@@ -248,7 +248,7 @@ class HTTP2Connection(HTTP2Frames[RequestStream]):
         self._decode()
 
     def _decode(self) -> None:
-        """Do one step of decoding. After the last one, handle the headers."""
+        """Decode the next part of a header block. When it is complete, start or end the request that it belongs to."""
         assert self._decoding is not None
         number, is_last, _, steps = self._decoding
         try:
@@ -273,9 +273,9 @@ class HTTP2Connection(HTTP2Frames[RequestStream]):
             self.send_reset(number, ErrorCode.REFUSED_STREAM)
             self.on_idle_frame()
             return
-        limit = self._server.connections_per_client_max
+        connections_max = self._server.connections_per_client_max
         if self._memory.is_exceeded or (
-            limit > 0 and self._memory.address.streams >= max(limit * ADDRESS_STREAMS, STREAMS_MAX)
+            connections_max > 0 and self._memory.address.streams >= max(connections_max * ADDRESS_STREAMS, STREAMS_MAX)
         ):
             self._respond_too_many(HTTP2Stream(number), is_last)
             return
@@ -312,7 +312,7 @@ class HTTP2Connection(HTTP2Frames[RequestStream]):
         self.on_idle_frame()
 
     def on_data(self, stream: RequestStream, data: bytes, size: int) -> None:
-        self.acknowledge(None, size)  # so a slow upload holds up no other
+        self.acknowledge(None, size)  # at once, so that a slow upload does not block other streams
         stream.withheld += size
         if stream.withheld + stream.unacknowledged > WINDOW_BYTES:
             self.fail_stream(stream, ErrorCode.FLOW_CONTROL_ERROR)
@@ -320,10 +320,10 @@ class HTTP2Connection(HTTP2Frames[RequestStream]):
         if stream.left is not None and len(data) > stream.left:
             self.fail_stream(stream, ErrorCode.PROTOCOL_ERROR)
             return
-        counted = 0 if stream.has_response else min(len(data), COUNTED_BODY_BYTES_MAX - stream.counted_body)
-        stream.counted_body += counted
-        self._hold(stream, counted)
-        if counted and self._memory.is_exceeded:
+        counted_bytes = 0 if stream.has_response else min(len(data), COUNTED_BODY_BYTES_MAX - stream.counted_body)
+        stream.counted_body += counted_bytes
+        self._hold(stream, counted_bytes)
+        if counted_bytes and self._memory.is_exceeded:
             self._abort_for_memory(stream)
             return
         if stream.left is not None:
@@ -359,8 +359,8 @@ class HTTP2Connection(HTTP2Frames[RequestStream]):
 
     def on_idle_frame(self) -> None:
         now = self._clock.seconds()
-        earned, self._counted_at = (now - self._counted_at) * IDLE_FRAMES_PER_SECOND, now
-        self._idle_frames_left = min(self._idle_frames_left + earned, IDLE_FRAMES_MAX) - 1
+        earned_frames, self._counted_at = (now - self._counted_at) * IDLE_FRAMES_PER_SECOND, now
+        self._idle_frames_left = min(self._idle_frames_left + earned_frames, IDLE_FRAMES_MAX) - 1
         if self._idle_frames_left < 0 and not self._is_over:
             self.close_for(HTTP2Violation("too many resets, pings or refused requests", ErrorCode.ENHANCE_YOUR_CALM))
 
@@ -443,10 +443,10 @@ class HTTP2Connection(HTTP2Frames[RequestStream]):
         """Do nothing: the streams that wait for it are queued."""
 
     def on_window(self, stream: RequestStream | None) -> None:
-        for one in [*self._blocked] if stream is None else [stream]:
-            if one in self._blocked:
-                del self._blocked[one]
-                self._queue(one)
+        for candidate in [*self._blocked] if stream is None else [stream]:
+            if candidate in self._blocked:
+                del self._blocked[candidate]
+                self._queue(candidate)
 
     def _can_send(self) -> bool:
         return bool(self._short or self._ready) and not self._is_paused and self.has_window
@@ -466,7 +466,7 @@ class HTTP2Connection(HTTP2Frames[RequestStream]):
 
     def hold_response(self, stream: RequestStream, source: BodySource, *, may_wait: bool) -> Deferred[None] | None:
         """
-        Count the source of a long response.
+        Count the data from which a long response is made against the memory limits, if there is room.
 
         @param may_wait: whether the response can be made again.
         @return: None; or if there is no room, a Deferred that fires when room is reserved for making it again.
@@ -476,12 +476,12 @@ class HTTP2Connection(HTTP2Frames[RequestStream]):
             return None
         reserved = 0 if stream.source is None else stream.source.own_bytes
         self._set_source(stream, None)
-        size = self._memory.cost(source)
-        waiting = self._repeated[size > LARGE_BYTES]
-        if size > reserved and ((waiting and not reserved) or not self._memory.has_room(size)):
-            waiting[stream] = size, (room := Deferred[None]())
+        needed_bytes = self._memory.cost(source)
+        waiting = self._repeated[needed_bytes > LARGE_BYTES]
+        if needed_bytes > reserved and ((waiting and not reserved) or not self._memory.has_room(needed_bytes)):
+            waiting[stream] = needed_bytes, (room_reserved := Deferred[None]())
             self.wait_for_turn()
-            return room
+            return room_reserved
         self._set_source(stream, source)
         return None
 

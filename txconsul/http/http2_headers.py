@@ -33,32 +33,32 @@ def request_head(fields: Fields | None, *, has_body: bool) -> tuple[bytes, int |
     """
     if fields is None:
         raise RequestUnreadable(431)
-    pseudo: dict[bytes, bytes] = {}
+    pseudo_headers: dict[bytes, bytes] = {}
     lines: list[bytes] = []
     cookies: list[bytes] = []
     length = None
     for position, (name, value) in enumerate(fields):
         if 10 in value or 13 in value or 0 in value:
             raise MalformedRequest("the value of a header has a line break or a null byte")
-        if name in _PSEUDO_HEADERS and name not in pseudo and position == len(pseudo):
-            pseudo[name] = value
+        if name in _PSEUDO_HEADERS and name not in pseudo_headers and position == len(pseudo_headers):
+            pseudo_headers[name] = value
         elif name in _OF_CONNECTION or not _match_name(name) or (name == b"te" and value.lower() not in _OF_TE):
             raise MalformedRequest(f"the header {name[:40]!r} is not allowed here")
         elif name == b"cookie":
             cookies.append(value)
-        elif name != b"host" or b":authority" not in pseudo:
+        elif name != b"host" or b":authority" not in pseudo_headers:
             lines.append(b"%b: %b\r\n" % (name, value))
             if name == b"content-length":
                 if length is not None or not value.isdigit() or len(value) > 18 or (int(value) and not has_body):
                     raise MalformedRequest("the Content-Length is not that of the body")
                 length = int(value)
-    method, path = pseudo.get(b":method", b""), pseudo.get(b":path", b"")
+    method, path = pseudo_headers.get(b":method", b""), pseudo_headers.get(b":path", b"")
     if method == b"CONNECT":
         raise RequestUnreadable(405)
-    if not _match_name(method.lower()) or path[:1] not in (b"/", b"*") or b":scheme" not in pseudo:
+    if not _match_name(method.lower()) or path[:1] not in (b"/", b"*") or b":scheme" not in pseudo_headers:
         raise MalformedRequest("the method, the scheme or the path is missing or invalid")
-    if b":authority" in pseudo or not any(name == b"host" for name, _ in fields):  # a probe may name no host
-        lines.append(b"host: %b\r\n" % pseudo.get(b":authority", b""))
+    if b":authority" in pseudo_headers or not any(name == b"host" for name, _ in fields):  # a probe may name no host
+        lines.append(b"host: %b\r\n" % pseudo_headers.get(b":authority", b""))
     if cookies:
         lines.append(b"cookie: %b\r\n" % b"; ".join(cookies))
     if has_body and length is None:

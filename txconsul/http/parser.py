@@ -281,8 +281,8 @@ class Rules:
         head = Head(method, target, block)
         if size <= CACHED_HEAD_BYTES_MAX:
             # The estimate of the head's memory includes its header lines, which it keeps even if the block is evicted.
-            parts = block.lines * _LINE_BYTES + target.count(b"&") * _PARAMETER_BYTES
-            self.heads.offer(data, head, _HEAD_BYTES + 4 * size + parts)
+            parts_bytes = block.lines * _LINE_BYTES + target.count(b"&") * _PARAMETER_BYTES
+            self.heads.offer(data, head, _HEAD_BYTES + 4 * size + parts_bytes)
         return head
 
 
@@ -368,16 +368,16 @@ class RequestReader:
 
     def hold(self, data: bytes) -> None:
         """Append received bytes to the buffer without parsing them. L{next} parses them later."""
-        held = self._data
-        if not held:
+        buffer = self._data
+        if not buffer:
             self._data = data
             self._at = 0
             self.empty = False
         else:
-            if not isinstance(held, bytearray):
-                held = self._data = bytearray(held[self._at :])
+            if not isinstance(buffer, bytearray):
+                buffer = self._data = bytearray(buffer[self._at :])
                 self._at = 0
-            held += data
+            buffer += data
 
     def next(self) -> Request | None:
         """

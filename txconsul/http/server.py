@@ -270,9 +270,9 @@ class HTTPFactory:
                 if not closed:
                     del self._closed[group]
         if connection.host and not connection.is_stream:
-            left = self._of_client[connection.host] - 1
-            if left:
-                self._of_client[connection.host] = left
+            open_count = self._of_client[connection.host] - 1
+            if open_count:
+                self._of_client[connection.host] = open_count
             else:
                 del self._of_client[connection.host]
         if not self.connections:
@@ -293,15 +293,15 @@ class HTTPFactory:
     def _next_turns(self) -> None:
         self._turn = None
         seconds = self.clock.seconds
-        until = seconds() + SLICE_SECONDS
-        for _ in range(len(self._waiting_turn)):  # those that yield again go to the end of the queue
+        deadline = seconds() + SLICE_SECONDS
+        for _ in range(len(self._waiting_turn)):  # a connection that queues itself again goes last
             connection = self._waiting_turn.popleft()
             try:
                 connection.take_turn()
             except Exception:  # an error in one connection must not stop the others
                 _log.failure("An HTTP connection failed")
                 connection.abort()
-            if seconds() >= until:
+            if seconds() >= deadline:
                 break
         if self._waiting_turn and self._turn is None:
             self._turn = self.clock.callLater(0, self._next_turns)
@@ -349,12 +349,12 @@ class HTTPFactory:
 
     def _continue_stop(self, deadline: float) -> None:
         """Close the connections that are done, or all at the deadline. An idle TLS client does not notice a close."""
-        left = deadline - self.clock.seconds()
+        seconds_left = deadline - self.clock.seconds()
         self._stop_call = None
-        if left > 0:
-            self._stop_call = self.clock.callLater(min(left, STOP_CHECK_SECONDS), self._continue_stop, deadline)
+        if seconds_left > 0:
+            self._stop_call = self.clock.callLater(min(seconds_left, STOP_CHECK_SECONDS), self._continue_stop, deadline)
         for connection in list(self.connections):
-            if left <= 0:
+            if seconds_left <= 0:
                 connection.abort()
             elif isinstance(connection.transport, TLSTransport):
                 connection.transport.close_if_delivered()

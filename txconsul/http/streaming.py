@@ -94,9 +94,9 @@ class Streaming:
         connection = self._connection
         bytes_written = 0
         seconds = connection.factory.clock.seconds
-        until = seconds() + RESPONSE_SLICE_SECONDS
+        deadline = seconds() + RESPONSE_SLICE_SECONDS
         while not connection.paused:
-            if bytes_written > TURN_STREAM_BYTES_MAX or seconds() > until:
+            if bytes_written > TURN_STREAM_BYTES_MAX or seconds() > deadline:
                 connection.wait_for_turn()
                 return False
             try:

@@ -289,7 +289,7 @@ class HTTP2Frames(Protocol, Generic[S], ABC):
         return None if self._continued is None else len(self._continued[2])
 
     def accepts_headers(self, number: int) -> bool:
-        """Return whether decoded headers belong to a stream that is open for them, or open a new one at a server."""
+        """Return whether to handle headers: their stream still receives, or a client opens a new stream with them."""
         if (stream := self.streams.get(number)) is not None:
             if stream.is_whole:
                 self.fail_stream(stream, ErrorCode.STREAM_CLOSED)
@@ -437,13 +437,13 @@ class HTTP2Frames(Protocol, Generic[S], ABC):
                 self.on_window(stream)
 
     def _apply_settings(self, payload: bytes) -> None:
-        before = self._initial_window
+        old_window = self._initial_window
         for name, value in _SETTING.iter_unpack(payload):
             if name in _SETTING_RANGES and value not in _SETTING_RANGES[name][0]:
                 raise HTTP2Violation(f"setting {name} cannot be {value}", _SETTING_RANGES[name][1])
             if name == INITIAL_WINDOW_SIZE:
                 self._initial_window = value
-        has_grown = self._initial_window > before
+        has_grown = self._initial_window > old_window
         if has_grown and max(map(self.window_of, self.streams.values()), default=0) > NUMBER_MAX:
             raise HTTP2Violation("the settings make a window too large", ErrorCode.FLOW_CONTROL_ERROR)
         self.has_settings = True

@@ -41,11 +41,11 @@ def encode_string(data: bytes) -> bytes:
     """Encode the name or the value of a header without compression."""
     if len(data) < 127:
         return bytes((len(data),)) + data
-    length, rest = [127], len(data) - 127
+    length_bytes, rest = [127], len(data) - 127
     while rest >= 128:
-        length.append(rest & 127 | 128)
+        length_bytes.append(rest & 127 | 128)
         rest >>= 7
-    return bytes((*length, rest)) + data
+    return bytes((*length_bytes, rest)) + data
 
 
 class HeaderDecoder:
@@ -76,38 +76,38 @@ class HeaderDecoder:
             raise _Undecodable("headers have more than 8 changes of the table's size")
         table = self._table
         fields: Fields = []
-        at = size = 0
+        at = decoded_bytes = 0
         pause_at = STEP_BYTES
         try:
             while at < len(data):
                 if at >= pause_at:
                     yield
                     pause_at = at + STEP_BYTES
-                first = data[at]
-                if first & 128:
+                first_byte = data[at]
+                if first_byte & 128:
                     index, at = _read_number(data, at, 127)
                     name, value = table.get_by_index(index)
-                elif first & 96 == 32:
+                elif first_byte & 96 == 32:
                     table_bytes, at = _read_number(data, at, 31)
-                    if size or table_bytes > HeaderTable.DEFAULT_SIZE:
+                    if decoded_bytes or table_bytes > HeaderTable.DEFAULT_SIZE:
                         raise _Undecodable("a change of the table's size is not allowed")
                     table.maxsize = table_bytes
                     continue
                 else:
-                    index, at = _read_number(data, at, 63 if first & 64 else 15)
+                    index, at = _read_number(data, at, 63 if first_byte & 64 else 15)
                     if index:
                         name = table.get_by_index(index)[0]
                     else:
                         name, at = yield from _read_string(data, at)
                     value, at = yield from _read_string(data, at)
-                    if first & 64:
+                    if first_byte & 64:
                         table.add(name, value)
-                size += len(name) + len(value)
-                if size <= self._bytes_max and len(fields) <= FIELDS_MAX:
+                decoded_bytes += len(name) + len(value)
+                if decoded_bytes <= self._bytes_max and len(fields) <= FIELDS_MAX:
                     fields.append((name, value))
         except (IndexError, HPACKError):
             raise _Undecodable("headers cannot be decoded") from None
-        return fields if size <= self._bytes_max and len(fields) <= FIELDS_MAX else None
+        return fields if decoded_bytes <= self._bytes_max and len(fields) <= FIELDS_MAX else None
 
 
 def _read_number(data: bytes, at: int, mask: int) -> tuple[int, int]:
@@ -133,12 +133,12 @@ def _read_string(data: bytes, at: int) -> Steps[tuple[bytes, int]]:
         return data[start:end], end
     decoded = bytearray()
     state, flags, all_flags = 0, HUFFMAN_COMPLETE, 0
-    for step in range(start, end, STEP_BYTES):
-        if step > start:
+    for step_start in range(start, end, STEP_BYTES):
+        if step_start > start:
             yield
-        for byte in data[step : min(step + STEP_BYTES, end)]:
-            for half in (byte >> 4, byte & 15):
-                state, flags, symbol = HUFFMAN_TABLE[state * 16 + half]
+        for byte in data[step_start : min(step_start + STEP_BYTES, end)]:
+            for nibble in (byte >> 4, byte & 15):
+                state, flags, symbol = HUFFMAN_TABLE[state * 16 + nibble]
                 all_flags |= flags
                 if flags & HUFFMAN_EMIT_SYMBOL:
                     decoded.append(symbol)

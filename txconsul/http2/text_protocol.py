@@ -35,8 +35,8 @@ class HTTP2Protocol(HTTP2Frames[S]):
         """Headers or trailers were received, for an open stream or a client's new one."""
 
     def on_header_block(self, number: int, encoded: bytes, is_last: bool) -> None:
-        last, headers = self._last_headers
-        if encoded != last or self._decoder.has_table:
+        last_encoded, headers = self._last_headers
+        if encoded != last_encoded or self._decoder.has_table:
             headers = self._decode(encoded)
             self._last_headers = _NO_HEADERS if self._decoder.has_table else (encoded, headers)
         if self.accepts_headers(number):

@@ -272,9 +272,9 @@ class _Parser:
             self.depth += 1
             if self.depth > DEPTH_MAX:
                 raise BadExpression(f"{self._position(at)}: expression nests deeper than {DEPTH_MAX} parentheses")
-            parts = self._chain(lambda: self._chain(self._parse_not, "and", And), "or", Or)
+            parsed = self._chain(lambda: self._chain(self._parse_not, "and", And), "or", Or)
             self.depth -= 1
-            self.cache[at] = parts, self.at
+            self.cache[at] = parsed, self.at
         expression, self.at = self.cache[at]
         return expression
 
@@ -285,29 +285,29 @@ class _Parser:
         expression = rule()
         if expression is None:
             return None
-        parts = [expression]
+        operands = [expression]
         while True:
             at = self.at
-            following = rule() if self._match_words((word,)) else None
-            if following is None:
+            next_operand = rule() if self._match_words((word,)) else None
+            if next_operand is None:
                 self.at = at
-                return kind(tuple(parts)) if parts[1:] else expression
-            parts.append(following)
+                return kind(tuple(operands)) if operands[1:] else expression
+            operands.append(next_operand)
 
     def _parse_not(self) -> Expression | None:
-        """Without an operand, C{not} may be the name of a field."""
-        places = [self.at]
+        """Parse an operand with any number of C{not} before it. Without an operand, C{not} may be a field's name."""
+        operand_starts = [self.at]
         while True:
             if not (self._match_literal("not") and self._skip_space()):
                 break
-            places.append(self.at)
-            if len(places) > NEGATIONS_MAX + 1:
+            operand_starts.append(self.at)
+            if len(operand_starts) > NEGATIONS_MAX + 1:
                 raise BadExpression(f"Number of negations in a row exceeds the limit ({NEGATIONS_MAX})")
-        while places:
-            self.at = places.pop()
+        while operand_starts:
+            self.at = operand_starts.pop()
             expression = self._parse_group()
             if expression is not None:
-                return Not(expression) if len(places) % 2 else expression
+                return Not(expression) if len(operand_starts) % 2 else expression
         return None
 
     def _parse_group(self) -> Expression | None:
@@ -503,7 +503,7 @@ class _Parser:
         return False
 
     def _open(self, sign: str) -> bool:
-        """Match a quote and everything up to the next one or the end."""
+        """Consume the opening quote C{sign} and the text before the closing one. Return False if no quote is here."""
         if not self._match_literal(sign):
             return False
         end = self.text.find(sign, self.at)

@@ -33,8 +33,8 @@ def hide_credentials(text: str, credentials: Iterable[str]) -> str:
             text = _without_cut_end(text.replace(form, HIDDEN), form)
         else:
             text = re.sub(rf"(?<!\w){re.escape(form)}(?!\w)", HIDDEN, text)
-    for place in _PLACES:
-        text = place.sub(rf"\1{HIDDEN}", text)
+    for pattern in _PLACES:
+        text = pattern.sub(rf"\1{HIDDEN}", text)
     return text
 
 

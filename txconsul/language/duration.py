@@ -45,14 +45,14 @@ def parse_duration(text: str) -> int:
     >>> parse_duration("1m30s"), parse_duration("-1.5ms"), parse_duration("0")
     (90000000000, -1500000, 0)
     """
-    body = text[1:] if text[:1] in ("-", "+") else text
-    if body == "0":
+    unsigned = text[1:] if text[:1] in ("-", "+") else text
+    if unsigned == "0":
         return 0
-    total = at = parts = 0
-    while at < len(body) or not body:
-        match = _PART.match(body, at)
-        parts += 1
-        if match is None or parts > PARTS_MAX:
+    total = at = part_count = 0
+    while at < len(unsigned) or not unsigned:
+        match = _PART.match(unsigned, at)
+        part_count += 1
+        if match is None or part_count > PARTS_MAX:
             raise BadDuration(f"time: invalid duration {_quote(text)}")
         if not match[3]:
             hint = f': write "{text}s" for seconds' if _NUMBER.fullmatch(text) else ""

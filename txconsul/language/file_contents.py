@@ -49,13 +49,13 @@ class FileContents:
 
         @param names: texts that stay as they are, although a content may have a part of them, such as a directory.
         """
-        found = [item for item in self._forms if item[0] in message]
+        replacements = [item for item in self._forms if item[0] in message]
         for spellings, reference in self._spellings:
-            found += [(part, reference) for part in _shared_parts(message, spellings)]
+            replacements += [(part, reference) for part in _shared_parts(message, spellings)]
         # Short numbers stay, since errors count things and name lines.
-        found = [item for item in found if not re.fullmatch(r"\d{0,3}", item[0])]
-        kept = [(name, name) for name in (*names, *[reference for _, reference in self._spellings])]
-        return _replace(message, [*kept, *sorted(found, key=lambda item: -len(item[0]))])
+        replacements = [item for item in replacements if not re.fullmatch(r"\d{0,3}", item[0])]
+        unchanged = [(name, name) for name in (*names, *[reference for _, reference in self._spellings])]
+        return _replace(message, [*unchanged, *sorted(replacements, key=lambda item: -len(item[0]))])
 
     def hide_in_log(self) -> None:
         """Let L{without_file_contents} hide these contents for as long as this object exists."""
@@ -64,8 +64,8 @@ class FileContents:
 
 def without_file_contents(text: str) -> str:
     """Return a text for the log or the doctor, without what any configuration of this process took from files."""
-    for one in _in_use.copy():
-        if (contents := one()) is not None:
+    for weak_reference in _in_use.copy():
+        if (contents := weak_reference()) is not None:
             text = contents.hide(text, _CHARACTERS_MIN)
     return text
 
@@ -79,7 +79,7 @@ def _forms(content: str) -> set[str]:
 
 
 def _shared_parts(message: str, spellings: str) -> Iterator[str]:
-    """Yield the parts of a message that are also in a text in lower case, if they are long, quoted or masked."""
+    """Yield the long, quoted or masked parts of a message that occur, in lower case, in C{spellings}."""
     yield from [part for part in _SHORT_PARTS.findall(message) if part.removesuffix("...(hidden)").lower() in spellings]
     start = end = 0
     for at in range(len(message) - _DISTINCT_CHARACTERS_MIN + 1):
@@ -93,7 +93,7 @@ def _shared_parts(message: str, spellings: str) -> Iterator[str]:
 
 def _replace(text: str, forms: Iterable[tuple[str, str]]) -> str:
     """Replace forms by their references. An earlier form wins, and a reference is not searched again."""
-    pieces = [text]  # every second one is a reference
+    pieces = [text]  # text that is still searched alternates with inserted references
     for form, reference in forms:
         for index in range(len(pieces) - 1, -1, -2):
             if len(form) >= _DISTINCT_CHARACTERS_MIN:

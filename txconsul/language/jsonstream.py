@@ -107,16 +107,16 @@ class _Text:
     def _read_more(self, characters: int) -> bool:
         """Read this many more characters, and drop the parsed ones. Return whether there were any."""
         parts: list[str] = []
-        taken = 0
-        while taken < characters and (piece := next(self._pieces, None)) is not None:
+        characters_read = 0
+        while characters_read < characters and (piece := next(self._pieces, None)) is not None:
             parts.append(piece)
-            taken += len(piece)
-        if not taken:
+            characters_read += len(piece)
+        if not characters_read:
             return False
-        read = self._text[: self.at]
-        lines = read.count("\n")
-        self._line += lines
-        self._column = len(read) - read.rfind("\n") if lines else self._column + len(read)
+        parsed_text = self._text[: self.at]
+        newlines = parsed_text.count("\n")
+        self._line += newlines
+        self._column = len(parsed_text) - parsed_text.rfind("\n") if newlines else self._column + len(parsed_text)
         self._text = "".join((self._text[self.at :], *parts))
         self.at = 0
         return True

@@ -125,7 +125,7 @@ def explain(text: str, error: json.JSONDecodeError, line: int = 1, column: int =
 
 def _in_array(text: str) -> bool:
     """Return whether a valid prefix of JSON ends inside an array."""
-    opened, in_string, escaped = [], False, False
+    open_brackets, in_string, escaped = [], False, False
     for char in text:
         if in_string:
             in_string = escaped or char != '"'
@@ -133,10 +133,10 @@ def _in_array(text: str) -> bool:
         elif char == '"':
             in_string = True
         elif char in "[{":
-            opened.append(char)
-        elif char in "]}" and opened:
-            opened.pop()
-    return bool(opened) and opened[-1] == "["
+            open_brackets.append(char)
+        elif char in "]}" and open_brackets:
+            open_brackets.pop()
+    return bool(open_brackets) and open_brackets[-1] == "["
 
 
 def _quote_char(char: str) -> str:

@@ -27,14 +27,14 @@ def plain_pem(data: bytes) -> bytes:
     # One of several joined files may have lacked its last line end.
     text = _END.sub("\\g<0>\n", text)
     lines: list[str] = []
-    is_inside = False
+    is_in_block = False
     for line in map(str.strip, text.split("\n")):
         if begin := _BEGIN.fullmatch(line):
             lines.append(begin[1])
-            is_inside = True
-        elif is_inside and (line or ":" in lines[-1]):  # an empty line ends the headers of an encrypted key
+            is_in_block = True
+        elif is_in_block and (line or ":" in lines[-1]):  # an empty line ends the headers of an encrypted key
             lines.append(line)
-            is_inside = not _END.search(line)
+            is_in_block = not _END.search(line)
     return "".join(f"{line}\n" for line in lines).encode()
 
 

@@ -144,10 +144,10 @@ def _validate_name(node: Node) -> None:
 
 def _operands_first(tree: Node) -> list[Node]:
     """Return the nodes in the order of their evaluation: from left to right, and each after its operands."""
-    nodes, waiting = [], [tree]
-    while waiting:
-        nodes.append(waiting.pop())
-        waiting += _children(nodes[-1])
+    nodes, unvisited = [], [tree]
+    while unvisited:
+        nodes.append(unvisited.pop())
+        unvisited += _children(nodes[-1])
     return nodes[::-1]
 
 
@@ -195,9 +195,9 @@ def _run(program: list[_Instruction], scope: TemplateValues) -> str:
     """Evaluate a program. As in HIL, both sides of a choice or a logical operator are evaluated, and may fail."""
     stack: list[object] = []
     for instruction in program:
-        first = len(stack) - instruction.operand_count
-        result = instruction.evaluate(scope, *stack[first:])
-        stack[first:] = [result if instruction.conversion is None else instruction.conversion(result)]
+        operands_start = len(stack) - instruction.operand_count
+        result = instruction.evaluate(scope, *stack[operands_start:])
+        stack[operands_start:] = [result if instruction.conversion is None else instruction.conversion(result)]
     return str(stack[0])
 
 
@@ -242,9 +242,9 @@ def _compile(nodes: list[Node]) -> list[_Instruction]:
     program: list[_Instruction] = []
     stack: list[_Instruction] = []
     for node in nodes:
-        first = len(stack) - len(_children(node))
-        program.append(_compile_node(node, stack[first:]))
-        stack[first:] = program[-1:]
+        operands_start = len(stack) - len(_children(node))
+        program.append(_compile_node(node, stack[operands_start:]))
+        stack[operands_start:] = program[-1:]
     return program
 
 

@@ -319,11 +319,11 @@ class _Parser:
         node = yield from self._parse_binary(0)
         if self._ahead.kind == "?":
             self._next_token()
-            yes = yield self._parse_expression()
+            if_true = yield self._parse_expression()
             colon = self._next_token()
             if colon.kind != ":":
                 raise self._unexpected_token(":", colon)
-            node = Choice(node, yes, (yield self._parse_expression()), position)
+            node = Choice(node, if_true, (yield self._parse_expression()), position)
         self._depth -= 1
         return node
 
@@ -331,13 +331,13 @@ class _Parser:
         """Parse terms with operators of this level of precedence, or of a higher one."""
         position = self._ahead.position
         node = yield from self._parse_term()
-        count = self._depth
+        outer_depth = self._depth
         while (level := _LEVEL_OF.get(self._ahead.kind, -1)) >= lowest:
             while self._ahead.kind in _LEVELS[level]:
                 self._increase_depth(self._ahead.position)  # a chain of operators nests to the left
                 operator = self._next_token().kind
                 node = BinaryOperation(operator, node, (yield self._parse_binary(level + 1)), position)
-            self._depth = count
+            self._depth = outer_depth
         return node
 
     def _parse_term(self) -> Recursive[Node]:
@@ -357,8 +357,8 @@ class _Parser:
             self._increase_depth(token.position)
             operand = yield self._parse_term()
             self._depth -= 1
-            start = Literal(0, token.position) if token.kind == "-" else Literal(False, token.position)
-            return BinaryOperation("-" if token.kind == "-" else "==", start, operand, token.position)
+            left_operand = Literal(0, token.position) if token.kind == "-" else Literal(False, token.position)
+            return BinaryOperation("-" if token.kind == "-" else "==", left_operand, operand, token.position)
         if token.kind == "name":
             return (yield from self._parse_name())
         raise self._unexpected_token("expression", token)

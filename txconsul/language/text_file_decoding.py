@@ -67,14 +67,14 @@ def decode_pieces(pieces: Iterable[bytes], name: str) -> Iterator[str]:
 
     @raise BadText: see L{decode_text}.
     """
-    rest = iter(pieces)
-    start = b""
-    while len(start) < len(codecs.BOM_UTF32_LE) and (piece := next(rest, b"")):
-        start += piece
-    mark, encoding = _encoding(start)
+    later_pieces = iter(pieces)
+    first_bytes = b""
+    while len(first_bytes) < len(codecs.BOM_UTF32_LE) and (piece := next(later_pieces, b"")):
+        first_bytes += piece
+    mark, encoding = _encoding(first_bytes)
     decoder = codecs.getincrementaldecoder(encoding)()
     line = 1
-    for data in chain((start[len(mark) :],), rest, (b"",)):
+    for data in chain((first_bytes[len(mark) :],), later_pieces, (b"",)):
         try:
             text = decoder.decode(data, final=not data)
         except UnicodeDecodeError as error:

@@ -190,11 +190,11 @@ class Autopilot(Service):
 
     def _servers_to_ask(self) -> Iterable[Known]:
         """Return the servers in gossip, and at the leader also those that only respond in Raft."""
-        known, only_in_raft = {server.id: server for server in self._group.servers()}, self.only_in_raft()
+        servers_by_id, only_in_raft = {server.id: server for server in self._group.servers()}, self.only_in_raft()
         for server in self._consensus.configuration.servers:
             if server.id in only_in_raft:
-                known.setdefault(server.id, Known(server.id, server.id, server.address, NodeStatus.UNKNOWN))
-        return known.values()
+                servers_by_id.setdefault(server.id, Known(server.id, server.id, server.address, NodeStatus.UNKNOWN))
+        return servers_by_id.values()
 
     def _warn(self, message: str, **values: str) -> None:
         """Log a warning, on the leader only, so that the message appears once."""
@@ -251,8 +251,8 @@ class Autopilot(Service):
 
     def _zones(self, tag: str) -> dict[str, str]:
         """
-        The servers' zones, by ID. Those are left out whose agents have not registered their metadata, as after a
-        restore. An agent always registers L{_SEGMENT_KEY}; the leader's registration of a member lacks it.
+        Return the servers' zones by ID, without servers whose agents have not registered their metadata, as after a
+        restore. An agent always registers L{_SEGMENT_KEY}; the leader's registration of a member lacks that key.
         """
         metas = {server.id: self._meta(server.id) for server in self._consensus.configuration.servers if tag}
         return {id: meta.get(tag, "") for id, meta in metas.items() if meta and (tag in meta or _SEGMENT_KEY in meta)}
@@ -292,7 +292,7 @@ class Autopilot(Service):
         return pack_time(unpack_time(self._wall()) - int(ago * SECOND))
 
     def reply(self) -> AutopilotHealthReply:
-        """The health in the format for the RPC."""
+        """Return the last health assessment in the format of the RPC reply."""
         health = self.health
         if health is None:
             return AutopilotHealthReply()
@@ -325,7 +325,7 @@ class Autopilot(Service):
         return None if node is None else node.meta
 
     def state(self) -> AutopilotState:
-        """The complete state in the format for the HTTP API."""
+        """Return the health and the roles of all servers in the format of the HTTP API."""
         if self.health is None:
             return AutopilotState()
 

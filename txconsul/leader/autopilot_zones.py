@@ -80,8 +80,8 @@ class ZoneVoters:
 
     async def _all_respond(self, servers: Iterable[Known]) -> bool:
         """
-        Ask servers whether they follow this leader now. Those of a zone fail together, but are not noticed together: a
-        vote for one that has just failed would cost the quorum.
+        Ask servers whether they follow this leader now. The servers of a zone fail together, but their failures are
+        noticed one by one, and promoting a server that has just failed would cost the quorum.
         """
         consensus = self._consensus
         term = consensus.core.log.last_term

@@ -141,7 +141,7 @@ def were_federated(own: ClusterIdentity, other: ClusterIdentity) -> bool:
 
 def is_same_cluster(known: ClusterIdentity, seen: SeenIdentity) -> bool | None:
     """
-    Compare two identities, by the most reliable fact that both have.
+    Return whether two identities belong to the same cluster, by the most reliable fact that both have.
 
     @return: None if all servers are new and nothing else tells: the cluster may be empty, or restored.
     @raise UnknownIdentity: a fact that is needed cannot be read now.

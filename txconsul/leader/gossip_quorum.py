@@ -97,7 +97,7 @@ class GossipQuorum:
         return None
 
     def _reaches_half_of_pool(self, samples: Iterable[PingSample]) -> bool:
-        """Return whether other members respond to pings, and are at least half of the pool with this leader."""
+        """Return whether this leader and the members that respond to its pings (one or more) are half of the pool."""
         alive, failed = self._group.member_counts()
         size = alive + max(failed - min(self._failed_earlier, default=0), 0)
         known = {server.id for server in self._group.servers()}

@@ -111,11 +111,11 @@ def apply_repairs(store: Store) -> Steps[list[str]]:
 def _in_commands(
     rows: Iterable[R], is_faulty: Callable[[R], bool], repair: Callable[[list[R]], RepairCommand]
 ) -> Repairs:
-    """Search a copy of the rows in steps. The commands must compare indexes, since the rows may have changed."""
-    for number, some in enumerate(in_steps([*rows])):
+    """Yield repairs for the faulty rows of a copy. The commands must compare indexes, since the rows may change."""
+    for number, batch in enumerate(in_steps([*rows])):
         if number:
             yield None
-        faulty = [*filter(is_faulty, some)]
+        faulty = [*filter(is_faulty, batch)]
         for start in range(0, len(faulty), COMMAND_ROWS):
             yield repair(faulty[start : start + COMMAND_ROWS])
 
@@ -212,14 +212,14 @@ def tokens_with_lost_rules(store: Store) -> Steps[list[ACLToken]]:
     Find the restored tokens that had only rules of the ACL system before 1.4, and so have the default policy now. They
     are not repaired: Consul ignores these rules too, so a policy could give back permissions that had ended.
     """
-    found = []
+    affected_tokens = []
     for accessors in in_steps(store.tables.tokens_with_old_rules):
         for token in filter(None, [store.acl_tokens.of(accessor)[1] for accessor in accessors]):
             identities = token.service_identities or token.node_identities or token.templated_policies
             if not (token.policies or token.roles or identities):
-                found.append(token)
+                affected_tokens.append(token)
         yield
-    return found
+    return affected_tokens
 
 
 def _token_hashes(store: Store, is_primary: bool) -> Repairs:

@@ -560,9 +560,9 @@ class Replicator(Replication, Generic[Item]):
 
     async def _carry_out(self, changes: Sequence[Change]) -> None:
         """
-        Write changes in their order. A refused one is tried again after the others, because it may depend on them.
+        Write changes in their order. A refused change is tried again after the others, because it may depend on them.
 
-        @raise InvalidRequest: the remaining ones are refused.
+        @raise InvalidRequest: the remaining changes are refused in any order.
         """
         while changes:
             refused: list[Change] = []

@@ -237,7 +237,7 @@ class VerifiedSource(ReplicationSource):
         return False if own.roots and has_mesh and not were_federated(own, other) else None
 
     def _diverged_at(self, other: ClusterIdentity) -> int | None:
-        """Return the index after which records that a new primary still has may have been deleted here, if any."""
+        """Return the local index after which this datacenter may have deleted records that a new primary still has."""
         own = self._known()
         is_related = were_federated(own, other) or not set(own.descent).isdisjoint(other.descent)
         if not (self._is_new_primary() and is_related):
@@ -254,7 +254,7 @@ class VerifiedSource(ReplicationSource):
 
     async def _describe_losses(self, other: ClusterIdentity) -> str:
         """
-        Count the work of users that is lost by following another cluster; empty for none. The copies here may be the
+        Describe the users' records that following another cluster would lose; empty for none. These copies may be the
         last ones, so any doubt counts as a loss.
         """
         server, diverged_at = self._server, self._diverged_at(other)
@@ -529,7 +529,7 @@ class ReplicationSources(Service):
         source.token = source.token or token
 
     async def confirm(self, datacenter: str, dry_run: bool) -> SourceConfirmation:
-        """See L{VerifiedSource.confirm}. @param datacenter: empty for the primary."""
+        """Accept the source's present cluster if replication from it is or would be paused, and report the losses."""
         source = self._sources.get(datacenter or self._server.primary)
         if source is not None:
             return await source.confirm(dry_run)

@@ -140,7 +140,7 @@ class PrimaryAgreement:
         await self._term().propose(Command.SYSTEM_METADATA, request)
 
     def disagreement(self) -> str:
-        """Which voters do not give this datacenter the role that this server gives it; empty if all do."""
+        """Return a message naming the voters that dispute whether this datacenter is the primary; empty if none do."""
         own, is_changing = self.datacenter, self.is_changing()
         if self.primary != own and is_changing:
             names = self._voters(lambda server: server is None or server.primary_datacenter == own)

@@ -52,10 +52,10 @@ class ObservedWaits:
         their corrections make at most two such jumps in a row. So from the third on, the least of the last three
         counts. Otherwise a wait would hardly end on a machine that is mostly suspended.
         """
-        before, self._readings = self._readings, (self._seconds(), self._now())
-        passed = self._readings[0] - before[0]
-        jump = self._readings[1] - before[1] - passed
-        self._count += passed
+        last_readings, self._readings = self._readings, (self._seconds(), self._now())
+        elapsed = self._readings[0] - last_readings[0]
+        jump = self._readings[1] - last_readings[1] - elapsed
+        self._count += elapsed
         if abs(jump) >= SUSPENSION_SECONDS_MIN:
             self._jumps.append(jump if 0 < jump <= SUSPENSION_SECONDS_MAX else 0.0)
             self._count += min(self._jumps)

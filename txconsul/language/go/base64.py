@@ -48,12 +48,12 @@ def _raise_offset(text: str) -> NoReturn:
             continue
         if char != _PAD or len(quantum) not in (2, 3):
             raise BadBase64(f"illegal base64 data at input byte {at}")
-        padding = 4 - len(quantum)
-        while at < len(data) and padding:
+        missing_padding = 4 - len(quantum)
+        while at < len(data) and missing_padding:
             if data[at] not in _BREAKS:
                 if data[at] != _PAD:
                     break
-                padding -= 1
+                missing_padding -= 1
             at += 1
         while at < len(data) and data[at] in _BREAKS:
             at += 1

@@ -189,12 +189,12 @@ def parse(flags: Iterable[Flag], arguments: Sequence[str]) -> Parsed:
     @raise FlagError: an unknown flag, a missing value, or an invalid value.
     @raise HelpRequested: C{-h} or C{-help}, if no flag has that name.
     """
-    known: dict[str, Flag] = {}
+    flags_by_name: dict[str, Flag] = {}
     values: dict[str, object] = {}
     for flag in flags:
-        if flag.name in known:
+        if flag.name in flags_by_name:
             raise ValueError(f"flag redefined: {flag.name}")
-        known[flag.name] = flag
+        flags_by_name[flag.name] = flag
         values.setdefault(flag.key, flag.initial)
     parsed = Parsed(values)
     at = 0
@@ -208,11 +208,11 @@ def parse(flags: Iterable[Flag], arguments: Sequence[str]) -> Parsed:
         name, equals, text = word[2 if word[1] == "-" else 1 :].partition("=")
         if not name or name[0] == "-":
             raise FlagError(f"bad flag syntax: {word}")
-        definition = known.get(name)
+        definition = flags_by_name.get(name)
         if definition is None:
             if name in ("h", "help"):
                 raise HelpRequested
-            similar = nearest(name, [flag.name for flag in known.values() if not flag.hidden])
+            similar = nearest(name, [flag.name for flag in flags_by_name.values() if not flag.hidden])
             raise UnknownFlag(name, did_you_mean(similar and f"-{similar}"))
         if not equals:
             if definition.kind.boolean:

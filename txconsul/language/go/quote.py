@@ -68,10 +68,10 @@ def unquote(literal: str) -> str | None:
         if "\\" in plain:
             return None
         decoded += plain.encode("utf-8", "surrogateescape")
-        code = _code(escape)
-        if code is None:
+        escaped_bytes = _code(escape)
+        if escaped_bytes is None:
             return None
-        decoded += code
+        decoded += escaped_bytes
         at = escape.end()
     rest = inner[at:]
     if "\\" in rest:

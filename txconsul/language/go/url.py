@@ -68,13 +68,13 @@ def _host_problem(host: str) -> str:
     bracket = host.rfind("[")
     if bracket > 0:
         return "invalid IP-literal"
-    end = host.rfind("]") + 1 if bracket == 0 else host.find(":") % (len(host) + 1)
-    if bracket == 0 and not end:
+    port_start = host.rfind("]") + 1 if bracket == 0 else host.find(":") % (len(host) + 1)
+    if bracket == 0 and not port_start:
         return "missing ']' in host"
-    port = host[end:]
+    port = host[port_start:]
     if not re.fullmatch(r"(:[0-9]*)?", port):
         return f"invalid port {quote(port)} after host"
-    name = host[:end]
+    name = host[:port_start]
     if bracket == 0:  # a zone follows, in which anything may be escaped
         name = name.partition("%25")[0]
     match = _BAD_IN_HOST.search(name.encode("utf-8", "surrogateescape"))

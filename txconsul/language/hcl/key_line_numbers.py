@@ -52,11 +52,11 @@ def line_prefix(text: str, message: str) -> str:
 def _hcl_line(items: list[Item], steps: list[tuple[str, int]]) -> int:
     line = 0
     for name, index in steps:
-        named = [item for item in items if item.keys and item.keys[0].lower() == name]
-        if not named:
+        matching_items = [item for item in items if item.keys and item.keys[0].lower() == name]
+        if not matching_items:
             return line if line and not items else 0
         values: list[tuple[int, Node]] = []
-        for item in named:
+        for item in matching_items:
             inner = item.value
             if len(item.keys) > 1:
                 inner = Body([Item(item.keys[1:], item.value, item.places[1:])])
@@ -97,22 +97,22 @@ def _token_at(text: str, at: int) -> str:
 
 
 def _find_member(text: str, opening: int, name: str) -> int:
-    """Return the position of a key in the object that starts here, or -1."""
+    """Return the position of a key in the JSON object that starts at C{opening}, or -1."""
     depth = 0
-    is_name = False
+    expects_key = False
     for token in _JSON.finditer(text, opening):
         word = token[0]
-        if depth == 1 and is_name and word[1:-1].lower() == name:
+        if depth == 1 and expects_key and word[1:-1].lower() == name:
             return token.start()
         depth += (word in "{[") - (word in "}]") if len(word) == 1 else 0
         if not depth:
             break
-        is_name = depth == 1 and word in ("{", ",")
+        expects_key = depth == 1 and word in ("{", ",")
     return -1
 
 
 def _find_element(text: str, opening: int, index: int) -> int:
-    """Return the position of an element in the list that starts here, or else that of the list."""
+    """Return the position of element C{index} in the JSON list that starts at C{opening}, or else C{opening}."""
     depth = 0
     for token in _JSON.finditer(text, opening):
         word = token[0]

@@ -167,9 +167,9 @@ class Scanner:
 
     def _advance(self, end: int) -> None:
         """Move to C{end}, and count the lines."""
-        passed = self._text.count("\n", self._at, end)
-        if passed:
-            self._line += passed
+        newlines = self._text.count("\n", self._at, end)
+        if newlines:
+            self._line += newlines
             self._line_start = self._text.rindex("\n", self._at, end) + 1
         self._at = end
 
@@ -189,30 +189,30 @@ class Scanner:
 
     def _string_end(self, start: int) -> int:
         """Return the position after the closing quote. In C{${...}}, quotes and newlines are ordinary characters."""
-        text, at, braces = self._text, start + 1, 0
+        text, at, open_braces = self._text, start + 1, 0
         while True:
-            stop = _STOPS.search(text, at)
-            if stop is None:
+            special = _STOPS.search(text, at)
+            if special is None:
                 self._fail("literal not terminated", len(text))
-            at = stop.end()
-            char = stop.group()
-            if char == '"' and not braces:
+            at = special.end()
+            char = special.group()
+            if char == '"' and not open_braces:
                 return at
-            if char == "\n" and not braces:
-                self._fail("literal not terminated", stop.start())
+            if char == "\n" and not open_braces:
+                self._fail("literal not terminated", special.start())
             elif char == "\\":
-                escape = _ESCAPE.match(text, stop.start())
+                escape = _ESCAPE.match(text, special.start())
                 if escape is None:
-                    part = _PART_OF_ESCAPE.match(text, stop.start())
+                    part = _PART_OF_ESCAPE.match(text, special.start())
                     self._fail(r"illegal char escape; a backslash is written as \\", part.end() if part else at)
                 at = escape.end()
-            elif char == "$" and not braces:
+            elif char == "$" and not open_braces:
                 if text[at : at + 1] == "{":
-                    braces, at = 1, at + 1
-            elif char == "{" and braces:
-                braces += 1
-            elif char == "}" and braces:
-                braces -= 1
+                    open_braces, at = 1, at + 1
+            elif char == "{" and open_braces:
+                open_braces += 1
+            elif char == "}" and open_braces:
+                open_braces -= 1
 
     def _heredoc_end(self, start: int) -> int:
         """Return the position after the line that ends the heredoc."""
@@ -220,8 +220,8 @@ class Scanner:
         match = _HEREDOC.match(text, start)
         if match is None:
             self._fail("heredoc expected second '<', didn't see it", start + 1)
-        _, anchor, newline, other = match.groups()
-        if other:
+        _, anchor, newline, invalid_character = match.groups()
+        if invalid_character:
             self._fail("invalid characters in heredoc anchor", match.start(4))
         if not newline:
             self._fail("heredoc not terminated", match.end())

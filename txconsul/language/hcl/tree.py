@@ -253,9 +253,9 @@ def _unquote(token: Token) -> str:
         parts.append(unescaped(plain, token))
         if opening < 0:
             break
-        at, braces = opening + 2, 1
-        while at < len(body) and braces:
-            braces += {"{": 1, "}": -1}.get(body[at], 0)
+        at, open_braces = opening + 2, 1
+        while at < len(body) and open_braces:
+            open_braces += {"{": 1, "}": -1}.get(body[at], 0)
             at += 1
         parts.append(body[opening:at])
     return "".join(parts)

@@ -72,13 +72,13 @@ def _check_limits(node: Node, depth: int, copies: int) -> None:
 
 
 def _warn_repeated(items: list[Item], warn: Callable[[str], object]) -> None:
-    seen = set()
+    seen_keys = set()
     for item in items:
         key = item.keys[0] if len(item.keys) == 1 else ""
         if isinstance(item.value, Token):
-            if key in seen:
+            if key in seen_keys:
                 warn(f"key {quote(key)} is set again in line {item.line}: its last value counts")
-            seen.add(key)
+            seen_keys.add(key)
         bodies = item.value.elements if isinstance(item.value, Elements) else [item.value]
         for body in bodies:
             if isinstance(body, Body):
@@ -94,29 +94,29 @@ class _Blocks(list[object]):
 
 def _as_dict(into: dict[str, object], items: list[Item], where: str) -> dict[str, object]:
     """Add items to a dict. Repeated keys are merged with the values that are already there."""
-    done = set()
-    blocks_of: dict[str, list[Item]] = {}
+    merged_keys = set()
+    items_by_key: dict[str, list[Item]] = {}
     for item in items:
         if not item.keys:
             raise error_at(item, f"{where}: map must have string keys")
         key = item.keys[0]
-        if key in done:
+        if key in merged_keys:
             continue
         name = f"{where}.{key}"[:_PATH_CHARACTERS_MAX]
         if len(item.keys) == 1:
             into[key] = _merge(into.get(key), item.value, name)
             continue
         # All blocks of this key are merged, whatever the case of their first word.
-        done.add(key)
+        merged_keys.add(key)
         blocks = into.get(key, [])
         if not isinstance(blocks, list):
             raise error_at(item, f"{name}: unknown type *ast.ObjectList")
         blocks = _Blocks(blocks)
-        if not blocks_of:
+        if not items_by_key:
             for other in items:
                 if other.keys:
-                    blocks_of.setdefault(other.keys[0].casefold(), []).append(other)
-        for other in blocks_of[key.casefold()]:
+                    items_by_key.setdefault(other.keys[0].casefold(), []).append(other)
+        for other in items_by_key[key.casefold()]:
             inner = Item(other.keys[1:], other.value, other.places[:1])
             blocks.append(_as_dict({}, [inner], f"{name}[{len(blocks)}]"))
         into[key] = blocks
@@ -167,13 +167,13 @@ def _convert_like(old: object, node: Token, value: object, name: str) -> object:
 def _list_values(node: Elements, name: str) -> list[object]:
     elements: list[object] = []
     for index, element in enumerate(node.elements):
-        inner = f"{name}[{index}]"
+        element_path = f"{name}[{index}]"
         if isinstance(element, Body):
-            elements.append(_as_dict({}, element.items, inner))
+            elements.append(_as_dict({}, element.items, element_path))
         elif isinstance(element, Elements):
-            elements.append(_list_values(element, inner))
+            elements.append(_list_values(element, element_path))
         else:
-            elements.append(_token_value(element, inner))
+            elements.append(_token_value(element, element_path))
     return elements
 
 

@@ -69,75 +69,75 @@ class GroupPattern(CompiledPattern[_Save]):
         return self._emit(_Save(2 * node.number), (yield self._compile(node.part, end)))
 
     def _compile_repeat(self, node: Repeat, after: int) -> Recursive[int]:
-        least = node.least
+        required_copies = node.least
         if node.most < 0:
             # a part that can match the empty string is repeated as (x+)?, so that it is tried once even if it consumes
             # nothing
-            if least == 0 and not (yield _may_be_empty(node.part)):
+            if required_copies == 0 and not (yield _may_be_empty(node.part)):
                 loop = self._emit(None)
                 self._next[loop] = _by_preference(node.lazy, (yield self._compile(node.part, loop)), after)
                 return loop
             loop = self._emit(None)
-            first: int = yield self._compile(node.part, loop)
-            self._next[loop] = _by_preference(node.lazy, first, after)
-            if least == 0:
-                return self._emit(None, *_by_preference(node.lazy, first, after))
-            least -= 1
+            entry: int = yield self._compile(node.part, loop)
+            self._next[loop] = _by_preference(node.lazy, entry, after)
+            if required_copies == 0:
+                return self._emit(None, *_by_preference(node.lazy, entry, after))
+            required_copies -= 1
         else:
-            first = after
-            for _ in range(node.most - least):
-                first = self._emit(None, *_by_preference(node.lazy, (yield self._compile(node.part, first)), after))
-        for _ in range(least):
-            first = yield self._compile(node.part, first)
-        return first
+            entry = after
+            for _ in range(node.most - required_copies):
+                entry = self._emit(None, *_by_preference(node.lazy, (yield self._compile(node.part, entry)), after))
+        for _ in range(required_copies):
+            entry = yield self._compile(node.part, entry)
+        return entry
 
     # ---- matching ----
 
     def _search(self, text: str) -> list[int] | None:
         """Return the start and end positions of the match and its groups, -1 for a group that did not take part."""
-        seen: set[tuple[int, int]] = set()
-        places = [-1] * (2 * self.groups + 2)  # an attempt that fails restores them
+        visited: set[tuple[int, int]] = set()
+        group_bounds = [-1] * (2 * self.groups + 2)  # an attempt that fails restores them
         for start in range(len(text) + 1):
-            end = self._match(text, start, places, seen)
+            end = self._match(text, start, group_bounds, visited)
             if end >= 0:
-                places[:2] = start, end
-                return places
+                group_bounds[:2] = start, end
+                return group_bounds
         return None
 
     def _match(self, text: str, start: int, places: list[int], seen: set[tuple[int, int]]) -> int:
         """Return the end of a match that starts here, or -1."""
-        tests, following, size = self._tests, self._next, len(text)
+        tests, successors, text_length = self._tests, self._next, len(text)
         # the stack of what is still to be tried: alternative instructions, the number of the next one and a position;
         # or no instructions, a slot and its earlier value
-        waiting: list[tuple[tuple[int, ...], int, int]] = [((self._start,), 0, start)]
-        while waiting:
-            alternatives, number, at = waiting.pop()
+        stack: list[tuple[tuple[int, ...], int, int]] = [((self._start,), 0, start)]
+        while stack:
+            alternatives, number, at = stack.pop()
             if not alternatives:
                 places[number] = at
                 continue
             if number + 1 < len(alternatives):
-                waiting.append((alternatives, number + 1, at))
-            place = alternatives[number]
-            step = place, at
+                stack.append((alternatives, number + 1, at))
+            instruction = alternatives[number]
+            step = instruction, at
             if step in seen:
                 continue
             if len(seen) >= STEPS_MAX:
                 raise TooCostly()
             seen.add(step)
-            test = tests[place]
+            test = tests[instruction]
             if test is None:
-                if not following[place]:
+                if not successors[instruction]:
                     return at
             elif isinstance(test, Chars):
-                if at == size or not test.has(text[at]):
+                if at == text_length or not test.has(text[at]):
                     continue
                 at += 1
             elif isinstance(test, _Save):
-                waiting.append(((), test.slot, places[test.slot]))
+                stack.append(((), test.slot, places[test.slot]))
                 places[test.slot] = at
-            elif not anchor_matches(test.kind, text[at - 1] if at else "", text[at] if at < size else ""):
+            elif not anchor_matches(test.kind, text[at - 1] if at else "", text[at] if at < text_length else ""):
                 continue
-            waiting.append((following[place], 0, at))
+            stack.append((successors[instruction], 0, at))
         return -1
 
 

@@ -114,12 +114,12 @@ class Pattern(CompiledPattern[Never]):
         """
         state = self._first
         for letter in text:
-            following = state.steps.get(letter)
-            if following is None:
-                following = self._step(state, letter)
-            if following is _MATCHED:
+            next_state = state.steps.get(letter)
+            if next_state is None:
+                next_state = self._step(state, letter)
+            if next_state is _MATCHED:
                 return True
-            state = following
+            state = next_state
         if state.at_end is None:
             state.at_end = self._follow(state, "") is None
         return state.at_end
@@ -144,17 +144,17 @@ class Pattern(CompiledPattern[Never]):
         """Make and cache the state after a character."""
         if self.kept >= TRANSITIONS_MAX:
             self.forget()
-        places = self._follow(state, letter)
-        if places is None:
+        instructions = self._follow(state, letter)
+        if instructions is None:
             next_state = _MATCHED
         else:
-            places.add(self._start)  # a match may start anywhere
-            key = tuple(sorted(places)), _kind(letter)
-            known = self._states.get(key)
-            if known is None:
-                known = self._states[key] = _State(*key)
-                self.kept += len(places) // _PLACES_A_STEP
-            next_state = known
+            instructions.add(self._start)  # a match may start anywhere
+            key = tuple(sorted(instructions)), _kind(letter)
+            cached_state = self._states.get(key)
+            if cached_state is None:
+                cached_state = self._states[key] = _State(*key)
+                self.kept += len(instructions) // _PLACES_A_STEP
+            next_state = cached_state
         state.steps[letter] = next_state
         self.kept += 1
         return next_state
@@ -167,30 +167,30 @@ class Pattern(CompiledPattern[Never]):
         """
         if self._allowance.spent > self._allowance.limit:
             raise TooCostly()
-        tests, following = self._tests, self._next
+        tests, successors = self._tests, self._next
         seen = set(state.places)
-        waiting = list(seen)
+        stack = list(seen)
         reached: set[int] = set()
         has_letter: dict[int, bool] = {}  # a repetition has the same class in many instructions
-        while waiting:
-            place = waiting.pop()
-            test = tests[place]
+        while stack:
+            instruction = stack.pop()
+            test = tests[instruction]
             if isinstance(test, Chars):
                 if letter and id(test) not in has_letter:
                     has_letter[id(test)] = test.has(letter)
                     self._allowance.spent += 5 * len(test.members[1:])
                 if letter and has_letter[id(test)]:
-                    reached.update(following[place])
+                    reached.update(successors[instruction])
                 continue
             if test is None:
-                if not following[place]:
+                if not successors[instruction]:
                     return None
             elif not anchor_matches(test.kind, state.before, letter):
                 continue
-            for target in following[place]:
+            for target in successors[instruction]:
                 if target not in seen:
                     seen.add(target)
-                    waiting.append(target)
+                    stack.append(target)
         self._allowance.spent += len(seen)
         return reached
 

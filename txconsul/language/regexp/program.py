@@ -61,21 +61,21 @@ class CompiledPattern(Generic[T]):
         self._depth += 1
         if self._depth >= _HEIGHT_MAX:
             raise BadRegexp("expression nests too deeply", self._pattern)
-        first = after
+        entry = after
         if isinstance(node, Concat):
             for part in reversed(node.parts):
-                first = yield self._compile(part, first)
+                entry = yield self._compile(part, entry)
         elif isinstance(node, Alternate):
             starts: dict[int, None] = {}  # all empty alternatives have the same start, which is tried once
             for part in node.parts:
                 starts[(yield self._compile(part, after))] = None
-            first = self._emit(None, *starts)
+            entry = self._emit(None, *starts)
         elif isinstance(node, CaptureGroup):
-            first = yield from self._compile_group(node, after)
+            entry = yield from self._compile_group(node, after)
         else:
-            first = yield from self._compile_repeat(node, after)
+            entry = yield from self._compile_repeat(node, after)
         self._depth -= 1
-        return first
+        return entry
 
     def _compile_group(self, node: CaptureGroup, after: int) -> Recursive[int]:
         """Compile a group as its content, without a capture."""
@@ -87,11 +87,11 @@ class CompiledPattern(Generic[T]):
         if node.most < 0:
             loop = self._emit(None, after)
             self._next[loop] = ((yield self._compile(node.part, loop)), after)
-            first = loop
+            entry = loop
         else:
-            first = after
+            entry = after
             for _ in range(node.most - node.least):
-                first = self._emit(None, (yield self._compile(node.part, first)), after)
+                entry = self._emit(None, (yield self._compile(node.part, entry)), after)
         for _ in range(node.least):
-            first = yield self._compile(node.part, first)
-        return first
+            entry = yield self._compile(node.part, entry)
+        return entry

@@ -203,13 +203,13 @@ def children(node: Node) -> tuple[Node, ...]:
 
 def _product(tree: Node) -> int:
     """Return the largest product of nested counted repetitions."""
-    largest, waiting = 0, [tree]
-    while waiting:
-        node = waiting.pop()
+    largest, unvisited = 0, [tree]
+    while unvisited:
+        node = unvisited.pop()
         if isinstance(node, Repeat):
             largest = max(largest, node.product)
         elif parts := children(node):
-            waiting += parts
+            unvisited += parts
         else:
             largest = max(largest, 1)
     return largest
@@ -252,12 +252,12 @@ class _Parser:
 
     def _parse_sequence(self) -> Recursive[Node]:
         parts: list[Node] = []
-        repeated = -1  # start of the previous repetition, if it is directly before this position
+        last_repeat_at = -1  # start of the previous repetition, if it is directly before this position
         while self.at < len(self.text) and self.text[self.at] not in "|)":
             at = self.at
             bounds = self._bounds()
             if bounds is None:
-                repeated = -1
+                last_repeat_at = -1
                 if self.text[at] == "(":
                     yield from self._parse_group(parts)
                 else:
@@ -267,8 +267,8 @@ class _Parser:
             if self.text.startswith("?", self.at):
                 self.at += 1
                 lazy = not lazy
-            if repeated >= 0:
-                raise self._syntax_error("invalid nested repetition operator", repeated, self.at)
+            if last_repeat_at >= 0:
+                raise self._syntax_error("invalid nested repetition operator", last_repeat_at, self.at)
             if not parts:
                 raise self._syntax_error("missing argument to repetition operator", at, self.at)
             least, most = bounds
@@ -278,11 +278,11 @@ class _Parser:
             if node.product > REPEAT_MAX:
                 raise self._syntax_error("invalid repeat count", at, self.at)
             parts.append(node)
-            repeated = at
+            last_repeat_at = at
         return parts[0] if len(parts) == 1 else Concat(tuple(parts))
 
     def _bounds(self) -> tuple[int, int] | None:
-        """Parse a repetition, if there is one here."""
+        """Parse a repetition operator, and return its minimum and maximum (-1 for none); None if there is none here."""
         sign = self.text[self.at]
         if sign in "*+?":
             self.at += 1
@@ -327,27 +327,27 @@ class _Parser:
         return Chars((ClassMembers(((letter, letter),)),), fold=self.flags.fold)
 
     def _parse_group(self, parts: list[Node]) -> Recursive[None]:
-        start, outer, number = self.at, self.flags, 0
+        start, outer_flags, group_number = self.at, self.flags, 0
         if self.text.startswith("(?", start):
-            named = next((sign for sign in ("(?P<", "(?<") if self.text.startswith(sign, start)), "")
-            if named and len(self.text) > start + len(named):
+            name_prefix = next((sign for sign in ("(?P<", "(?<") if self.text.startswith(sign, start)), "")
+            if name_prefix and len(self.text) > start + len(name_prefix):
                 self._skip_group_name(start)
-                number = self._next_group_number()
+                group_number = self._next_group_number()
             elif not self._read_flags(start):
                 return  # flags for the rest of the current group
         else:
             self.at += 1
-            number = self._next_group_number()
+            group_number = self._next_group_number()
         self.depth += 1
         if self.depth > DEPTH_MAX:
             raise self._syntax_error("expression nests too deeply", 0)
         inner = yield self._parse_alternatives()
-        parts.append(CaptureGroup(inner, number) if number else inner)
+        parts.append(CaptureGroup(inner, group_number) if group_number else inner)
         self.depth -= 1
         if self.at >= len(self.text):
             raise self._syntax_error("missing closing )", 0)
         self.at += 1
-        self.flags = outer
+        self.flags = outer_flags
 
     def _next_group_number(self) -> int:
         self.groups += 1
@@ -368,18 +368,18 @@ class _Parser:
 
         @return: whether a group follows, to which the flags apply.
         """
-        on = {"i": self.flags.fold, "m": self.flags.lines, "s": self.flags.dot_all, "U": self.flags.swap_greed}
-        sign, fresh = True, False
+        enabled = {"i": self.flags.fold, "m": self.flags.lines, "s": self.flags.dot_all, "U": self.flags.swap_greed}
+        is_enabling, has_letter = True, False
         for at in range(start + 2, len(self.text)):
             letter = self.text[at]
             if letter in _FLAGS:
-                on[letter] = sign
-                fresh = True
-            elif letter == "-" and sign:
-                sign, fresh = False, False
-            elif letter in ":)" and (sign or fresh):
+                enabled[letter] = is_enabling
+                has_letter = True
+            elif letter == "-" and is_enabling:
+                is_enabling, has_letter = False, False
+            elif letter in ":)" and (is_enabling or has_letter):
                 self.at = at + 1
-                self.flags = _Flags(on["i"], on["m"], on["s"], on["U"])
+                self.flags = _Flags(enabled["i"], enabled["m"], enabled["s"], enabled["U"])
                 return letter == ":"
             else:
                 raise self._syntax_error("invalid or unsupported Perl syntax", start, at + 1)
@@ -452,13 +452,13 @@ class _Parser:
         negated = self.text.startswith("^", self.at)
         self.at += negated
         members: list[ClassMembers] = []
-        first = True
-        while first or not self.text.startswith("]", self.at):
+        is_first = True
+        while is_first or not self.text.startswith("]", self.at):
             if self.at >= len(self.text):
                 raise self._syntax_error("missing closing ]", start)
-            named = self._parse_posix() or (self._named_class() if self.text[self.at] == "\\" else None)
-            members.append(ClassMembers((self._range(start),)) if named is None else named)
-            first = False
+            named_class = self._parse_posix() or (self._named_class() if self.text[self.at] == "\\" else None)
+            members.append(ClassMembers((self._range(start),)) if named_class is None else named_class)
+            is_first = False
         self.at += 1
         return Chars(tuple(members), negated, self.flags.fold)
 

@@ -111,26 +111,26 @@ class _Parser:
         if self._depth > DEPTH_MAX:
             raise BadTemplate(f"more than {DEPTH_MAX} actions in each other")
         steps: list[_Run] = []
-        names = len(self._names)
+        outer_name_count = len(self._names)
         while True:
             steps.append(self._plain_text())
             if not self._words:
-                end = ""
+                end_keyword = ""
                 break
             word = self._words[0].text if self._words[0].kind == "name" else ""
             if word in ("end", "else"):
                 self._words.pop(0)
-                end = word
+                end_keyword = word
                 break
             steps.append(self._compile_action(word))
-        del self._names[names:]
+        del self._names[outer_name_count:]
         self._depth -= 1
 
         def run(scope: _Scope) -> None:
             for step in steps:
                 step(scope)
 
-        return run, end
+        return run, end_keyword
 
     def _plain_text(self) -> _Run:
         """Compile the text before the next action, and read the words of that action."""
@@ -159,41 +159,41 @@ class _Parser:
 
     def _choice(self, word: str) -> _Run:
         """Compile C{if} or C{with}."""
-        outer = len(self._names)
-        names, declared, value = self._declaration()
+        outer_name_count = len(self._names)
+        names, declared, pipeline = self._declaration()
         self._expect_closing(word)
         body, end = self._block()
-        other = self._else(end, word)
-        del self._names[outer:]
+        else_branch = self._else(end, word)
+        del self._names[outer_name_count:]
 
         def run(scope: _Scope) -> None:
-            dot, variables = scope.dot, len(scope.variables)
-            result = value(scope)
+            outer_dot, variable_count = scope.dot, len(scope.variables)
+            result = pipeline(scope)
             scope.bind(names, declared, [result])
             if is_true(result):
                 if word == "with":
                     scope.dot = result
                 body(scope)
             else:
-                other(scope)
-            scope.dot = dot
-            del scope.variables[variables:]
+                else_branch(scope)
+            scope.dot = outer_dot
+            del scope.variables[variable_count:]
 
         return run
 
     def _compile_range(self) -> _Run:
-        outer = len(self._names)
-        names, declared, value = self._declaration(several=True)
+        outer_name_count = len(self._names)
+        names, declared, pipeline = self._declaration(several=True)
         self._expect_closing("range")
         self._loops += 1
         body, end = self._block()
         self._loops -= 1
-        other = self._else(end, "range")
-        del self._names[outer:]
+        else_branch = self._else(end, "range")
+        del self._names[outer_name_count:]
 
         def run(scope: _Scope) -> None:
-            dot, variables = scope.dot, len(scope.variables)
-            collection = value(scope)
+            outer_dot, variable_count = scope.dot, len(scope.variables)
+            collection = pipeline(scope)
             if collection is not None and not isinstance(collection, list):
                 raise BadTemplate(f"range can't iterate over {collection}")
             for at, element in enumerate(collection or ()):
@@ -206,10 +206,10 @@ class _Parser:
                 except _Break:
                     break
                 finally:
-                    del scope.variables[variables:]
-            scope.dot = dot
+                    del scope.variables[variable_count:]
+            scope.dot = outer_dot
             if not collection:
-                other(scope)
+                else_branch(scope)
 
         return run
 
@@ -220,16 +220,16 @@ class _Parser:
         if end == "end":
             self._expect_closing("end")
             return lambda scope: None
-        again = self._words[0].text
-        if again == word != "range":
+        next_word = self._words[0].text
+        if next_word == word != "range":
             self._words.pop(0)
-            return self._choice(again)
+            return self._choice(next_word)
         self._expect_closing("else")
-        other, end = self._block()
+        else_branch, end = self._block()
         if end != "end":
             raise BadTemplate(f"expected {{{{end}}}} after {{{{else}}}} of {{{{{word}}}}}")
         self._expect_closing("end")
-        return other
+        return else_branch
 
     def _expect_closing(self, what: str) -> None:
         if self._words[0].kind != "closing":
@@ -241,10 +241,10 @@ class _Parser:
         """Parse a pipeline, and the variables that get its value: C{$x := ...}."""
         names: list[str] = []
         words = self._words
-        shape = " ".join(word.text if word.kind == "sign" else word.kind for word in words[:4])
-        if several and shape.startswith("variable , variable :="):
+        first_words = " ".join(word.text if word.kind == "sign" else word.kind for word in words[:4])
+        if several and first_words.startswith("variable , variable :="):
             names = [words[0].text, words[2].text]
-        elif shape.startswith(("variable :=", "variable =")):
+        elif first_words.startswith(("variable :=", "variable =")):
             names = [words[0].text]
         declared = bool(names) and words[2 * len(names) - 1].text == ":="
         del words[: 2 * len(names)]
@@ -370,7 +370,7 @@ def _compile_field(name: str, holder: _Value) -> Callable[[tuple[_Value, ...]], 
 
 
 def _logic(name: str, arguments: tuple[_Value, ...]) -> _Value:
-    """C{and} returns the first empty argument, C{or} the first that is not empty, otherwise both return the last."""
+    """Compile C{and} or C{or}, which return the first empty or non-empty argument respectively, or else the last."""
     if not arguments:
         raise BadTemplate(f"wrong number of args for {name}: want at least 1 got 0")
 

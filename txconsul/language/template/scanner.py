@@ -65,7 +65,7 @@ class ActionReader:
 
     def _scan_action(self, at: int) -> list[Word]:
         words: list[Word] = []
-        beside = False
+        is_adjacent = False
         while at < len(self._text):
             match = _WORD.match(self._text, at)
             if match is None:
@@ -76,6 +76,6 @@ class ActionReader:
                 self._at = at
                 return [*words, Word("closing", "", False)]
             if kind != "space":
-                words.append(Word(kind, match[0], beside))
-            beside = kind != "space"
+                words.append(Word(kind, match[0], is_adjacent))
+            is_adjacent = kind != "space"
         raise BadTemplate("unclosed action")

@@ -58,8 +58,8 @@ class ACLExpiry(StateWatcher):
                 self._delete(tuple([acl.tokens.rows[secret].accessor_id for secret in expired]))
                 return
         self._job.idle()
-        ends = [acl.expiring.first(local=local) for local in self._localities]
-        left = [unpack_time(now[:1] + end + now[13:]) - unpack_time(now) for end in ends if end is not None]
+        next_expirations = [acl.expiring.first(local=local) for local in self._localities]
+        left = [unpack_time(now[:1] + end + now[13:]) - unpack_time(now) for end in next_expirations if end is not None]
         if left:
             self._check_in(min(CHECK_SECONDS, max(LATE_SECONDS, min(left) / SECOND)))
         self._watch_keys(table("acl-tokens"))

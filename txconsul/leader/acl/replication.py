@@ -264,7 +264,7 @@ class _ReplicatedACLs(Generic[Item]):
         return [True] * len(records)
 
     async def changes(self, gone: Sequence[Item], changed: Sequence[Item]) -> list[Change]:
-        """Commands for up to C{BATCH} items each."""
+        """Return the commands that delete and write these items, for up to C{BATCH} items each."""
         changes = [self._delete_command(map(self.key, items)) for items in _batches(gone)]
         #: The items whose present names no longer matter when the next command is applied.
         replaced = {self.key(item) for item in gone}
@@ -278,8 +278,8 @@ class _ReplicatedACLs(Generic[Item]):
                 replaced.update(map(self.key, items))
             elif outdated := self._with_other_secrets(items):
                 changes.append(self._delete_command(outdated))
-            commands = len(encode_command(*self._set_command(items))) // COMMAND_BYTES + 1
-            changes += map(self._set_command, _batches(items, max(1, len(items) // commands)))
+            command_count = len(encode_command(*self._set_command(items))) // COMMAND_BYTES + 1
+            changes += map(self._set_command, _batches(items, max(1, len(items) // command_count)))
         return changes
 
     async def recovery(self, refused: Sequence[Change]) -> list[Change]:
@@ -316,7 +316,7 @@ class _ReplicatedACLs(Generic[Item]):
         ]
 
     def _with_other_secrets(self, tokens: Sequence[Item]) -> list[str]:
-        """The accessor IDs of the tokens that were created again: a stored token cannot change its secret."""
+        """Return the accessor IDs of tokens stored here with another secret. A stored secret cannot be changed."""
         stored = self._server.store.acl_tokens
         pairs = [(token, stored.of(token.accessor_id)[1]) for token in tokens if isinstance(token, acl.ACLToken)]
         return [

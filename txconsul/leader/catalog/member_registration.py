@@ -48,7 +48,7 @@ def server_service(
     read_replica: bool = False,
     protocols: tuple[int, int, int] = PROTOCOLS,
 ) -> NodeService:
-    """The C{consul} service of a server."""
+    """Build the C{consul} service with which a server is registered in the catalog."""
     current, newest, oldest = protocols
     replica = "true" if read_replica else "false"
     meta = {
@@ -92,7 +92,7 @@ def own_registration(
     locality: Locality | None = None,
     read_replica: bool = False,
 ) -> RegisterRequest:
-    """The registration of this server, from its own configuration."""
+    """Build the request that registers this server in the catalog, from its own configuration."""
     return RegisterRequest(
         datacenter=datacenter,
         node=node,
@@ -149,21 +149,21 @@ def _version(build: tuple[int, int, int]) -> str:
 
 def gossiped_registration(store: Store, datacenter: str, member: Member) -> RegisterRequest:
     """
-    The node of an alive member with a passing check and, for a server, its service. Data from the node's own agent is
-    kept.
+    Build the request that registers an alive member: its node, a passing check and, for a server, its service. Data
+    that the node's own agent has registered is kept.
     """
     server = server_of(member)
     node = store.tables.nodes.rows.get(member.name.lower())
     if node is not None:
-        meta, tagged = node.meta, node.tagged_addresses
+        meta, tagged_addresses = node.meta, node.tagged_addresses
     else:
-        meta, tagged = {"consul-version": _version_of(member)}, None
+        meta, tagged_addresses = {"consul-version": _version_of(member)}, None
     return RegisterRequest(
         datacenter=datacenter,
         node=member.name,
         id=member.tags.get("id", ""),
         address=str(ip_address(member.addr)),
-        tagged_addresses=tagged,
+        tagged_addresses=tagged_addresses,
         locality=None if node is None else node.locality,
         node_meta=meta,
         service=None if server is None else _service_of(member, server),
@@ -180,7 +180,7 @@ def _version_of(member: Member) -> str:
 
 def member_of(store: Store, members: MemberIndex, name: str) -> Member | None:
     """
-    The member whose status is that of the node with this name; None if there is none.
+    Return the gossip member that decides the status of the node with this name; None if there is none.
 
     An alive member comes first, and of several the one that is registered. A member that is not alive counts only if it
     is the registered node, and not another one with a similar name.
@@ -212,7 +212,7 @@ def _has_other_alive(members: MemberIndex, node: Node, name: str) -> bool:
 
 
 def writes_for_alive(store: Store, members: MemberIndex, request: RegisterRequest) -> list[Write]:
-    """Register an alive member, also if it was rebuilt with another node ID, or renamed."""
+    """Return the requests that register an alive member, even if it was rebuilt with another node ID, or renamed."""
     node = store.tables.nodes.rows.get(request.node.lower())
     with_id = store.tables.node_by_id(request.id) if request.id else None
     if with_id is not None and _has_other_alive(members, with_id, request.node):

@@ -141,7 +141,7 @@ class Reconcile(Service):
 
     def member_changed(self, member: Member, *, reaped: bool = False) -> None:
         """
-        Gossip reports a change of a member.
+        Queue a comparison with the catalog for a member whose change gossip has reported.
 
         @param reaped: whether the member was forgotten.
         """
@@ -240,7 +240,7 @@ class Reconcile(Service):
         )
 
     def _update_node(self, name: str, members: MemberIndex) -> Deferred[None] | None:
-        """Update the node of this name. Its member may have the name in another case."""
+        """Make the catalog's node C{name} match its gossip member, whose name may differ in upper and lower case."""
         store, datacenter = self._store, self._own.datacenter
         member = member_registration.member_of(store, members, name)
         if member is None or not self._is_ours(member, server_of(member)):

@@ -168,8 +168,8 @@ def _operations(record: object) -> list[tuple[str, DirEntry]]:
 
 def _may_renew(entry: DirEntry, op: str, written: DirEntry) -> bool:
     """
-    Whether a write may change the time of expiry without the index. Others are no danger: they change the index, or
-    fail.
+    Return whether a write may change a key's time of expiry while keeping its index. Other writes are no danger to the
+    deletion: they change the index, or fail.
     """
     if op not in ("set", "cas") and not (op == "lock" and written.session == entry.session):
         return False

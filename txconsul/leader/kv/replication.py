@@ -244,15 +244,15 @@ class KeyReplicator(Replication):
         may have appeared since. After an error, the next round asks for the rest, and for one of the confirmed keys,
         which shows whether the token has lost its permission.
 
-        @return: those that the source does not have; None if the token may not read one of the keys.
+        @return: the keys that the source does not have; None if the token may not read one of the keys.
         """
         settings = self._settings
-        prefix, length = settings.prefix.encode(), len(settings.destination.encode())
-        repeated = [*islice(filter(self._absent.__contains__, keys), 1)]
-        unknown = repeated + [key for key in keys if key not in self._absent]
-        for start in range(0, len(unknown), REQUESTS_AT_ONCE):
-            batch = unknown[start : start + REQUESTS_AT_ONCE]
-            requests = [KeyRequest(datacenter=self.datacenter, key=prefix + key[length:]) for key in batch]
+        prefix, destination_length = settings.prefix.encode(), len(settings.destination.encode())
+        rechecked = [*islice(filter(self._absent.__contains__, keys), 1)]
+        keys_to_ask = rechecked + [key for key in keys if key not in self._absent]
+        for start in range(0, len(keys_to_ask), REQUESTS_AT_ONCE):
+            batch = keys_to_ask[start : start + REQUESTS_AT_ONCE]
+            requests = [KeyRequest(datacenter=self.datacenter, key=prefix + key[destination_length:]) for key in batch]
             responses = await read_each(self._server, get_entry, requests, settings.token)
             for key, response in zip(batch, responses, strict=True):
                 if response is None:
@@ -268,10 +268,10 @@ class KeyReplicator(Replication):
 
     async def _refuse_circle(self) -> bool:
         """
-        Follow the keys to where they come from.
+        Follow the chain of replications back from the source, to check that the keys are not copied in a circle.
 
         @return: whether the source runs Consul, which copies nothing.
-        @raise InvalidRequest: they come from here.
+        @raise InvalidRequest: the keys come from this datacenter.
         """
         here, written = self._server.status.datacenter, self._settings.written
         paths: list[tuple[KeySet, tuple[str, ...]]] = [(self._settings.read, (here, self.datacenter))]
@@ -280,14 +280,14 @@ class KeyReplicator(Replication):
                 break
             keys, path = paths.pop()
             try:
-                others = await self._replications_of(path[-1])
+                replications = await self._replications_of(path[-1])
             except TxconsulError as error:
                 if path[-1] != self.datacenter:
                     continue  # it runs Consul, or is down, which is no reason to stop
                 if is_unknown_method(error):
                     return True
                 raise
-            for other in others:
+            for other in replications:
                 common = keys.common(other.written)
                 if common is None:
                     continue
@@ -314,18 +314,18 @@ def differences(store: Store, settings: KeyCopy, rows: list[DirEntry]) -> Steps[
     @param rows: all keys of the source with the prefix. The list is emptied, because freeing it at once takes long.
     @return: the keys to delete here, and the entries to write, the last ones first.
     """
-    old, new = len(settings.prefix.encode()), settings.destination.encode()
+    prefix_length, destination = len(settings.prefix.encode()), settings.destination.encode()
     excluded = tuple(name.encode() for name in settings.exclude)
-    find, names, changed = store.tables.kv.get, set(), []
+    find_local, names, changed = store.tables.kv.get, set(), []
     while rows:
         batch = rows[-long_reads.STEP_ROWS :]
         del rows[-long_reads.STEP_ROWS :]
         for theirs in batch:
-            key = new + theirs.key[old:]
+            key = destination + theirs.key[prefix_length:]
             if theirs.key.startswith(excluded) or not key:  # a key that is just the prefix may have no name here
                 continue
             names.add(key)
-            ours = find(key)
+            ours = find_local(key)
             if ours is None or not _is_same(ours, theirs):
                 lock_index = 0 if ours is None else ours.lock_index
                 changed.append(DirEntry(key=key, flags=theirs.flags, value=theirs.value, lock_index=lock_index))
@@ -375,7 +375,7 @@ def _is_same(ours: DirEntry, theirs: DirEntry) -> bool:
 
 
 def transactions(datacenter: str, gone: Iterable[bytes], changed: list[DirEntry]) -> Iterator[TxnRequest]:
-    """The transactions that delete and write these keys. Entries are taken from the end of the list."""
+    """Yield the transactions that delete C{gone} and write C{changed}, which is emptied from its end."""
     ops: list[TxnOp] = []
     size = 0
 

@@ -159,7 +159,7 @@ class SessionTTL(Service):
     def _retry(self, reason: Failure, session_id: str, was_proposed: bool) -> None:
         if not self.running:
             return
-        if not (was_proposed or reason.check(NoSpaceAtOthers, LeadershipLost)):  # then it is in no log
+        if not (was_proposed or reason.check(NoSpaceAtOthers, LeadershipLost)):  # the deletion is in no log
             self._expiring.discard(session_id)
         self._failures[session_id] = failures = self._failures.get(session_id, 0) + 1
         pause = INTERRUPTED_SECONDS

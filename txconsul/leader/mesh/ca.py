@@ -201,7 +201,7 @@ class CertificateAuthority(Service):
             self._timer.reset(seconds)
 
     async def _bring_up_to_date(self) -> TxconsulError | None:
-        """@return: why this server has no provider; None if it has one."""
+        """Initialize or renew the CA. Return why this server has no provider that can sign, or else None."""
         active = self._state.active_root()
         await self._initialize()
         if not self.running or active is None:
@@ -285,7 +285,7 @@ class CertificateAuthority(Service):
             # The initialization may add a default setting, which would make a repeated request look like a change.
             if stored is None or self._state.active_root() is None or not self._is_unchanged(requested, stored):
                 await self._initialize()
-                if stored is not None and requested.modify_index == stored.modify_index:  # its own write is no conflict
+                if stored is not None and requested.modify_index == stored.modify_index:  # ignore the write above
                     requested = replace(requested, modify_index=self._state.configuration().modify_index)
         except (InvalidRequest, Unavailable):
             # The first configuration does not work. The operator must be able to replace it.
@@ -427,8 +427,8 @@ class CertificateAuthority(Service):
         """Return the record of a root, with the key that signs leaf certificates in the primary datacenter."""
         provider = await self._state.provider(configuration, root)
         if not isinstance(provider, VerifiedExternalCA):
-            own = root_record(root.root_cert, configuration.provider, configuration.cluster_id)
-            return replace(root, signing_key_id=own.signing_key_id)
+            own_record = root_record(root.root_cert, configuration.provider, configuration.cluster_id)
+            return replace(root, signing_key_id=own_record.signing_key_id)
         return await self._with_intermediate(provider, root, partial(self._sign_intermediate, provider), renew=renew)
 
     async def _with_intermediate(
@@ -437,8 +437,8 @@ class CertificateAuthority(Service):
         """
         Return the record of a root, with the intermediate certificate of a provider.
 
-        @param ask: has a new certificate signed.
-        @param renew: get a new one even if the provider has a usable one.
+        @param ask: takes a signing request, and returns the signed intermediate certificate.
+        @param renew: get a new intermediate certificate even if the provider has a usable one.
         """
         pem = await current_intermediate(provider)
         if renew or not root_records.can_sign_under(root, pem, self._now()):

@@ -136,7 +136,7 @@ def rebuild_plan(
     stored: Sequence[ConfigEntry], refused: Sequence[ConfigEntryRequest]
 ) -> Steps[list[ConfigEntryRequest]]:
     """
-    Find writes that have the same result as the refused ones. The routing entries around them are deleted and written
+    Find writes that have the same result as the refused writes. Related routing entries are deleted and written
     again: first the nearest ones, then more, until it works on a copy of the entries.
 
     @return: the writes in their order. If only some of the refused ones can succeed, the others come last, and fail
@@ -283,7 +283,7 @@ class _Trial:
         return self._store.config_entries.get(kind, name)
 
     def _remaining(self, keys: Iterable[Key]) -> list[ConfigEntryRequest]:
-        """The writes that these entries still need."""
+        """Return the writes and deletions that would make the entries with these keys equal to the target."""
         requests = []
         for key in sorted(keys):
             present, target = self._get_entry(*key), self._target.get(key)

@@ -214,10 +214,10 @@ async def _both(signed: Deferred[str], indexed: Deferred[int]) -> tuple[str, int
 
 def check_not_expired(root: CARoot, now: float) -> None:
     """@raise InvalidRequest: the root has expired, or its intermediate certificate. @param now: seconds since 1970."""
-    ends = {"root": root.not_after}
+    expirations = {"root": root.not_after}
     if (intermediate := intermediate_of(root)) is not None:
-        ends["intermediate"] = pack_time(nanoseconds(intermediate.not_valid_after_utc))
-    for kind, until in ends.items():
+        expirations["intermediate"] = pack_time(nanoseconds(intermediate.not_valid_after_utc))
+    for kind, until in expirations.items():
         if unpack_time(until) < now * SECOND:
             raise InvalidRequest(f"{kind} expired: certificate expired, expiration date: {format_time(until)}")
 
@@ -243,12 +243,12 @@ def issued_certificate(pem: str, subject: LeafSubject, index: int) -> IssuedCert
         subject_fields = {"kind": "mesh-gateway", "kind_uri": uri}
     else:
         subject_fields = {"server_uri": uri}
-    number = certificate.serial_number
+    serial = certificate.serial_number
     return IssuedCert(
         cert_pem=pem,
         create_index=index,
         modify_index=index,
-        serial_number=hex_text(number.to_bytes((number.bit_length() + 7) // 8, "big")),
+        serial_number=hex_text(serial.to_bytes((serial.bit_length() + 7) // 8, "big")),
         valid_after=pack_time(nanoseconds(certificate.not_valid_before_utc)),
         valid_before=pack_time(nanoseconds(certificate.not_valid_after_utc)),
         **subject_fields,

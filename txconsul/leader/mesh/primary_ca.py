@@ -94,7 +94,7 @@ class PrimaryAuthority(CertificateAuthority):
     # ---- the own root ----
 
     async def _continue_takeover(self) -> bool:
-        """Do the next step. @return: whether the own root is active."""
+        """Take the next step of announcing and activating this datacenter's own root. Return whether it is active."""
         configuration, active = self._state.configuration(), self._state.active_root()
         assert active is not None
         provider = await self._state.provider(configuration)

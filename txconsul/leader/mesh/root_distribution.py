@@ -60,19 +60,19 @@ class RootDistribution:
 
     async def uninformed(self, root: CARoot, *, is_followed: bool) -> list[Uninformed]:
         """
-        Those that may not trust a root.
+        Return the datacenters and cluster peers that may not trust a root certificate yet.
 
         Consul and earlier releases copy a root only when it becomes active, so it is enough that they follow this
         datacenter.
 
-        @param is_followed: whether a datacenter has asked for an intermediate certificate. A former primary with
-            Consul does that, and cannot sign until the root is active.
+        @param is_followed: whether a datacenter has asked for an intermediate certificate. A former primary with Consul
+            does that, and cannot sign until the root is active.
         """
         own, datacenters = self._agreement.datacenter, self._datacenters()
-        found, silent = [], []
+        found, unresponsive = [], []
         for name, theirs in (await self._roots_in(datacenters)).items():
             if theirs is None:
-                silent.append(name)
+                unresponsive.append(name)
             elif theirs.trust_domain != trust_domain(root.external_trust_domain):
                 continue  # another mesh
             elif any(other.id == root.id for other in theirs.roots):
@@ -84,7 +84,7 @@ class RootDistribution:
             elif not await self._replicates_from_here(name):
                 text = f"datacenter {name} runs Consul or an earlier release, and is not known to follow {own}"
                 found.append(Uninformed(text))
-        found += [Uninformed(f"datacenter {name} does not respond") for name in _awaited(silent, datacenters)]
+        found += [Uninformed(f"datacenter {name} does not respond") for name in _awaited(unresponsive, datacenters)]
         if peers := self._disconnected_peers():  # their names need a permission
             found.append(Uninformed(f"{peers} of the cluster peers are not connected"))
         return found

@@ -40,14 +40,14 @@ async def replace_root_if_due(state: CAState, provider: BuiltinCA, now: float) -
         return
     if not _has_generated(provider, configuration, active):
         return
-    new = await provider.next_root(root_records.successor_begins(active, lifetime, now))
-    root = root_record(new.certificate, configuration.provider, configuration.cluster_id)
+    next_root = await provider.next_root(root_records.successor_begins(active, lifetime, now))
+    root = root_record(next_root.certificate, configuration.provider, configuration.cluster_id)
     if (state.configuration(), state.roots()) != (configuration, roots):
         raise Unavailable("the CA was changed in the meantime")
-    await state.store_roots([*roots, replace(root, active=False, intermediate_certs=(new.cross_signed,))])
+    await state.store_roots([*roots, replace(root, active=False, intermediate_certs=(next_root.cross_signed,))])
     if (stored := root_records.successor(state.roots())) is None or stored.id != root.id:
         raise Unavailable("the roots were changed in the meantime")
-    await provider.replace_root(new)
+    await provider.replace_root(next_root)
     await end_replacement(state, now)
 
 

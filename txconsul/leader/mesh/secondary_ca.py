@@ -174,7 +174,7 @@ class SecondaryAuthority(CertificateAuthority):
 
     async def _use(self, requested: CAConfiguration, renew: bool = False) -> None:
         """
-        Use a configuration, with an intermediate certificate for the primary's active root.
+        Activate a configuration of the CA, with an intermediate certificate for the primary's active root.
 
         @param renew: get a new certificate even if the present one is still good.
         @raise TxconsulError: this failed; nothing has changed.

@@ -86,7 +86,9 @@ class PeerDialer:
         self._moving: Deferred[None] | None = None
 
     def update(self, addresses: DialAddresses, secret: str) -> None:
-        """Start, and call again at once if that may now go better."""
+        """
+        Store the peer's addresses and secret. Start a new call if they may now work, or the gateway in use is gone.
+        """
         before, is_new_secret = self._addresses, secret != self._secret
         self._addresses, self._secret = addresses, secret
         if self._link.exchange is None:

@@ -69,7 +69,7 @@ def resources_of_all(names: tuple[str, ...]) -> list[ExportedResource]:
 
 
 def keys(store: Store, resource: ExportedResource, datacenter: str) -> tuple[Key, ...]:
-    """The keys to watch for the next change of a resource."""
+    """Return the keys to watch for the next change of a resource."""
     if resource.way_to:
         chain = exported_chain(store, resource.way_to, datacenter)
         targets = [] if chain is None else chain.targets.values()
@@ -87,10 +87,10 @@ def keys(store: Store, resource: ExportedResource, datacenter: str) -> tuple[Key
 
 def present_state(store: Store, peer: str, resource: ExportedResource, datacenter: str) -> Record:
     """
-    The present state of a resource.
+    Return the record to send to a peer for the present state of a resource.
 
     @param peer: the peer's local name.
-    @param datacenter: this cluster's.
+    @param datacenter: the name of this cluster's datacenter.
     @raise InvalidRequest: there are no addresses for the peer to call.
     """
     if resource.way_to:
@@ -127,7 +127,7 @@ def _is_exported(instance: CheckServiceNode) -> bool:
 
 
 def _exported_instance(instance: CheckServiceNode) -> CheckServiceNode:
-    """An instance without data that is only valid in this cluster, and with one combined check."""
+    """Return a copy of an instance for a peer: without data that is only valid here, and with one combined check."""
     node, service = instance.node, instance.service
     assert node is not None
     assert service is not None
@@ -148,19 +148,19 @@ def _exported_instance(instance: CheckServiceNode) -> CheckServiceNode:
 
 def _gateways(store: Store, peer: str, name: str, datacenter: str) -> tuple[CheckServiceNode, ...]:
     """
-    The mesh gateways, represented as proxies of the service, with the metadata that the peer's proxies need. They are
+    Return the mesh gateways as proxies of the service, with the metadata that the peer's proxies need. They are
     critical while no target of the service has a healthy instance, so that the peer's proxies fail over.
     """
     configuration = store.tables.ca_config.rows.get("")
     chain = exported_chain(store, name, datacenter) if is_in_mesh(store, name) else None
     if configuration is None or chain is None:
         return ()
-    trust, targets = trust_domain(configuration.cluster_id), local_targets(chain, datacenter)
-    identities = [str(ServiceID(trust, datacenter, name)), str(GatewayID(trust, datacenter))]
+    domain, targets = trust_domain(configuration.cluster_id), local_targets(chain, datacenter)
+    identities = [str(ServiceID(domain, datacenter, name)), str(GatewayID(domain, datacenter))]
     if chain.protocol not in HTTP_LIKE:  # gateways pass TLS through, so the peer sees the certificates of the targets
-        identities += [str(ServiceID(trust, datacenter, target.service)) for target in targets]
+        identities += [str(ServiceID(domain, datacenter, target.service)) for target in targets]
     meta = PeeringServiceMeta(
-        sni=(exported_name(trust, peer, name),), spiffe_id=tuple(dict.fromkeys(identities)), protocol=chain.protocol
+        sni=(exported_name(domain, peer, name),), spiffe_id=tuple(dict.fromkeys(identities)), protocol=chain.protocol
     )
     is_healthy = any(_has_healthy_instance(store, target) for target in targets)
     proxies = []
@@ -186,7 +186,7 @@ def _gateways(store: Store, peer: str, name: str, datacenter: str) -> tuple[Chec
 
 
 def _has_healthy_instance(store: Store, target: DiscoveryTarget) -> bool:
-    """Return whether a mesh gateway can send traffic to this target. Not if the filter of its subset is unusable."""
+    """Return whether a mesh gateway can send traffic to this target. An unusable subset filter gives False."""
     subset, name = target.subset, target.service.lower()
 
     def is_healthy(instance: CheckServiceNode) -> bool:

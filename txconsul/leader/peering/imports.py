@@ -30,18 +30,18 @@ def unknown_services(store: Store, peer: str, names: Iterable[str]) -> list[str]
 
 
 def of_list(store: Store, peer: str, names: Iterable[str]) -> list[Change]:
-    """The changes after which a peer's catalog has only these services."""
+    """Return the changes that remove all services except C{names} from the catalog imported from a peer."""
     catalog = store.of_peer_for_reading(peer).catalog
-    gone = [
+    removed_instances = [
         _key(instance)
         for name in unknown_services(store, peer, names)
         for instance in catalog.check_service_nodes(name)[1]
     ]
-    return _removals(catalog, peer, gone)
+    return _removals(catalog, peer, removed_instances)
 
 
 def of_service(store: Store, peer: str, name: str, instances: Iterable[CheckServiceNode]) -> list[Change]:
-    """The changes after which a peer's service has only these instances."""
+    """Return the changes that make the imported instances of a peer's service equal to C{instances}."""
     catalog = store.of_peer_for_reading(peer).catalog
     existing = {_key(instance): instance for instance in catalog.check_service_nodes(name)[1]}
     received = {
@@ -75,7 +75,7 @@ def _critical_in_maintenance(instance: CheckServiceNode) -> CheckServiceNode:
 
 def _removals(catalog: Catalog, peer: str, gone: list[Instance], keep: Container[str] = ()) -> list[Change]:
     """
-    The changes that remove these instances, and nodes without other instances.
+    Return the changes that remove the instances in C{gone}, and the nodes that have no other instances.
 
     @param keep: nodes that stay.
     """

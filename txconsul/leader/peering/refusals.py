@@ -52,10 +52,11 @@ class Refusals:
 
     def refused(self, nonce: str, *, may_pass: bool) -> bool:
         """
-        The peer has refused a resource.
+        Record that the peer has refused the resource that was sent with C{nonce}.
 
-        @param may_pass: its error is not about the resource; for example, its disk is full.
-        @return: False if that was known.
+        @param may_pass: whether the error may be temporary, since it is not about the resource; for example, its disk
+            is full.
+        @return: False if the resource was already recorded as refused.
         """
         resource = self._resources.get(nonce)
         if resource is None:

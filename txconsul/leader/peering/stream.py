@@ -230,7 +230,7 @@ class PeerStream:
         return None
 
     def _message_about(self, resource: ExportedResource) -> bytes | None:
-        """The message about a resource; None if the peer already has its present state."""
+        """Return the encoded update of a resource, and watch for its next change. None means that nothing is sent."""
         store, name = self._store, self._peering.name
         if resource in self._waits:
             store.watches.cancel(self._waits[resource])
@@ -297,12 +297,12 @@ class PeerStream:
             self._clock.callLater(0, self._transport.wake)  # not within the write
 
     def _set_exported_services(self, names: tuple[str, ...]) -> None:
-        """Update the exported services: these, and no others."""
+        """Start sending the services in C{names} to the peer, and stop watching and sending all other services."""
         self._link.status = replace(self._link.status, exported_services=names)
         shared = dict.fromkeys(peer_exports.resources_of_all(names))
         self.refusals.keep_exports(shared)
-        followed = (*self._sent, *self._due, *self._waits)
-        for resource in [one for one in followed if one.kind == SERVICE and one not in shared]:
+        tracked_resources = (*self._sent, *self._due, *self._waits)
+        for resource in [one for one in tracked_resources if one.kind == SERVICE and one not in shared]:
             self._sent.pop(resource, None)
             self._due.pop(resource, None)
             if resource in self._waits:

@@ -109,7 +109,7 @@ class PeeringTokens:
             )
         if not self._has_port:
             raise InvalidRequest("TLS for gRPC must be enabled when generating peering tokens")
-        name, authorities = await self._own_identity()
+        own_server_name, root_pems = await self._own_identity()
         peering = self._store.peerings.by_name(request.peer_name)
         if peering is None:
             peering = Peering(id=self._new_id(), name=request.peer_name, meta=request.meta or {})
@@ -130,10 +130,10 @@ class PeeringTokens:
         await self._write(PeeringWriteRequest(peering=peering, secrets_request=secrets_request))
         return encode_token(
             PeeringToken(
-                ca=authorities,
+                ca=root_pems,
                 manual_server_addresses=request.server_external_addresses,
                 server_addresses=addresses,
-                server_name=name,
+                server_name=own_server_name,
                 peer_id=peering.id,
                 establishment_secret=secret,
                 remote=PeeringTokenRemote(datacenter=self._remote.datacenter, locality=self._remote.locality),
@@ -203,14 +203,14 @@ class PeeringTokens:
         has_same_way = (present.peer_server_name, present.addresses) == (peering.peer_server_name, peering.addresses)
         if has_same_way or not dial_addresses(self._store, peering).gateways:
             return await self._exchange_with_peer(peering, secret)
-        way = replace(
+        with_new_addresses = replace(
             present,
             state=UNDEFINED,
             peer_server_name=peering.peer_server_name,
             peer_server_addresses=peering.peer_server_addresses,
             manual_server_addresses=peering.manual_server_addresses,
         )
-        await self._write(PeeringWriteRequest(peering=way))
+        await self._write(PeeringWriteRequest(peering=with_new_addresses))
         try:
             return await self._exchange_with_peer(peering, secret)
         except TxconsulError:

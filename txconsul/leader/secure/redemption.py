@@ -211,8 +211,8 @@ class Redemption:
             for member in self._members()
             if member.status is not MemberStatus.LEFT and (member.name.lower() == name or node_id_of(member) == node_id)
         ]
-        others = [(node.node, node.id) for node in nodes if node is not None]
-        for other_name, other_id in others + [(member.name, node_id_of(member)) for member in members]:
+        registered_nodes = [(node.node, node.id) for node in nodes if node is not None]
+        for other_name, other_id in registered_nodes + [(member.name, node_id_of(member)) for member in members]:
             has_name = other_name.lower() == name
             is_holder = has_name and holder is not None and other_id.lower() == holder.node_id
             if not is_holder and not state.was_removed(other_name, other_id):

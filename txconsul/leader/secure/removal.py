@@ -167,12 +167,12 @@ class AgentRemoval(StoredPhases):
         """
         agent = await self._writer.exclusively(partial(self._begin, name))
         writer = self._writer
-        known = () if agent.role == SERVER else self._open_invitations(agent)  # a server's removal deletes all
+        invitations = () if agent.role == SERVER else self._open_invitations(agent)  # a server's removal deletes all
         return RemovedAgent(
             name=agent.name,
             role=agent.role,
             datacenter=writer.server.status.datacenter,
-            open_invitations=tuple(invitation_info(writer.state, row) for row in known),
+            open_invitations=tuple(invitation_info(writer.state, row) for row in invitations),
         )
 
     def _open_invitations(self, agent: AgentRecord | RemovedKey) -> list[StoredInvitation]:
@@ -230,7 +230,9 @@ class AgentRemoval(StoredPhases):
         )
 
     async def _silent_voters(self, voters: list[Server]) -> list[str]:
-        """The names of the voters that do not respond now; none as soon as a majority has responded."""
+        """
+        Return the names of the voters that do not respond now, or an empty list as soon as a majority has responded.
+        """
         silent = {server.id: server.address for server in voters if server.id != self._own_id}
         tolerated = (len(voters) - 1) // 2
         majority: Deferred[None] = Deferred()

@@ -89,8 +89,8 @@ class CredentialsIssuer:
 
     def _renew_from_copy(self, cluster: SecureCluster, caller: SetupCaller) -> Credentials:
         """
-        Renew without a current state. That could lack a removal, so only the servers of the file get anything. They
-        may be needed to elect a leader.
+        Renew credentials from this server's file, while its Raft state is outdated and could lack a removal. Only the
+        servers in that file get credentials, since they may be needed to elect a leader.
         """
         copy = self._copy()
         for agent in copy.servers if copy is not None else ():

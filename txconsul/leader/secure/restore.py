@@ -156,7 +156,7 @@ class _Merge:
             )
 
     def _take_over(self, own: SecureCluster, saved: SecureCluster) -> SecureCluster:
-        """Sign the running root with the snapshot's, which agents know. That one stays untrusted."""
+        """Merge the snapshot's cluster into this one. Its root, which agents know, signs ours but stays untrusted."""
         writer, old, new = self._writer, saved.authority, own.authority
         links = new.links
         if fingerprint(old.roots[-1]) not in map(fingerprint, links):

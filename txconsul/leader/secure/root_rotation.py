@@ -125,15 +125,15 @@ class RootRotation(StoredPhases):
         if not self.running:  # a follower knows only the stored count
             self._waits.resume()
         self._waits.observe()
-        ends = [self._writer.now() + self._seconds_left(root) for root in authority.roots[:-1]]
-        ends.append(read_certificate(authority.roots[-1]).not_valid_after_utc.timestamp())
+        trust_end_times = [self._writer.now() + self._seconds_left(root) for root in authority.roots[:-1]]
+        trust_end_times.append(read_certificate(authority.roots[-1]).not_valid_after_utc.timestamp())
         roots = [
             TrustedRoot(
                 fingerprint=fingerprint(root),
                 active=root == authority.roots[-1],
                 trusted_until=pack_time(int(end) * SECOND),
             )
-            for root, end in zip(authority.roots, ends, strict=True)
+            for root, end in zip(authority.roots, trust_end_times, strict=True)
         ]
         removing = {agent.name for agent in agents_being_removed(state)}
         if cluster.leaving in state.removed:

@@ -57,12 +57,12 @@ def validate_binding_rule(rule: ACLBindingRule, empty: LoginIdentity) -> None:
     if rule.bind_type != TEMPLATED_POLICY and rule.bind_vars is not None:
         raise InvalidRequest("invalid Binding Rule: BindVars cannot be set when bind type is not templated-policy.")
     prefix = "Invalid Binding Rule: invalid BindName or BindVars"
-    fake = dict.fromkeys(empty.variables, "fake")
+    fake_variables = dict.fromkeys(empty.variables, "fake")
     try:
         if rule.bind_type == TEMPLATED_POLICY:
-            _templated_policy(rule, fake)
+            _templated_policy(rule, fake_variables)
         elif rule.bind_type in _VALID:
-            _bind_name(rule, fake, _VALID[rule.bind_type])
+            _bind_name(rule, fake_variables, _VALID[rule.bind_type])
         else:
             raise InvalidRequest(f"{prefix}: invalid Binding Rule: unknown BindType {quote(rule.bind_type)}")
     except _InvalidBinding as error:
@@ -127,10 +127,10 @@ def _selector_matches(rule: ACLBindingRule, identity: LoginIdentity) -> bool:
 
 def apply_binding_rules(store: Store, method: str, identity: LoginIdentity, datacenter: str) -> ACLToken | str:
     """
-    A token with everything that the matching binding rules give.
+    Return a token with everything that the matching binding rules give.
 
     @param method: the auth method of the login.
-    @return: the reason, for the log, if they give nothing.
+    @return: the reason, for the log, if the rules give nothing.
     @raise InvalidRequest: a rule binds something that is not valid.
     """
     templated, nodes, services = [], [], []

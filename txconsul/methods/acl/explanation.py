@@ -28,7 +28,7 @@ LINKS_MAX = 1000
 
 @server("ACL.Explain", ExplainRequest, Rule.AGENT, redirect=require_acls)
 async def explain_permissions(server: DoorContext, request: ExplainRequest, authorizer: Authorizer) -> Explanation:
-    """The merged rules of a text and of all that a token links to."""
+    """Explain what the request's rules permit, merged with the policies, roles and identities of its token."""
     authorizer.require("read", "acl")
     token, datacenter = request.token, request.datacenter or server.status.datacenter
     links = token.policies, token.roles, token.service_identities, token.node_identities, token.templated_policies
@@ -62,15 +62,15 @@ async def explain_permissions(server: DoorContext, request: ExplainRequest, auth
 async def _read_linked(
     server: DoorContext, request: ExplainRequest, context: Context
 ) -> tuple[dict[str, ACLRole], dict[str, ACLPolicy]]:
-    """The roles of the token, and its policies with those of the roles, by ID. Without links, no server is asked."""
+    """Return the token's roles, and its policies with those of the roles, by ID. Without links, no server is asked."""
     datacenter, options, token = request.datacenter, request.options, request.token
     roles: list[ACLRole] = []
     policies: list[ACLPolicy] = []
     if ids := tuple({link.id: None for link in token.roles or ()}):
-        of_roles = ACLRoleBatchGetRequest(datacenter=datacenter, options=options, role_ids=ids)
-        roles = (await call_method(server.ask, read_roles, of_roles, context)).value
+        roles_request = ACLRoleBatchGetRequest(datacenter=datacenter, options=options, role_ids=ids)
+        roles = (await call_method(server.ask, read_roles, roles_request, context)).value
     links = [*(token.policies or ()), *(link for role in roles for link in role.policies or ())]
     if ids := tuple({link.id: None for link in links}):
-        of_policies = ACLPolicyBatchGetRequest(datacenter=datacenter, options=options, policy_ids=ids)
-        policies = (await call_method(server.ask, read_policies, of_policies, context)).value
+        policies_request = ACLPolicyBatchGetRequest(datacenter=datacenter, options=options, policy_ids=ids)
+        policies = (await call_method(server.ask, read_policies, policies_request, context)).value
     return {role.id: role for role in roles}, {policy.id: policy for policy in policies}

@@ -206,7 +206,7 @@ def token_for(
     meta: Mapping[str, str] | None,
 ) -> ACLToken:
     """
-    The token that the binding rules give to an identity. It is not stored yet.
+    Build the token that the binding rules give to an identity, without storing it.
 
     @raise PermissionDenied: no rule gives it anything.
     """

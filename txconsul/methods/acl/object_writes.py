@@ -39,7 +39,7 @@ def _find_existing(
     kind: str, requested: R, find: Callable[[str], tuple[int, R | None]], find_named: Find, leader: LeaderContext
 ) -> R | None:
     """
-    The policy or role that a request changes; None if it creates one.
+    Return the stored policy or role that a request changes; None if the request creates a new one.
 
     @raise InvalidRequest: it does not exist, or another one has this name.
     """
