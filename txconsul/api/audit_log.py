@@ -150,7 +150,7 @@ class AuditLog:
         return operation
 
     def _request_json(self, method: bytes, target: bytes, user_agent: bytes, host: bytes) -> bytes:
-        """The fields of an audit event that describe the request, as the end of a JSON object."""
+        """Encode the fields of an audit event that describe the request, as the end of a JSON object."""
         path, _, query = redact_target(target).encode("utf-8", "surrogateescape").partition(b"?")
         try:
             parameters = parse_query(target.partition(b"?")[2])
@@ -267,7 +267,7 @@ def _auth_error_json(error: str) -> bytes:
 
 
 def _response_json(response: HTTPResponse) -> bytes:
-    """The part of an audit event with the response's status, and with the message of an error."""
+    """Encode the part of an audit event that has the response's status, and the message of an error."""
     status, body = response.status, response.body
     if status < 400 or not body or not isinstance(body, bytes) or _ERROR_TYPE not in response.head:
         return b'"response":{"status":"%d"},' % status

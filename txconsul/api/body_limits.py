@@ -105,7 +105,7 @@ class Bodies:
         self._authorize = authorize
 
     def take(self, request: Request) -> tuple[int, Spool | None]:
-        """The maximum size of the body in bytes, and the sink that stores it; None to keep it in memory."""
+        """Return the maximum size of a request's body in bytes, and a spool for it; None to keep it in memory."""
         path = _path(request)
         if path.startswith(_KV):
             return self._settings.kv_max_value_size, None
@@ -117,7 +117,7 @@ class Bodies:
         return min(self._settings.body_bytes_max or BODY_BYTES_MAX, BODY_BYTES_MAX), None
 
     def refusal_response(self, request: Request, reason: Exception) -> HTTPResponse:
-        """The response to a request whose body was refused."""
+        """Return the error response to a request whose body was refused."""
         if isinstance(reason, TooLarge):
             reason = self._too_large(request, reason)
             self._count_failure(reason, request)
@@ -127,7 +127,7 @@ class Bodies:
         return error_response(self._settings, TxconsulError())
 
     def _too_large(self, request: Request, reason: TooLarge) -> TooLarge:
-        """The error, with the setting that raises its limit, if there is one."""
+        """Return the error for a body that is too large, naming the setting that raises its limit, if there is one."""
         path = _path(request)
         setting = "kv_max_value_size" if path.startswith(_KV) else "txn_max_req_len" if path == _TXN else ""
         if not isinstance(reason, BodyTooLarge):

@@ -46,16 +46,16 @@ _IGNORED = frozenset({"serviceid", "service_id"})
 
 
 def _replace_aliases(parsed: object, spellings: Mapping[str, str]) -> object:
-    """Replace alternative names in an object."""
+    """Rename a JSON object's fields from their aliases to their API names. A field with the API name has priority."""
     if not isinstance(parsed, dict):
         return parsed
-    names = {name.lower() for name in parsed}
+    lower_names = {name.lower() for name in parsed}
     renamed = {}
     for name, value in parsed.items():
         api_name = spellings.get(name.lower())
         if api_name is None:
             renamed[name] = value
-        elif api_name.lower() not in names:
+        elif api_name.lower() not in lower_names:
             renamed[api_name] = value
     return renamed
 
@@ -75,8 +75,8 @@ def _replace_check_aliases(parsed: object, spellings: Mapping[str, str]) -> obje
     """Replace alternative names in a check definition. H2PING checks use TLS unless it is set to false."""
     fields = _replace_aliases(parsed, spellings)
     if isinstance(fields, dict):
-        names = {name.lower(): value for name, value in fields.items()}
-        if names.get("h2ping") and "h2pingusetls" not in names:
+        by_lower_name = {name.lower(): value for name, value in fields.items()}
+        if by_lower_name.get("h2ping") and "h2pingusetls" not in by_lower_name:
             fields["H2PingUseTLS"] = True
         fields = {
             name: _convert_interval(value) if name.lower() == "interval" else value for name, value in fields.items()
@@ -145,7 +145,7 @@ def _clean_catalog_check(parsed: object) -> object:
 
 
 def _clean_definition(parsed: object) -> object:
-    """A check definition without unknown names and unusable durations, which Consul ignores here."""
+    """Return a check definition without unknown names and unusable durations, which Consul ignores here."""
     if not isinstance(parsed, dict):
         return parsed
     fields = {name: value for name, value in parsed.items() if name.lower() in _DEFINITION}

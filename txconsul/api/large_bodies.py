@@ -84,10 +84,10 @@ def serve_with_limits(api: API, call: RouteCall, request: Request) -> object:
     @raise PermissionDenied: the token may not send one.
     """
     body, path = request.body, call.target.path
-    rule = next(rule for start, rule in _RULES.items() if path.startswith(start))
-    if rule is _TXN and (more := api.settings.txn_max_ops - TXN_OPS) > 0:
-        small = json.Size(SMALL.values + more * _READ.values, SMALL.objects + more * _READ.objects)
-        rule = _TXN._replace(small=small, small_bytes_max=_TXN.small_bytes_max + more * _READ_BYTES)
+    rule = next(rule for prefix, rule in _RULES.items() if path.startswith(prefix))
+    if rule is _TXN and (extra_ops := api.settings.txn_max_ops - TXN_OPS) > 0:
+        small = json.Size(SMALL.values + extra_ops * _READ.values, SMALL.objects + extra_ops * _READ.objects)
+        rule = _TXN._replace(small=small, small_bytes_max=_TXN.small_bytes_max + extra_ops * _READ_BYTES)
     if rule is None or (len(body) <= rule.small_bytes_max and json.fits(body, rule.small)):
         return call.action.serve(api, call, request)
     if not rule.resources:

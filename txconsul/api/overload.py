@@ -80,7 +80,7 @@ class AbandonedRequests(GoneClients):
         self.is_watching = False
 
     def may_cancel(self, request: Request) -> bool:
-        """Return whether a request may end unfinished. No release, deletion or write in several steps may."""
+        """Return whether a request may be cancelled. Lock releases, deletions and writes in several steps may not."""
         if request.method in _READING:
             return True
         path = self._path_of(request.target)
@@ -94,9 +94,9 @@ class AbandonedRequests(GoneClients):
         if key is None:
             return False
         if waited >= GIVE_UP_SECONDS_MIN:
-            counted = self._kinds.pop(key) if key in self._kinds else _Kind(self._clock, _datacenter_of(request))
-            self._kinds[key] = counted
-            counted.count_abandoned(now, waited)
+            abandoned_kind = self._kinds.pop(key) if key in self._kinds else _Kind(self._clock, _datacenter_of(request))
+            self._kinds[key] = abandoned_kind
+            abandoned_kind.count_abandoned(now, waited)
             if len(self._kinds) > KINDS_MAX:
                 del self._kinds[next(iter(self._kinds))]
         kind = self._kinds.get(key)
@@ -122,11 +122,11 @@ class AbandonedRequests(GoneClients):
     def _key_of(self, request: Request) -> int | None:
         """Return a hash of a request's kind; None if it is never queued or dropped, as a blocking query."""
         path, parameters = self._path_of(request.target), _parameters(request)
-        blocks = parameters.get("index", ["0"])[0] not in ("", "0")
-        if blocks or path.startswith(_EXEMPT_READS) or path == "/v1/snapshot" or not self.may_cancel(request):
+        is_blocking = parameters.get("index", ["0"])[0] not in ("", "0")
+        if is_blocking or path.startswith(_EXEMPT_READS) or path == "/v1/snapshot" or not self.may_cancel(request):
             return None
-        target = path, *sorted(parameters), *parameters.get("dc", ())
-        return hash((self._token_of(request), request.method, target, len(request.body) > _SMALL_BODY_BYTES))
+        target_shape = path, *sorted(parameters), *parameters.get("dc", ())
+        return hash((self._token_of(request), request.method, target_shape, len(request.body) > _SMALL_BODY_BYTES))
 
 
 def _parameters(request: Request) -> dict[str, list[str]]:

@@ -262,9 +262,7 @@ class Routing(Service):
                 self.calls.give_up(_peer_of(server))
 
     def _on_wan_server(self, server: ServerParts, kind: EventKind) -> None:
-        """
-        Tell the router about a remote server's event. A failed server is pinged, as it may be reachable from here.
-        """
+        """Tell the router about a remote server's event. Ping a failed server, as it may be reachable from here."""
         if server.datacenter == self._configuration.datacenter:
             return  # its port in the WAN pool may be only for other datacenters
         if kind is EventKind.FAILED:

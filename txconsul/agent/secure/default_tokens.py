@@ -136,9 +136,7 @@ class DefaultTokenGuard(Service):
             self._checking = in_background(self._check_used(), _log, "The default token cannot be checked")
 
     async def _check_used(self) -> None:
-        """
-        Ask the servers about each default token until it is known to be harmless. An unknown one may appear later.
-        """
+        """Ask about each default token until it is known to be harmless. An unknown token may still be created."""
         doubtful, rounds = self._own.defaults(), 0
         while doubtful:
             await deferLater(self._clock, RECHECK.pause(rounds) if rounds else 0.0)

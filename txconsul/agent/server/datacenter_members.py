@@ -125,15 +125,15 @@ class ServersOfPool:
     def servers(self) -> list[Known]:
         return [
             Known(
-                part.id,
-                part.short_name,
-                part.address,
-                _NODE_STATUS.get(part.status, NodeStatus.UNKNOWN),
-                ".".join(map(str, part.build)),
-                part.read_replica,
-                self._is_suspect(part.name),
+                server.id,
+                server.short_name,
+                server.address,
+                _NODE_STATUS.get(server.status, NodeStatus.UNKNOWN),
+                ".".join(map(str, server.build)),
+                server.read_replica,
+                self._is_suspect(server.name),
             )
-            for part in self.parts()
+            for server in self.parts()
         ]
 
     def _is_suspect(self, name: str) -> bool:
@@ -148,9 +148,9 @@ class ServersOfPool:
 
     def stats(self, server: Known) -> Deferred[Stats]:
         """Request the Raft statistics of another server. If gossip lacks it, no feature of it is assumed."""
-        for part in self.parts():
-            if part.id == server.id:
-                return self._request_stats(part)
+        for member in self.parts():
+            if member.id == server.id:
+                return self._request_stats(member)
         if (other := next(self.parts(), None)) is None:  # the pool is not open yet
             return fail(NoKnownServers())
         host, port = split_address(server.address)

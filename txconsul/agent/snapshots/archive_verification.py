@@ -114,18 +114,18 @@ def restore(archive: BinaryIO, scratch: str | None) -> Restored:
 
 
 def _count_records(pieces: Iterator[bytes]) -> tuple[int, Counter[int]]:
-    """The last index of a state, and its number of records by type. The state is a header, then types and values."""
-    values = msgpack.Unpacker(raw=True, strict_map_key=False, max_buffer_size=MESSAGE_BYTES_MAX)
+    """Return the last index of a state, and its record counts by type. A state is a header, then types and values."""
+    unpacker = msgpack.Unpacker(raw=True, strict_map_key=False, max_buffer_size=MESSAGE_BYTES_MAX)
     index, type_, counts = -1, -1, Counter[int]()
     for piece in pieces:
-        values.feed(piece)
+        unpacker.feed(piece)
         with suppress(msgpack.OutOfData):
             if index < 0:
-                index = values.unpack()[b"LastIndex"]
+                index = unpacker.unpack()[b"LastIndex"]
             while True:
                 if type_ < 0:
-                    type_ = values.unpack()
-                values.skip()
+                    type_ = unpacker.unpack()
+                unpacker.skip()
                 counts[type_] += 1
                 type_ = -1
     return index, counts

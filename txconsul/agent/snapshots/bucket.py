@@ -136,7 +136,7 @@ class Bucket:
 
     @contextmanager
     def _errors_of(self, session: AwsSession) -> Iterator[None]:
-        """Convert the library's errors to L{StorageFailed}, without credentials. Those of local files stay."""
+        """Convert botocore's errors to L{StorageFailed}, without credentials. Let errors of local files pass."""
         from botocore.exceptions import BotoCoreError
 
         try:
@@ -220,7 +220,7 @@ class Bucket:
                         return
 
     def _versions_of_deleted(self, client: BaseClient) -> dict[str, list[str]]:
-        """The IDs of the versions of each deleted file. Its delete markers come last, so that it never reappears."""
+        """Return the version IDs of each deleted file. Its delete markers come last, so that it never reappears."""
         versions, markers = [], []
         for page in client.get_paginator("list_object_versions").paginate(
             Bucket=self._settings.s3_bucket, Prefix=self._prefix, Delimiter="/"
@@ -231,7 +231,7 @@ class Bucket:
         for version in versions + markers:
             if version["Key"] in ids:
                 ids[version["Key"]].append(version["VersionId"])
-        return {key.removeprefix(self._prefix): of_key for key, of_key in ids.items()}
+        return {key.removeprefix(self._prefix): version_ids for key, version_ids in ids.items()}
 
     def _delete_version(self, client: BaseClient, name: str, id: str) -> bool:
         """Delete one version of an object. Return False if Object Lock protects it."""

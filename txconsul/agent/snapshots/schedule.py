@@ -71,7 +71,7 @@ class ArchiveNames:
         return f"consul-{self._datacenter}-{time.strftime(_TIME, time.gmtime(taken))}{ending}"
 
     def times(self, names: Mapping[str, int], ending: str = _VERIFIED) -> dict[int, str]:
-        """The names with this ending by their times, the oldest first."""
+        """Return the archive names that have this ending, keyed by the time in the name, the oldest first."""
         by_time = {}
         for name in sorted(names):
             match = self._pattern.fullmatch(name)
@@ -133,8 +133,8 @@ class Archiving(NamedTuple):
         @param spared: the times of archives that stay in addition to C{retain}.
         """
         counted = [name for taken, name in self.names.times(sizes).items() if taken not in spared]
-        old = counted[: -self.retain] if self.retain else []
-        return old + [name for taken, name in self.names.times(sizes, _UNVERIFIED).items() if taken <= until]
+        too_old = counted[: -self.retain] if self.retain else []
+        return too_old + [name for taken, name in self.names.times(sizes, _UNVERIFIED).items() if taken <= until]
 
     def clean(self, until: float, spared: Container[int] = ()) -> list[str]:
         """Delete the L{surplus} files. @return: the errors."""
@@ -298,16 +298,16 @@ class _Schedule:
     async def _spare_earlier(self, stopped: Event, sizes: Mapping[str, int]) -> None:
         """Spare the newest archive if it is from before this cluster."""
         times = self._archiving.names.times(sizes)
-        last, found = max(times, default=0), set[int]()
+        last, times_to_spare = max(times, default=0), set[int]()
         if self._spared.must_add(last):
             if last:
                 arguments = self._archiving.storage, times, self._worker.progress
                 seconds = sizes[times[last]] / SLOWEST_BYTES_PER_SECOND
-                found = await self._run(stopped, archives_to_spare, *arguments, extra_seconds=seconds)
-            await self._spared.add(found, max(int(self._now_utc()), last + 1))
+                times_to_spare = await self._run(stopped, archives_to_spare, *arguments, extra_seconds=seconds)
+            await self._spared.add(times_to_spare, max(int(self._now_utc()), last + 1))
 
     async def _read(self, stopped: Event, name: str, sizes: Mapping[str, int]) -> ArchiveContents:
-        """Return what an archive has; nothing if it cannot be read now. The result is cached."""
+        """Return the cached contents of an archive, reading it if needed; empty contents if it cannot be read now."""
         if name not in self._contents:
             arguments = self._archiving.storage, name, self._worker.progress
             seconds = sizes[name] / SLOWEST_BYTES_PER_SECOND
@@ -338,16 +338,16 @@ class _Schedule:
         return (await self._read(stopped, times[max(times)], sizes)).record.restore_id != record.restore_id
 
     def _name_spared(self, times: Mapping[int, str]) -> None:
-        """Name the archives in the log that wait for their restore."""
-        present = times.keys() & self._spared.record.unrestored
-        for taken in sorted(present - self._named):
+        """Log a warning once for each spared archive that has not been restored yet."""
+        unrestored = times.keys() & self._spared.record.unrestored
+        for taken in sorted(unrestored - self._named):
             _log.warn(
                 "{name} may be the last backup of an earlier cluster. It stays in addition to retain, until you restore"
                 " or delete it: destination={location}",
                 name=times[taken],
                 location=self._location,
             )
-        self._named = present
+        self._named = unrestored
 
     async def _take_if_due(self, stopped: Event) -> float:
         """Take a snapshot if it is time for one. @return: seconds until the next one."""
@@ -377,8 +377,8 @@ class _Schedule:
             job.idle()
             return max(0.0, last + self._interval - self._now_utc())
         started = self._clock.seconds()
-        saved = await self._archives.save()
-        restored = await self._run(stopped, archiving.store, saved, taken, stopped, self._worker.progress)
+        snapshot = await self._archives.save()
+        restored = await self._run(stopped, archiving.store, snapshot, taken, stopped, self._worker.progress)
         seconds = self._clock.seconds() - started
         self.newest, self._failed_attempts = (taken, restored.size), 0
         self._contents[archiving.names.name(taken)] = ArchiveContents(record)

@@ -151,7 +151,7 @@ class CacheDirectory(NamedTuple):
         @param file_bytes_max: the limit for the size of one file, also after decompression.
         @raise OSError: the directory cannot be listed.
         """
-        found = DirectoryContent({}, {})
+        directory_content = DirectoryContent({}, {})
         for name in self.files.list(self.path) if self.files.is_directory(self.path) else ():
             path = os.path.join(self.path, name)
             try:
@@ -163,10 +163,10 @@ class CacheDirectory(NamedTuple):
                 content = decode_file(data, file_bytes_max)
                 if file_name(content.kind, content.key) != name:
                     raise ValueError("it has the content of another file")
-                found.files[name] = content
+                directory_content.files[name] = content
             except (OSError, ValueError) as error:
-                found.errors[name] = _reason(error)
-        return found
+                directory_content.errors[name] = _reason(error)
+        return directory_content
 
     def change(
         self,

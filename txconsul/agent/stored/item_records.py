@@ -90,8 +90,8 @@ def loaded_item(name: str, file: FileContent, note: ContactNote, noted_at: float
     """
     version = file.version or version_of(name, file.contact)
     if note.confirmed is not None:
-        noted = note.confirmed.get(version, -inf)
+        confirmed_in_note = note.confirmed.get(version, -inf)
     else:  # release 0.3.0 wrote the note, so its items age from that release's last contact
-        noted = note.outdated.get(name, noted_at)
-    confirmed = max(noted, file.contact if file.confirmed is None else file.confirmed)
+        confirmed_in_note = note.outdated.get(name, noted_at)
+    confirmed = max(confirmed_in_note, file.contact if file.confirmed is None else file.confirmed)
     return StoredItem(file.kind, file.key, file.data, frozenset(file.owners), outdated_since=confirmed, version=version)

@@ -202,19 +202,19 @@ class StoredItems(Service):
         return 0 if self._queue is None else self._queue.bytes_written
 
     def _set_in_use(self, name: str, is_in_use: bool) -> None:
-        before = len(self._in_use)
+        count_before = len(self._in_use)
         if is_in_use and name in self._items:
             self._in_use.add(name)
         else:
             self._in_use.discard(name)
-        if self._in_use and not before:
+        if self._in_use and not count_before:
             self._throttled.warn(
                 "used",
                 "Running on stored data until a server replaces it: last_contact={age}s ago max_age={max_age}s",
                 age=round(self.age()),
                 max_age=round(self.limits.max_age),
             )
-        elif before and not self._in_use:
+        elif count_before and not self._in_use:
             self._throttled.info("used", "No longer running on stored data")
 
     # ---- changing ----
@@ -341,11 +341,11 @@ class StoredItems(Service):
     def _set(self, name: str, item: StoredItem) -> bool:
         """Set an item in memory, and return whether its file must change."""
         old = self._items.get(name)
-        size = self._bytes + len(item.data) - (0 if old is None else len(old.data))
-        if size > BYTES_MAX:
+        total_bytes = self._bytes + len(item.data) - (0 if old is None else len(old.data))
+        if total_bytes > BYTES_MAX:
             self._throttled.warn("limit", "More than {limit} bytes cannot be stored for a restart", limit=BYTES_MAX)
             return self._remove(name)
-        self._items[name], self._bytes = item, size
+        self._items[name], self._bytes = item, total_bytes
         if old is not None and old.data == item.data:
             item.version = old.version
         item.version = item.version or self._new_version(name)
@@ -419,16 +419,16 @@ class StoredItems(Service):
         @param met_at: when the agent began to talk only to this cluster, by the reactor's clock. Items that arrived
             after that time are kept.
         """
-        known = self.limits.cluster
+        previous_cluster = self.limits.cluster
         self.limits.note_cluster(cluster)
-        if known is None:
+        if previous_cluster is None:
             self._drop([item for item in self._items.values() if item.put_at == -inf], "its cluster is not known")
             self.on_first_cluster()
-        elif not known.is_same_cluster(cluster):
+        elif not previous_cluster.is_same_cluster(cluster):
             for item in [item for item in self._lazy if item.put_at < met_at]:
                 self._lazy.discard(file_name(item.kind, item.key))
             self._drop([item for item in self._items.values() if item.put_at < met_at], "it is of another cluster")
-        if known != self.limits.cluster:
+        if previous_cluster != self.limits.cluster:
             self._write_contact()
         self.note_contact()
         self.drop_expired()
@@ -537,7 +537,7 @@ class StoredItems(Service):
                 self._set(name, loaded_item(name, file, note, noted_at))
 
     def _read_note(self, file: FileContent | None) -> tuple[ContactNote, float]:
-        """Return the note of the last contact, and the time of that."""
+        """Return the stored note of the last contact with a server, and the time of that contact."""
         try:
             if file is not None:
                 return decode_value(file.data, ContactNote), file.contact

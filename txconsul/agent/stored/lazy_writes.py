@@ -87,11 +87,11 @@ class LazyWrites(Generic[Item]):
         """
         size = 0
         for name in [name for name in self._waiting if is_due or not self._exists(name)]:
-            if (waiting := self._waiting.get(name)) is None:
+            if (queued := self._waiting.get(name)) is None:
                 continue
-            data = yield from waiting[1]()
+            data = yield from queued[1]()
             latest = self._waiting.get(name)
-            if latest is waiting:
+            if latest is queued:
                 del self._waiting[name]
             if latest is not None and self._write(name, latest[0], data):
                 size += len(data)

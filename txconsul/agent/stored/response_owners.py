@@ -43,19 +43,19 @@ class ResponseOwners:
         keys.add(key)
         if len(by_token) <= TOKENS_MAX:
             return set()
-        lost = by_token.pop(next(token for token in by_token if token))  # the roots are read without one
-        self._remove(service_id, lost)
-        return lost
+        forgotten = by_token.pop(next(token for token in by_token if token))  # the roots are read without one
+        self._remove(service_id, forgotten)
+        return forgotten
 
     def discard(self, service_id: str, method: str, request: bytes) -> list[ResponseKey]:
         """Forget that a local service has sent a request, with any token. Return the keys of the responses."""
-        lost = []
+        forgotten = []
         for token, keys in self._keys.get(service_id, {}).items():
             if (key := (method, request, token)) in keys:
                 keys.remove(key)
-                lost.append(key)
-        self._remove(service_id, set(lost))
-        return lost
+                forgotten.append(key)
+        self._remove(service_id, set(forgotten))
+        return forgotten
 
     def keep_only(self, is_registered: Callable[[str], bool]) -> None:
         """Forget which responses a service has read, for each service that is no longer registered."""

@@ -74,11 +74,11 @@ class ResponseVersions:
         versions.discard(key)
         digest, index = _digest(data), index_of(data)
         outdated = []
-        for other, indexes in versions.by_value.items():
+        for other_digest, indexes in versions.by_value.items():
             if index < versions.index:
-                outdated += [name for name, seen_at in indexes.items() if seen_at > index]
-            if other != digest and _FILTERED not in (other, digest):
-                outdated += [name for name, seen_at in indexes.items() if seen_at < index]
+                outdated += [name for name, other_index in indexes.items() if other_index > index]
+            if other_digest != digest and _FILTERED not in (other_digest, digest):
+                outdated += [name for name, other_index in indexes.items() if other_index < index]
         for name in outdated:
             versions.discard(name)
         versions.index = index

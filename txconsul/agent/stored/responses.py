@@ -195,7 +195,7 @@ class StoredResponses:
         """Update the owners of an item, and return whether it exists."""
         name = item_key(key)
         item = self._items.get(MESH, name)
-        if item is None or item.owners:  # the roots have none
+        if item is None or item.owners:  # the root certificates have no owners
             if owners := self._owners_of(key, item) - {without}:
                 self._items.set_owners(MESH, name, owners)
             else:
@@ -259,13 +259,13 @@ class StoredResponses:
             kinds = [kind for kind in kinds if not self._items.confirm(kind, name)]
         if not kinds:
             return None
-        by_kind = {kind: owners if kind == MESH and not is_roots else set() for kind in kinds}
+        owners_by_kind = {kind: owners if kind == MESH and not is_roots else set() for kind in kinds}
         encode = partial(response_format.encode_response, key[0], request, response)
         if key[0] in _INSTANCES and not _may_be_revocation(before, response):
-            for kind, ids in by_kind.items():
-                self._items.put_later(kind, name, encode, ids)
+            for kind, owner_ids in owners_by_kind.items():
+                self._items.put_later(kind, name, encode, owner_ids)
             return None
-        return self._slices.run(encode()).addCallback(self._put, name, by_kind)
+        return self._slices.run(encode()).addCallback(self._put, name, owners_by_kind)
 
     def _put(self, data: bytes, name: str, owners: dict[str, set[str]]) -> Deferred[None]:
         changes = []
@@ -375,12 +375,12 @@ class StoredResponses:
         Return None if no usable response is stored.
         """
         now, name = self._clock.seconds(), item_key(key)
-        first = now if self._items.has_contact else self._items.started_at
+        first_try_at = now if self._items.has_contact else self._items.started_at
         datacenter = request.datacenter or self._datacenter
-        since = self._trying_since.setdefault(datacenter, first)
+        trying_since = self._trying_since.setdefault(datacenter, first_try_at)
         if datacenter == self._datacenter and now < self._tried_at + TRY_SECONDS:
-            since = self._trying_since[datacenter] = min(since, now - TRY_SECONDS)
-        await deferLater(self._clock, max(0.0, since + TRY_SECONDS - now))
+            trying_since = self._trying_since[datacenter] = min(trying_since, now - TRY_SECONDS)
+        await deferLater(self._clock, max(0.0, trying_since + TRY_SECONDS - now))
         turn: Deferred[None] = Deferred()
         self._loads.run_later(None, turn.callback, None)
         await turn

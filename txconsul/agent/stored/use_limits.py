@@ -82,12 +82,12 @@ class UseLimits:
 
         @return: whether their files must be written again, since the next start would refuse the times in them.
         """
-        before, self.contact_utc, self._contact_at = self.contact_utc, self._now_utc(), self._clock.seconds()
-        if self.contact_utc >= before - CLOCK_ERROR_SECONDS:
+        previous_utc, self.contact_utc, self._contact_at = self.contact_utc, self._now_utc(), self._clock.seconds()
+        if self.contact_utc >= previous_utc - CLOCK_ERROR_SECONDS:
             return False
         for item in items:
             if item.outdated_since is not None:
-                item.outdated_since -= before - self.contact_utc
+                item.outdated_since -= previous_utc - self.contact_utc
         return True
 
     def note_cluster(self, cluster: ClusterMarks) -> None:
@@ -115,10 +115,10 @@ class UseLimits:
     ) -> list[tuple[StoredItem, list[str]]]:
         """Return each item whose services are all deregistered, with its new owners; none if it must be deleted."""
         restarting, self._restarting = self._restarting, set()
-        found = []
+        orphans = []
         for item in items:
             if item.owners and not any(map(is_registered, item.owners)):
-                owners = [_RESTARTING] if item.owners & (restarting | self._restarting) else []
-                self._restarting.update(owners)
-                found.append((item, owners))
-        return found
+                new_owners = [_RESTARTING] if item.owners & (restarting | self._restarting) else []
+                self._restarting.update(new_owners)
+                orphans.append((item, new_owners))
+        return orphans

@@ -155,10 +155,10 @@ class StoredFileQueue:
             for name in names:
                 del self._other[name]
         changes = self._writing = {name: self._content_of(name) for name in names}
-        contents = [name for name, content in changes.items() if content is not None]
-        sync_contents = not is_urgent or len(contents) <= SYNCED_FILES_MAX
+        names_to_write = [name for name, content in changes.items() if content is not None]
+        sync_contents = not is_urgent or len(names_to_write) <= SYNCED_FILES_MAX
         if not sync_contents:
-            self._other |= dict.fromkeys(contents)
+            self._other |= dict.fromkeys(names_to_write)
         self._job.started()
         must_stop = (lambda: False) if is_urgent else self._must_end_batch
         work = self._directory.worker.run(self._directory.change, changes, sync_contents, must_stop)

@@ -87,14 +87,14 @@ class Connections:
         if channel is None or not channel.accepts_calls:
             channel = self._current[_place(server)] = Channel(self._clock, self._metrics, self._on_closed)
             peer = Peer(server.short_name, server.address, server.datacenter)
-            replace = partial(channel.abort, CallLost("the connection is replaced"))
-            dialing = self._dialer.dial(peer, FirstByte.GRPC, channel, on_tls_required=replace)
+            abort_channel = partial(channel.abort, CallLost("the connection is replaced"))
+            dialing = self._dialer.dial(peer, FirstByte.GRPC, channel, on_tls_required=abort_channel)
             self._channels[channel] = (server, dialing)
             dialing.addErrback(partial(self._on_unreachable, channel))
         return channel.call(events.PATH, server.address, message, listener)
 
     def note_failure(self, server: ServerParts, error: BaseException) -> bool:
-        """A subscription has ended. Return whether another server may be able to continue it."""
+        """Note the error that has ended a subscription, and return whether another server may continue it."""
         if not isinstance(error, CallFailed):
             return isinstance(error, CallLost | ServerUnreachable)
         if error.status == StatusCode.UNIMPLEMENTED:

@@ -62,7 +62,7 @@ class RemoteConnections(Connections):
         super().close()
 
     def _check_servers(self) -> None:
-        """Leave the silent servers, and ping the others by RPC, as a blocking query that waits there would."""
+        """Close the connections to silent servers, and ping the others by RPC, as a waiting blocking query would."""
         self.on_servers_changed()
         for channel, (server, _) in [*self._channels.items()]:
             if self._must_leave(server):

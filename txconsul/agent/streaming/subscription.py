@@ -229,9 +229,9 @@ class Subscription:
         key = selection_key(request)
         group = self._groups.pop(key, None)
         if group is None:
-            idle = [other for other, known in self._groups.items() if not known.waiters]
-            for other in idle[:-IDLE_SELECTIONS_MAX]:
-                selection = self._groups.pop(other).selection
+            idle_keys = [other_key for other_key, candidate in self._groups.items() if not candidate.waiters]
+            for other_key in idle_keys[:-IDLE_SELECTIONS_MAX]:
+                selection = self._groups.pop(other_key).selection
                 selection.drop_view()
                 self._on_growth(-selection.size)
             if len(self._groups) >= SELECTIONS_MAX:
@@ -364,9 +364,9 @@ class Subscription:
 
         def on_response(response: Response) -> Response:
             self._was_filtered = response.hidden
-            if self._instances.index < highest_index:  # the leader's old state may be newer than the last event
+            if self._instances.index < highest_before:  # the leader's old state may be newer than the last event
                 self._peak_index = max(self._peak_index, response.index)
-            if not allow_stale and response.index < self._highest_index == highest_index:
+            if not allow_stale and response.index < self._highest_index == highest_before:
                 self._highest_index = max(response.index, self._instances.index)
             return response if streamed is None or response.index > streamed.index else streamed
 
@@ -375,7 +375,7 @@ class Subscription:
                 waiter.response.callback(result)
 
         self._remove(waiter)
-        highest_index = self._highest_index
+        highest_before = self._highest_index
         wait = max(int(seconds * SECOND), _NANOSECONDS_MIN) if waiter.request.options.min_query_index else 0
         options = replace(waiter.request.options, allow_stale=allow_stale, max_query_time=wait)
         waiter.query = maybeDeferred(self._shared.query, replace(waiter.request, options=options), waiter.context)
@@ -406,7 +406,7 @@ class Subscription:
     # ---- the call ----
 
     def connect(self, connections: Connections) -> None:
-        """Start a call if there is none, or if it is time to replace it."""
+        """Open the subscription's stream to a server if there is none, or if it is time to replace the stream."""
         self._connections = connections
         if self._call is not None and self._shared.clock.seconds() < self._renew_at:
             return
@@ -475,7 +475,7 @@ class Subscription:
             self._shared.jobs.run_steps(self._work())
 
     def _work(self) -> Steps[None]:
-        """Handle messages and due requests until none is left. Only this changes the instances and the selections."""
+        """Handle messages and due requests until none is left. No other method changes instances and selections."""
         try:
             while not self._is_closed and (self._inbox or self._due):
                 yield from self._handle_messages()
@@ -514,17 +514,17 @@ class Subscription:
     def _commit(self, last: SubscribeEvent) -> Steps[None]:
         """Make a snapshot or a change visible, and find the requests that have waited for it."""
         call, instances, was_current = self._call, self._instances, self._is_current
-        index, summary, size = instances.index, instances.summary, instances.size
+        old_index, summary, old_size = instances.index, instances.summary, instances.size
         self._is_current = False
         changed = yield from instances.commit(last)
-        self._on_growth(instances.size - size)
+        self._on_growth(instances.size - old_size)
         self._highest_index = max(self._highest_index, instances.index)
         self._peak_index = max(self._peak_index, instances.index)
         is_amended = changed or (summary and (not last.summary or last.summary.is_filtered != summary.is_filtered))
         for group in self._groups.values():
             if changed:
                 group.selection.note_changes(changed)
-            if instances.index < index or (instances.index == index and is_amended):
+            if instances.index < old_index or (instances.index == old_index and is_amended):
                 group.seen_by.clear()
             elif not was_current:  # a query may have given the cache a later state, which a restore has undone
                 group.seen_by.discard(CACHE_SOURCE)

@@ -60,8 +60,8 @@ class TimelineCollector:
 
     async def collect(self, request: TimelineRequest) -> Timeline:
         request = replace(request, datacenter=request.datacenter or self._datacenter)
-        servers, own = servers_in(self._pools.lan.core.members, self._datacenter), as_server(self._context)
-        if own is None:
+        servers, this_server = servers_in(self._pools.lan.core.members, self._datacenter), as_server(self._context)
+        if this_server is None:
             return await self._forward(servers, request, REMOTE_SECONDS + 2 * HEAD_START_SECONDS)
         if request.datacenter == self._datacenter:
             return await self._ask_all(servers, request)
@@ -69,9 +69,9 @@ class TimelineCollector:
         servers = [] if wan is None or wan.node is None else servers_in(wan.node.members, request.datacenter)
         if not servers:
             raise NoPathToDatacenter()
-        if request.token and not own.status.caught_up:
+        if request.token and not this_server.status.caught_up:
             raise Unavailable("This server cannot check yet whether the token may leave its datacenter")
-        if (stored := own.store.tables.acl.tokens.rows.get(request.token)) is not None and stored.local:
+        if (stored := this_server.store.tables.acl.tokens.rows.get(request.token)) is not None and stored.local:
             request = replace(request, token="")  # as for other requests: it is valid only here
         return await self._forward(servers, request, REMOTE_SECONDS)
 
@@ -79,10 +79,10 @@ class TimelineCollector:
         return self._routing.forwarder.ask(server, method, request, request.token).addErrback(raise_own_class)
 
     async def _forward(self, servers: Sequence[ServerParts], request: TimelineRequest, seconds: float) -> Timeline:
-        ours = sorted(filter(runs_txconsul, servers), key=lambda server: server.status is not MemberStatus.ALIVE)
-        if servers and not ours:
+        capable = sorted(filter(runs_txconsul, servers), key=lambda server: server.status is not MemberStatus.ALIVE)
+        if servers and not capable:
             raise NotFound(NO_TIMELINE)
-        attempts = [partial(self._ask, server, datacenter_timeline.name, request) for server in ours]
+        attempts = [partial(self._ask, server, datacenter_timeline.name, request) for server in capable]
         try:
             result: Timeline = await first_result(attempts, seconds, self._context.clock, HEAD_START_SECONDS)
         except AllFailed as failure:
@@ -90,15 +90,15 @@ class TimelineCollector:
         return result
 
     async def _ask_all(self, servers: Sequence[ServerParts], request: TimelineRequest) -> Timeline:
-        """Each server checks the token itself. So one that has just restarted, and cannot yet, still responds."""
+        """Merge the timelines of all servers. Each checks the token itself, so this works just after a restart too."""
         context = self._context
-        others = [server for server in servers if server.name != context.own_name]
+        other_servers = [server for server in servers if server.name != context.own_name]
         calls: list[Deferred[Any]] = [
             call_method(context.ask, server_timeline, request, Context(token=request.token, source="timeline"))
         ]
         calls += [
             self._ask(server, server_timeline.name, request)
-            for server in others
+            for server in other_servers
             if runs_txconsul(server) and server.status is MemberStatus.ALIVE
         ]
         results = await DeferredList([within(RECORD_SECONDS, context.clock, one) for one in calls], consumeErrors=True)
@@ -117,12 +117,12 @@ class TimelineCollector:
 
 
 def _explain(errors: Sequence[BaseException]) -> BaseException:
-    """The error to respond with, of those of all servers."""
-    lacking = [error for error in errors if is_unknown_method(error) or NO_TIMELINE in str(error)]
-    if errors and len(lacking) == len(errors):
+    """Return the error to respond with, given the errors of all servers that were asked for a timeline."""
+    unsupported = [error for error in errors if is_unknown_method(error) or NO_TIMELINE in str(error)]
+    if errors and len(unsupported) == len(errors):
         return NotFound(NO_TIMELINE)
     for error in errors:
         if isinstance(error, PermissionDenied | NoPathToDatacenter):
             return error
-    causes = [str(error) for error in errors if error not in lacking]
+    causes = [str(error) for error in errors if error not in unsupported]
     return Unavailable("No server has responded with its timeline" + (f": {causes[0]}" if causes else ""))

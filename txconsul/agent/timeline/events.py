@@ -74,10 +74,10 @@ class _Batches:
 def member_events(
     changes: Iterable[MemberTransition], authorizer: Authorizer, *, servers: bool
 ) -> Steps[list[TimelineEvent]]:
-    """The events that a token may read, the oldest first. C{operator:read} shows the names of servers."""
+    """Return the member events that a token may read, the oldest first. C{operator:read} shows servers' names."""
     batches = _Batches()
-    for some in in_steps(list(changes)):
-        for time, kind, node in some:
+    for chunk in in_steps(list(changes)):
+        for time, kind, node in chunk:
             if servers or authorizer.may("read", "node", node):
                 batches.add((kind, node if servers else ""), time, node, node)
         yield
@@ -100,10 +100,10 @@ def member_events(
 
 
 def check_events(changes: Iterable[RecentChange], authorizer: Authorizer) -> Steps[list[TimelineEvent]]:
-    """The events that a token may read, the oldest first. Changes of gossip's check are events of members already."""
+    """Return the check events that a token may read, the oldest first. Gossip's check is in the member events."""
     batches = _Batches()
-    for some in in_steps(list(changes)):
-        for time, check, flaps in some:
+    for chunk in in_steps(list(changes)):
+        for time, check, flaps in chunk:
             if (flaps or check.check_id != SERF_HEALTH) and filters.check(authorizer, check):
                 key = check.service_name, "" if check.service_name else check.check_id, "" if flaps else check.status
                 batches.add(key, time, (check.node, check.check_id), check.node)

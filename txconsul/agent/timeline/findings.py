@@ -60,27 +60,27 @@ class FindingHistory:
 
         @return: whether a finding has begun or ended.
         """
-        found = {_key(finding): finding for finding in findings if finding.problem != FLAPPING}  # it has its own event
+        by_key = {_key(finding): finding for finding in findings if finding.problem != FLAPPING}  # it has its own event
         present = [one for finding in findings for one in (finding, *finding.consequences)]
-        before = set(self.lasting)
+        keys_before = set(self.lasting)
         for key, period in list(self.lasting.items()):
             old = period.finding
-            alike = [one for one in present if (one.problem, one.job) == (old.problem, old.job)]
-            if key not in found and not any(
-                (one.subject and one.subject == old.subject) or {*one.nodes} & {*old.nodes} for one in alike
+            same_kind = [one for one in present if (one.problem, one.job) == (old.problem, old.job)]
+            if key not in by_key and not any(
+                (one.subject and one.subject == old.subject) or {*one.nodes} & {*old.nodes} for one in same_kind
             ):
                 period.ended = now
                 self.ended.append(self.lasting.pop(key))
-        for key, finding in found.items():
+        for key, finding in by_key.items():
             if key not in self.lasting:
                 since = unpack_time(finding.since) if finding.since else now
                 began = min(now, max(since, self._examined_at))  # not before its last end
                 self.lasting[key] = _Period(_short(finding), _names(finding) & {*servers}, began)
         self._examined_at = now
-        return before != set(self.lasting)
+        return keys_before != set(self.lasting)
 
     def readable(self, authorizer: Authorizer, own_name: str) -> Iterator[FindingPeriod]:
-        """Those whose titles have only names that a token may read."""
+        """Yield the period of each finding whose title has only names that a token may read."""
         for period in [*self.ended, *self.lasting.values()]:
             finding = period.finding
             if _may_read(authorizer, period, own_name):

@@ -39,13 +39,13 @@ class LoadHistory:
 
 def to_series(points: Sequence[LoadPoint], now: int) -> LoadSeries:
     """Add up the points of all servers. @param now: in ns since 1970."""
-    first = (now // SECOND - INTERVAL_SECONDS) // STEP_SECONDS - POINTS + 1
+    first_step = (now // SECOND - INTERVAL_SECONDS) // STEP_SECONDS - POINTS + 1
     steps: list[list[LoadPoint]] = [[] for _ in range(POINTS)]
     for point in points:
-        if first <= point.step < first + POINTS and point.seconds > 0:
-            steps[point.step - first].append(point)
+        if first_step <= point.step < first_step + POINTS and point.seconds > 0:
+            steps[point.step - first_step].append(point)
     return LoadSeries(
-        start=pack_time(first * STEP_SECONDS * SECOND),
+        start=pack_time(first_step * STEP_SECONDS * SECOND),
         requests=tuple([_rounded(step, sum([one.requests / one.seconds for one in step])) for step in steps]),
         errors=tuple([_rounded(step, sum([one.errors / one.seconds for one in step])) for step in steps]),
         commit_time=tuple([_mean_commit_time(step) for step in steps]),

@@ -22,18 +22,18 @@ def merge(records: Sequence[ServerTimeline], limit: int, now: int) -> Timeline:
     @param now: in ns since 1970.
     """
     oldest = min(records, key=lambda record: (record.since, record.node))
-    own = _by_time([event for record in records for event in record.own])
-    leading = {record.leads for record in records} - {0}  # one server may miss a leader that the others have
-    own = [event for event in own if event.kind != timeline.LEADER_LOST or event.term not in leading]
+    own_events = _by_time([event for record in records for event in record.own])
+    led_terms = {record.leads for record in records} - {0}  # one server may miss a leader that the others have
+    own_events = [event for event in own_events if event.kind != timeline.LEADER_LOST or event.term not in led_terms]
     groups = {
-        timeline.LEADERS: _elections([event for event in own if event.kind != timeline.RESTORE]),
-        timeline.RESTORES: [event for event in own if event.kind == timeline.RESTORE],
+        timeline.LEADERS: _elections([event for event in own_events if event.kind != timeline.RESTORE]),
+        timeline.RESTORES: [event for event in own_events if event.kind == timeline.RESTORE],
         timeline.FINDINGS: _findings([period for record in records for period in record.findings]),
     }
     events, truncated = list(oldest.shared), set(oldest.truncated)
-    for group, found in groups.items():
-        events += found[max(0, len(found) - limit) :]
-        if len(found) > limit or any(group in record.truncated for record in records):
+    for group, group_events in groups.items():
+        events += group_events[max(0, len(group_events) - limit) :]
+        if len(group_events) > limit or any(group in record.truncated for record in records):
             truncated.add(group)
     return Timeline(
         time=pack_time(now),
@@ -50,31 +50,31 @@ def _by_time(events: Iterable[TimelineEvent]) -> list[TimelineEvent]:
 
 
 def _elections(events: Sequence[TimelineEvent]) -> list[TimelineEvent]:
-    """The first notice of each election, and of each loss of a leader before the next election."""
-    first: dict[tuple[str, int], TimelineEvent] = {}
+    """Return the first notice of each election, and of each loss of a leader before the next election."""
+    first_notices: dict[tuple[str, int], TimelineEvent] = {}
     term = 0
     for event in events:
         if event.kind == timeline.LEADER_ELECTED or event.term >= term:
-            first.setdefault((event.kind, event.term), event)
+            first_notices.setdefault((event.kind, event.term), event)
             term = max(term, event.term)
-    return list(first.values())
+    return list(first_notices.values())
 
 
 def _findings(periods: Sequence[FindingPeriod]) -> list[TimelineEvent]:
-    """The start and end of each finding. Overlapping periods of several servers are one."""
-    joined: list[FindingPeriod] = []
-    last: dict[str, int] = {}
+    """Return events for the start and end of each finding. Overlapping periods of several servers are merged."""
+    merged: list[FindingPeriod] = []
+    last_position: dict[str, int] = {}
     for period in sorted(periods, key=lambda period: (unpack_time(period.start.time), period.start.seen_by)):
-        earlier = joined[last[period.key]] if period.key in last else None
+        earlier = merged[last_position[period.key]] if period.key in last_position else None
         if earlier is None or 0 < earlier.ended < unpack_time(period.start.time):
-            last[period.key] = len(joined)
-            joined.append(period)
+            last_position[period.key] = len(merged)
+            merged.append(period)
         else:
             ended = earlier.ended and period.ended and max(earlier.ended, period.ended)
-            joined[last[period.key]] = replace(earlier, ended=ended)
-    removals = [period for period in joined if period.start.problem == "removed-server"]
-    joined = [_until_return(period, removals) for period in joined]
-    return _by_time([period.start for period in joined] + [_end_of(period) for period in joined if period.ended])
+            merged[last_position[period.key]] = replace(earlier, ended=ended)
+    removals = [period for period in merged if period.start.problem == "removed-server"]
+    merged = [_until_return(period, removals) for period in merged]
+    return _by_time([period.start for period in merged] + [_end_of(period) for period in merged if period.ended])
 
 
 def _until_return(period: FindingPeriod, removals: Sequence[FindingPeriod]) -> FindingPeriod:

@@ -94,13 +94,13 @@ class TimelineRecorder(Service, Observer):
 
     def leader_changed(self, leader: str, address: str) -> None:
         """Note an election. After a restart, the leader that a server learns of is no news."""
-        term, last = self._consensus.term, self._leaders[-1] if self._leaders else None
+        term, last_event = self._consensus.term, self._leaders[-1] if self._leaders else None
         if not leader:
-            if self._term is not None and (last is None or last.kind != timeline.LEADER_LOST):
+            if self._term is not None and (last_event is None or last_event.kind != timeline.LEADER_LOST):
                 self._leaders.append(self._event(timeline.LEADER_LOST, "There is no leader", WARNING, term=self._term))
             return
         if term == self._term:  # only this server had lost contact
-            if last is not None and last.kind == timeline.LEADER_LOST:
+            if last_event is not None and last_event.kind == timeline.LEADER_LOST:
                 self._leaders.pop()
         elif self._term is not None or self._consensus.is_leader:
             name = self._server.node_name(leader) or address
@@ -137,20 +137,20 @@ class TimelineRecorder(Service, Observer):
 
     def on_interval(self, end: int) -> None:
         """
-        An interval of the metrics ends. Examine if other signs than before have lasted for a whole one, and from time
-        to time while there are signs or findings.
+        Record the load of a metrics interval. Examine the cluster if new signs of trouble have lasted for a whole
+        interval, and from time to time while there are signs or findings.
         """
         self._load.add_interval(end)
         signs = frozenset(self._signs())
-        lasting, self._last_signs = signs & self._last_signs, signs
+        lasting_signs, self._last_signs = signs & self._last_signs, signs
         now = self._server.clock.seconds()
         if not self.running or self._examining or not self._allowed.has(1, now):
             return
-        if lasting != self._examined_signs:
-            is_due = bool(lasting or self._findings.lasting)
-            self._examined_signs, self._unchanged = lasting, 0
+        if lasting_signs != self._examined_signs:
+            is_due = bool(lasting_signs or self._findings.lasting)
+            self._examined_signs, self._unchanged = lasting_signs, 0
         else:
-            is_due = bool(lasting or self._findings.lasting) and now >= self._due
+            is_due = bool(lasting_signs or self._findings.lasting) and now >= self._due
         if is_due and self._allowed.take(now):
             in_background(self._note_findings(), self._log, "Cannot examine for the timeline")
 
@@ -173,10 +173,10 @@ class TimelineRecorder(Service, Observer):
     # ---- reading ----
 
     def read(self, authorizer: Authorizer, limit: int) -> Steps[ServerTimeline]:
-        """What a token may read of the last day, with at most C{limit} events of each group."""
-        name, oldest = self._server.own_name, self._wall_ns() - timeline.TIMELINE_SECONDS * SECOND
+        """Return the last day's timeline as far as a token may read it, with at most C{limit} events of each group."""
+        name, cutoff = self._server.own_name, self._wall_ns() - timeline.TIMELINE_SECONDS * SECOND
         checks, ended = self._server.store.check_history.recent, self._findings.ended
-        full = {
+        oldest_if_full = {
             timeline.LEADERS: len(self._leaders) == RARE_MAX and unpack_time(self._leaders[0].time),
             timeline.RESTORES: len(self._restores) == RARE_MAX and unpack_time(self._restores[0].time),
             timeline.SERVERS: len(self._servers) == RARE_MAX and self._servers[0].time,
@@ -184,10 +184,10 @@ class TimelineRecorder(Service, Observer):
             timeline.CHECKS: len(checks) == RECENT_MAX and checks[0][0],
             timeline.FINDINGS: len(ended) == ENDED_MAX and ended[0].ended,
         }
-        truncated = {group for group, time in full.items() if time > oldest}
+        truncated = {group for group, time in oldest_if_full.items() if time > cutoff}
 
         def newest(group: str, events: Sequence[TimelineEvent]) -> list[TimelineEvent]:
-            recent = [event for event in events[-limit - 1 :] if unpack_time(event.time) > oldest]
+            recent = [event for event in events[-limit - 1 :] if unpack_time(event.time) > cutoff]
             if len(recent) > limit:
                 truncated.add(group)
             return [replace(event, seen_by=name) for event in recent[max(0, len(recent) - limit) :]]
@@ -197,7 +197,7 @@ class TimelineRecorder(Service, Observer):
         shared += newest(timeline.CHECKS, (yield from check_events(checks, authorizer)))
         yield
         own = newest(timeline.LEADERS, list(self._leaders)) + newest(timeline.RESTORES, list(self._restores))
-        findings = [one for one in self._findings.readable(authorizer, name) if not 0 < one.ended < oldest]
+        findings = [period for period in self._findings.readable(authorizer, name) if not 0 < period.ended < cutoff]
         return ServerTimeline(
             node=name,
             since=self._since,

@@ -51,7 +51,7 @@ class OriginalToken(NamedTuple):
         return TokenLinks((*role_ids_of(token),), (*policy_ids_of(token),), digest_of(self.roles, self.policies))
 
     def permissions(self, datacenter: str) -> TokenPermissions:
-        """What it may do in a datacenter."""
+        """Return the permissions that this token has in a datacenter, from its policies and roles."""
         token = self.token
         roles, policies = {digits(row.id): row for row in self.roles}, {digits(row.id): row for row in self.policies}
         linked = policies_of(token, lambda id: roles.get(digits(id)), lambda id: policies.get(digits(id)), datacenter)

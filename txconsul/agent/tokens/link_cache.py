@@ -45,10 +45,9 @@ class LinkCache(Generic[R]):
         self, ids: Sequence[str], max_age: float, request: Callable[[tuple[str, ...]], Awaitable[Iterable[R]]]
     ) -> tuple[tuple[R, ...], float]:
         """
-        Return those with some IDs, and the time at which the first of them is outdated.
-
-        @param max_age: a cached one counts only if it is younger than so many seconds.
-        @param request: requests the others from a server.
+        Return the roles or policies with these IDs, and the time at which the first of them is outdated.
+        @param max_age: a cached object counts only if it is younger than so many seconds.
+        @param request: requests the objects that are not cached from a server.
         """
         known, missing, oldest = self._look_up(ids, max_age)
         # All tokens with a policy need it again at the same moment. An older request may never get a reply.
@@ -83,7 +82,7 @@ class LinkCache(Generic[R]):
     async def _request(
         self, ids: tuple[str, ...], request: Callable[[tuple[str, ...]], Awaitable[Iterable[R]]]
     ) -> dict[str, R]:
-        """Request some IDs, cache the reply, and return it by ID. Those that it lacks are cached as missing."""
+        """Request roles or policies, cache them, and return them by ID. IDs that the reply lacks are cached too."""
         waiters: list[Deferred[None]] = []
         self._requests |= dict.fromkeys(ids, (self._seconds(), waiters))
         try:

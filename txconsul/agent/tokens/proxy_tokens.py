@@ -29,9 +29,8 @@ class ProxyTokens:
 
     def add(self, proxy_id: str, token: str, purpose: str = "") -> None:
         """
-        A proxy was authorized with a token.
-
-        @param purpose: for a token with which the agent itself reads for the proxy. It replaces only one like it.
+        Record that a registered proxy was authorized with a token.
+        @param purpose: set if the agent itself reads with the token for the proxy. Each purpose has one token.
         """
         if not self._is_registered(proxy_id):
             return

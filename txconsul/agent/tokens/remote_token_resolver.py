@@ -351,7 +351,7 @@ class RemoteTokenResolver:
         return cached
 
     def _stored_unless_cached(self, token: str) -> CachedToken | None:
-        """Like L{_use_stored}, unless the cache has what a server has sent, and no stored permissions count already."""
+        """Call L{_use_stored}, unless the cache has permissions for the token that came from a server."""
         cached = self._cache.get(token)
         if cached is not None and cached.is_stored:
             self._end_stored(token, cached)

@@ -107,7 +107,7 @@ class StoredTokens:
         return permissions
 
     async def save(self, secret: str, permissions: TokenPermissions) -> None:
-        """Store what a server has sent, if the token is one to store. Apply it only afterwards."""
+        """Store the permissions that a server has sent, if the token is to be stored. Apply them only afterwards."""
         self._delete_replaced()
         self._saving.add(key := secret_hash(secret))
         try:
@@ -163,7 +163,7 @@ class StoredTokens:
         return self._owners.of_token(secret) | set(filter(self._owners.is_registered, earlier)) or earlier or None
 
     def _store_cached(self) -> Steps[None]:
-        """Store the tokens that have got an owner after they were resolved, as that of a registration has."""
+        """Store the cached tokens that have got an owner after they were resolved, such as a registration's token."""
         in_use, current = set(), self._owners.current_tokens()
         for secret in sorted({*self._owners.agent_tokens, *self._owners.service_tokens()}):
             in_use.add(key := secret_hash(secret))

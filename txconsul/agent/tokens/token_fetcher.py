@@ -119,9 +119,9 @@ class TokenFetcher:
         @param uses_cache: whether cached roles and policies count.
         """
         started = self._seconds()
-        found = await self._fetch(ask, presented, options, uses_cache)
+        token_with_links = await self._fetch(ask, presented, options, uses_cache)
         self._lookup_seconds = self._seconds() - started
-        return found
+        return token_with_links
 
     async def _fetch(
         self, ask: Ask, presented: str, options: QueryOptions, uses_cache: bool

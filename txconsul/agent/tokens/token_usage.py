@@ -72,12 +72,12 @@ class TokenUsage:
 
     def seen_here(self, accessors: Sequence[str]) -> ServerTokenUse:
         now = self._seconds()
-        hiding = {reason: len(names) for reason, names in self._clients.items() if names}
+        hiding_by_reason = {reason: len(names) for reason, names in self._clients.items() if names}
         return ServerTokenUse(
             ages=tuple([-1.0 if last is None else now - last for last in map(self._uses.last, accessors)]),
             known_for=now - self._uses.since,
             clients_known_for=now - self._clients_since,
-            hiding_clients=hiding | ({"have just come back": 1} if now < self._returning_until else {}),
+            hiding_clients=hiding_by_reason | ({"have just come back": 1} if now < self._returning_until else {}),
         )
 
     async def collect(self, accessors: Sequence[str], secret: str) -> TokenUseResponse:

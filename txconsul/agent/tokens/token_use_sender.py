@@ -68,7 +68,7 @@ class TokenUseSender(Service):
                     self._pools.set_lan_tag(UNREPORTED_USE_TAG, "1")
 
     async def _send(self, ids: tuple[str, ...]) -> bool:
-        """Return whether a server has taken the report, or none could: these are known to miss uses."""
+        """Report used tokens. Return whether a server has taken the report, or no known server supports reports."""
         router = self._routing.router
         request = TokenUseRequest(datacenter=router.datacenter, accessor_ids=ids, node=self._pools.lan.core.name)
         servers = router.locals()

@@ -50,7 +50,7 @@ def handler_of(watch: ConfiguredWatch, start: Start, network: INetwork) -> Handl
 
 def _program_handler(words: list[str], start: Start, slicer: TimeSlicer) -> Handler:
     command = " ".join(words)
-    failed = "Failed to run watch handler: watch_handler={handler} error={error}"
+    failure_text = "Failed to run watch handler: watch_handler={handler} error={error}"
 
     async def run(change: WatchUpdate) -> bool:
         output = OutputTail(OUTPUT_BYTES_MAX)
@@ -60,7 +60,7 @@ def _program_handler(words: list[str], start: Start, slicer: TimeSlicer) -> Hand
             try:
                 program = start(words, output, stdin=stdin, environment={"CONSUL_INDEX": str(change.index)})
             except CannotStartProgram as error:
-                _log.error(failed, handler=command, error=error)
+                _log.error(failure_text, handler=command, error=error)
                 return False
         try:
             code = await program.ended
@@ -69,7 +69,7 @@ def _program_handler(words: list[str], start: Start, slicer: TimeSlicer) -> Hand
             raise
         if code != 0:
             reason = "a signal" if code is None else f"exit status {code}"
-            _log.error(failed, handler=command, error=reason)
+            _log.error(failure_text, handler=command, error=reason)
         log = _log.debug if code == 0 else _log.error
         log(
             "watch handler output: watch_handler={handler} output={output}",
@@ -89,8 +89,8 @@ def _http_handler(handler: HTTPHandler, network: INetwork) -> Handler:
             "X-Consul-Index": (str(change.index),),
         }
         for name, values in handler.headers:
-            present = next((header for header in headers if header.lower() == name.lower()), name)
-            headers[present] = (*headers.get(present, ()), *values)
+            header_name = next((header for header in headers if header.lower() == name.lower()), name)
+            headers[header_name] = (*headers.get(header_name, ()), *values)
         check = HTTPCheck(
             network,
             handler.url,

@@ -52,16 +52,16 @@ class Cursors:
         @param watches: the C{key_without_token} of each watch, by its key.
         @return: the new keys of the watches with another token, by their former ones.
         """
-        before = self._contents()
+        old_contents = self._contents()
         removed = {key: without_token for key, without_token in self._watches.items() if key not in watches}
         new_keys: dict[str, str] = {}
         for key in [key for key in watches if key not in self._watches]:
-            if former := next((other for other in removed if removed[other] == watches[key]), ""):
+            if former := next((old_key for old_key in removed if removed[old_key] == watches[key]), ""):
                 del removed[former]
                 new_keys[former] = key
         self._watches = dict(watches)
         self._cursors = {new_keys.get(key, key): cursor for key, cursor in self._cursors.items() if key not in removed}
-        if self._contents() != before:
+        if self._contents() != old_contents:
             self._write()
         return new_keys
 

@@ -84,9 +84,9 @@ def _parse_watch(key: str, values: Mapping[str, object]) -> ConfiguredWatch:
         raise BadWatch(f"Handler type '{kind}' not recognized")
     if isinstance(type, str) and type.startswith(_SECRET):
         raise BadWatch(f"Watch type {type} is not allowed in agent config")
-    rest = {name: value for name, value in values.items() if name not in ("handler", "args")}
+    plan_values = {name: value for name, value in values.items() if name not in ("handler", "args")}
     try:
-        plan = parse({**rest, "handler_type": kind})
+        plan = parse({**plan_values, "handler_type": kind})
     except BadWatch as error:
         definition = json.dumps(
             {name: value for name, value in values.items() if name != "token"}, sort_keys=True, default=str
@@ -98,10 +98,10 @@ def _parse_watch(key: str, values: Mapping[str, object]) -> ConfiguredWatch:
     words = None if args is None else _parse_args(args)
     if args is not None and words is None:
         raise BadWatch("Watch args must be a list of strings")
-    handlers = sum((handler is not None, words is not None, plan.http is not None))
-    if handlers > 1:
+    handler_count = sum((handler is not None, words is not None, plan.http is not None))
+    if handler_count > 1:
         raise BadWatch("Only one watch handler allowed")
-    if not handlers:
+    if not handler_count:
         raise BadWatch("Must define a watch handler")
     if handler is not None:
         return ConfiguredWatch(key, plan, (handler,), True)

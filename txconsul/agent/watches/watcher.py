@@ -97,7 +97,7 @@ class Watcher:
 
     async def _update(self, count: int) -> int | Incomplete:
         """Wait for a change, and handle it. A watch may wait for a hash, so the index is a count of new responses."""
-        before = self._progress.next_params()
+        params_before = self._progress.next_params()
         change = await self._wait_for_change()
         if change is not None:
             self.job.due_in(0)
@@ -109,7 +109,7 @@ class Watcher:
                 self._is_handler_running = False
             if self._is_handled:
                 self._cursors.keep(self._watch.key, change.cursor)
-        count += self._progress.next_params() != before
+        count += self._progress.next_params() != params_before
         return count if self._is_handled else Incomplete(count, _HANDLER_FAILED)
 
     def _on_error(self, error: TxconsulError) -> None:

@@ -48,13 +48,13 @@ async def _require_token(api: API, call: RouteCall, accessor: str, dc: str) -> N
     clone a local token of its own.
     """
     try:
-        there = await _read(api, call, accessor, dc)
+        lookup = await _read(api, call, accessor, dc)
     except PermissionDenied as error:
         if is_acl_not_found(error):
             raise
         drop_frames(error)
         return  # the clone is refused too, and its error names the right permission
-    if there.token is None or (there.token.local and there.source_datacenter != dc):
+    if lookup.token is None or (lookup.token.local and lookup.source_datacenter != dc):
         raise ACLNotFound("token does not exist: ACL not found")
 
 
@@ -64,11 +64,11 @@ async def clone(api: API, call: RouteCall, token: ACLToken) -> ACLToken:
 
     @param token: has the accessor ID of the original, and the description of the copy.
     """
-    own, dc = api.settings.datacenter, datacenter(api, call.target)
-    if dc != own:
-        here = await _find_here(api, call, token.accessor_id)
-        if here is not None and not here.local:
-            dc = own
+    own_dc, dc = api.settings.datacenter, datacenter(api, call.target)
+    if dc != own_dc:
+        token_here = await _find_here(api, call, token.accessor_id)
+        if token_here is not None and not token_here.local:
+            dc = own_dc
         else:
             await _require_token(api, call, token.accessor_id, dc)
     request = ACLTokenSetRequest(datacenter=dc, acl_token=token, create=True, token=call.context.token)
@@ -82,24 +82,24 @@ async def delete(api: API, call: RouteCall, accessor: str) -> str:
 
     @return: a warning for the user; empty for none.
     """
-    own, named = api.settings.datacenter, datacenter(api, call.target)
-    if named == own:
+    own, named_dc = api.settings.datacenter, datacenter(api, call.target)
+    if named_dc == own:
         return await _delete_in(api, call, accessor, own)
-    here = await _find_here(api, call, accessor)
-    if here is not None and not here.local:
+    token_here = await _find_here(api, call, accessor)
+    if token_here is not None and not token_here.local:
         return await _delete_in(api, call, accessor, own)
     try:
-        return await _delete_in(api, call, accessor, named)
+        return await _delete_in(api, call, accessor, named_dc)
     except TxconsulError as error:
         drop_frames(error)
         named_error = error
     try:
         warning = await _delete_in(api, call, accessor, own)  # it may also be global, and not replicated yet
     except TxconsulError:
-        if here is None:
+        if token_here is None:
             raise named_error from None
         raise
-    if here is None or is_acl_not_found(named_error):
+    if token_here is None or is_acl_not_found(named_error):
         return warning
     return f"The deleted token was local to {own}. The named datacenter has refused the request, or was not reached."
 

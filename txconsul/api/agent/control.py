@@ -80,8 +80,8 @@ def _profile_request(api: API, target: RequestTarget, rest: bytes) -> ProfileReq
 def _render_profile(api: API, call: RouteCall, profile: bytes) -> HTTPResponse:
     profile_request = call.prepared
     is_text = profile_request.as_text or profile_request.name in ("", "cmdline", "symbol")
-    kind = b"text/plain; charset=utf-8" if is_text else b"application/octet-stream"
-    head = b"Content-Type: %b\r\nX-Content-Type-Options: nosniff\r\n" % kind
+    content_type = b"text/plain; charset=utf-8" if is_text else b"application/octet-stream"
+    head = b"Content-Type: %b\r\nX-Content-Type-Options: nosniff\r\n" % content_type
     if not is_text:
         head += b'Content-Disposition: attachment; filename="%b"\r\n' % profile_request.name.encode()
     return HTTPResponse(200, api.settings.common_head + head, profile)

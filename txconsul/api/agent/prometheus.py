@@ -38,11 +38,11 @@ def is_requested(format: str, accept: str) -> bool:
     """
     if format == "prometheus":
         return True
-    for kind in accept.split(","):
-        name, *parameters = [part.strip(" ") for part in kind.split(";")]
-        if name.lower() == "application/openmetrics-text":
+    for media_range in accept.split(","):
+        media_type, *parameters = [part.strip(" ") for part in media_range.split(";")]
+        if media_type.lower() == "application/openmetrics-text":
             return True
-        if name.lower() == "text/plain" and parameters[:1] == ["version=0.4.0"]:  # as Consul writes it
+        if media_type.lower() == "text/plain" and parameters[:1] == ["version=0.4.0"]:  # as Consul writes it
             return True
     return False
 
@@ -66,8 +66,8 @@ def _sum_counters(family: list[Exposed]) -> list[Exposed]:
     sums: dict[Labels, Exposed] = {}
     for metric in family:
         if metric.kind == "counter":
-            known = sums.get(metric.labels)
-            sums[metric.labels] = metric if known is None else replace(known, value=known.value + metric.value)
+            earlier = sums.get(metric.labels)
+            sums[metric.labels] = metric if earlier is None else replace(earlier, value=earlier.value + metric.value)
     return [*sums.values()]
 
 

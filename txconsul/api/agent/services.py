@@ -199,7 +199,7 @@ _NO_SERVICE = 404
 def _health_action(
     method: Method[records.LocalRequest, LocalServiceHealth], missing: str, single: bool
 ) -> dict[str, Action]:
-    """The GET of a local service's health. It is in the HTTP status, and in the body as JSON or as one word."""
+    """Return the GET action for a local service's health, which is in the status, and in the body as JSON or a word."""
 
     def serve(api: API, call: RouteCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
         if not call.path_suffix:

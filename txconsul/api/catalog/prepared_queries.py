@@ -103,12 +103,12 @@ def _prepare_operation(api: API, target: RequestTarget, rest: bytes) -> _Operati
 
 def _explain_request(api: API, target: RequestTarget, name: bytes) -> PreparedQueryExecuteRequest:
     dc = datacenter(api, target)
-    node, agent = target.get("near"), api.settings.node_name
+    near, own_node = target.get("near"), api.settings.node_name
     record = PreparedQueryExecuteRequest(
-        agent=QuerySource(datacenter=api.settings.datacenter, node=agent),
+        agent=QuerySource(datacenter=api.settings.datacenter, node=own_node),
         datacenter=dc,
         query_id_or_name=decode_path(name),
-        source=QuerySource(datacenter=dc, node=agent if node == "_agent" else node),
+        source=QuerySource(datacenter=dc, node=own_node if near == "_agent" else near),
         options=options_of(api, target),
     )
     if limit := target.get("limit"):
@@ -207,8 +207,8 @@ def _render_execution(api: API, call: RouteCall, result: ReadResponse) -> HTTPRe
     nodes = map(partial(api.instances.render, _instance_json) if are_shared else _instance_json, instances)
     if is_long:
         return json_value(api.settings, replace(execution, nodes=nodes), call.pretty, head)
-    before, name, after = json.encode(execution).partition(b'"Nodes":null')
-    assert name
+    before, placeholder, after = json.encode(execution).partition(b'"Nodes":null')
+    assert placeholder
     data = b'%b"Nodes":%b%b' % (before, json.encode([*nodes]), after)
     return HTTPResponse(200, api.settings.common_head + head + JSON, format_json(api.settings, data, call.pretty))
 

@@ -88,7 +88,7 @@ def _render_history(api: API, call: RouteCall, part: KeyHistory) -> HTTPResponse
 
 
 def _route(name: str, method: Method[R, V], prepare: Prepare[R], render: Render[V]) -> Route:
-    """A route that has status 404 where the servers do not have its method, as at an agent without the route."""
+    """Return a route that has status 404 if the servers lack its method, as at an agent without the route."""
 
     def serve(api: API, call: RouteCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
         check_cache_control(call)

@@ -68,13 +68,13 @@ def _serve_events(api: API, call: RouteCall, request: Request) -> HTTPResponse |
         options=replace(key_request.options, max_query_time=min(key_request.options.max_query_time, SILENCE_MAX)),
     )
     # The first response comes at once, so that the client learns now whether there will be a stream.
-    first = replace(key_request, options=replace(key_request.options, max_query_time=1))
+    first_request = replace(key_request, options=replace(key_request.options, max_query_time=1))
 
     def start_stream(api: API, call: RouteCall, batch: KVEvents) -> HTTPResponse:
         return HTTPResponse(200, api.settings.common_head + _STREAM, _Stream(api, call.context, key_request, batch))
 
     try:
-        response = render_result(api, _read_events(api, first, call.context), call, start_stream)
+        response = render_result(api, _read_events(api, first_request, call.context), call, start_stream)
     except TxconsulError:
         return _end_if_temporary(Failure(), api)
     return response.addErrback(_end_if_temporary, api) if isinstance(response, Deferred) else response
@@ -134,9 +134,9 @@ class _Stream(Iterator["bytes | Deferred[bytes]"]):
     def __next__(self) -> bytes | Deferred[bytes]:
         if self._has_ended:
             raise StopIteration
-        first, self._first = self._first, None
-        if first is not None:
-            return self._next_part(first)
+        first_batch, self._first = self._first, None
+        if first_batch is not None:
+            return self._next_part(first_batch)
         try:
             result = call_door(self._api.door, events.events, self._request, self._context)
         except TxconsulError:

@@ -54,7 +54,7 @@ _PAGE_KEYS = 100
 
 
 def _prepare_expiring_put(api: API, target: RequestTarget, rest: bytes) -> tuple[KeyWrite, int]:
-    """The write of a key, and how long the key lives, in ns."""
+    """Parse a C{PUT} with C{?ttl}. Return the write of the key, and how long the key lives, in ns."""
     write = prepare_put(api, target, target.path.removeprefix(_PATH))
     if not target.has("ttl"):
         raise BadRequest("Missing ttl, such as ?ttl=30s. Write keys that do not expire to /v1/kv/")
@@ -78,7 +78,7 @@ def _serve_expiring_put(api: API, call: RouteCall, request: Request) -> HTTPResp
 
 
 def _prepare_put_keeping_expiry(api: API, target: RequestTarget, rest: bytes) -> tuple[KeyWrite, bytes]:
-    """The write of a key, and the key whose time of expiry it gets."""
+    """Parse a C{PUT} with C{?ttl_of}. Return the write, and the key whose time of expiry the written key gets."""
     if target.has("ttl") or not target.has("cas"):
         raise BadRequest("ttl_of needs cas, and no ttl")
     if not target.get("ttl_of"):
@@ -149,10 +149,10 @@ def _serve_page(api: API, call: RouteCall, request: Request) -> HTTPResponse | D
 def _render_page(api: API, call: RouteCall, result: ReadResponse[KeyPage]) -> HTTPResponse:
     page = result.value
     page_request: KeyPageRequest = call.prepared
-    head, last = meta_head(result), page.entries[-1].key if page.entries and page.more else b""
-    if last:
-        head += b'Link: <%b>; rel="next"\r\n' % _next_page_url(call.target, last)
-    body = {"After": last.decode("utf-8", "replace"), "Count": page.count}
+    head, last_key = meta_head(result), page.entries[-1].key if page.entries and page.more else b""
+    if last_key:
+        head += b'Link: <%b>; rel="next"\r\n' % _next_page_url(call.target, last_key)
+    body = {"After": last_key.decode("utf-8", "replace"), "Count": page.count}
     keys = map_rows(_with_value if page_request.values else _without_value, page.entries)
     return json_value(api.settings, {**body, "Keys": keys}, call.pretty, head)
 

@@ -56,7 +56,7 @@ def _create_request(api: API, call: RouteCall, request: Request) -> SessionReque
 
 
 def _read_session(defaults: Session, body: object) -> Session:
-    """A session from JSON. Fields that are missing or null stay as in C{defaults}; lists that are null become empty."""
+    """Build a session from JSON. Missing or null fields stay as in C{defaults}, but null lists become empty."""
     if body is None:
         return defaults
     if not isinstance(body, dict):

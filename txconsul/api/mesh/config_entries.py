@@ -54,7 +54,7 @@ _STEP_VALUES = 2000
 
 
 def _with_cas_index(entry: ConfigEntry, target: RequestTarget) -> tuple[ConfigEntry, str]:
-    """The entry with the index of C{?cas}, and the suffix of the operation's name for it."""
+    """Return the entry with the index of C{?cas}, and the suffix for the operation's name: "-cas" or empty."""
     cas = target.get("cas")
     if not cas:
         return entry, ""
@@ -117,8 +117,8 @@ def _written_entry_warnings(entry: ConfigEntry, default_protocol: str | None) ->
 
 def _all_as_floats(parsed: object) -> Steps[object]:
     """Replace all integers in parsed JSON by floats, which Consul stores where no type is declared."""
-    whole, count = [parsed], 0
-    containers: list[Any] = [whole]
+    root_holder, count = [parsed], 0
+    containers: list[Any] = [root_holder]
     while containers:
         container = containers.pop()
         for key, value in container.items() if type(container) is dict else enumerate(container):
@@ -132,7 +132,7 @@ def _all_as_floats(parsed: object) -> Steps[object]:
             count += 1
             if not count % _STEP_VALUES:
                 yield
-    return whole[0]
+    return root_holder[0]
 
 
 def _delete_request(api: API, call: RouteCall, request: Request) -> ConfigEntryRequest:
@@ -140,10 +140,10 @@ def _delete_request(api: API, call: RouteCall, request: Request) -> ConfigEntryR
     if not slash:
         raise NotFound("Must provide both a kind and name to delete")
     try:
-        record: Any = record_of(kind)
+        entry_class: Any = record_of(kind)
     except InvalidRequest as error:
         raise BadRequest(str(error)) from None
-    stub = record(name=name) if "name" in record.__struct_fields__ else record()
+    stub = entry_class(name=name) if "name" in entry_class.__struct_fields__ else entry_class()
     entry, suffix = _with_cas_index(stub, call.target)
     return ConfigEntryRequest(datacenter=datacenter(api, call.target), op=f"delete{suffix}", entry=entry)
 

@@ -49,8 +49,8 @@ async def _decode(api: API, body: bytes) -> ConfigEntry:
         return await decoded if isinstance(decoded, Deferred) else decoded
     except BadRequest as error:
         message = str(error).removeprefix("Request decoding failed: ")
-    lines = "" if is_long else await api.parse_in_thread(lambda: line_prefix(text, message))
-    raise BadRequest(lines + message)
+    line_numbers = "" if is_long else await api.parse_in_thread(lambda: line_prefix(text, message))
+    raise BadRequest(line_numbers + message)
 
 
 async def _validate(api: API, call: RouteCall, body: bytes) -> HTTPResponse:

@@ -130,15 +130,15 @@ def _match_request(api: API, target: RequestTarget, rest: bytes) -> records.Inte
 
 
 def _check_request(api: API, target: RequestTarget, rest: bytes) -> records.IntentionQueryRequest:
-    kind = target.get("source-type") or "consul"
+    source_type = target.get("source-type") or "consul"
     if len(target.query.get("source", [])) != 1 or len(target.query.get("destination", [])) != 1:
         _parse_name(target, "source"), _parse_name(target, "destination")
-    source = _parse_name(target, "source") if kind == "consul" else _ServiceName(target.get("source"))
+    source = _parse_name(target, "source") if source_type == "consul" else _ServiceName(target.get("source"))
     destination = _parse_name(target, "destination")
     pair = records.IntentionQueryCheck(
         source_ns=source.namespace,
         source_name=source.name,
-        source_type=kind,
+        source_type=source_type,
         destination_ns=destination.namespace,
         destination_name=destination.name,
     )
