@@ -47,9 +47,7 @@ class SwimDelegate(SwimHooks):
         return write(self._node.state())
 
     def read_state(self, data: bytes) -> Iterator[PushPullState | BadSerfMessage]:
-        """
-        Yield a push/pull's state in parts, or its error. Clocks come first: a refutation takes its time from them.
-        """
+        """Yield the state in parts, or its error. Clocks come first: a refutation takes its time from them."""
         try:
             state = read(PushPullState, data)
         except BadSerfMessage as error:

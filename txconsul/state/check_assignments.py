@@ -198,9 +198,9 @@ class CheckAssignments:
         if row is None:
             return
         is_taken = False
-        for place, checker in enumerate(sorted(permitted, key=lambda checker: checker.rank(key)), 1):
+        for position, checker in enumerate(sorted(permitted, key=lambda checker: checker.rank(key)), 1):
             is_refused = key in checker.refused
-            checker.assign(key, None if is_taken else _Assignment(row, is_refused, place == len(permitted)))
+            checker.assign(key, None if is_taken else _Assignment(row, is_refused, position == len(permitted)))
             is_taken = is_taken or not is_refused
 
     def reply(self, store: Store, node: str, now: float) -> ShareReply:

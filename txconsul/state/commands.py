@@ -392,11 +392,11 @@ def decode_command(data: bytes) -> tuple[int, Record | None]:
         raise Corrupt("an empty command")
     # One bit of the first byte says that a server may skip the command if it does not know the type.
     type_ = data[0] & ~IGNORABLE
-    row = COMMANDS.get(type_)
-    if row is not None:
-        if row.read is not None:  # the type has a decoder of its own; all others are a record in msgpack
-            return type_, row.read(data[1:])
-        return type_, decode(row.record, data[1:])
+    command = COMMANDS.get(type_)
+    if command is not None:
+        if command.read is not None:  # the type has a decoder of its own; all others are a record in msgpack
+            return type_, command.read(data[1:])
+        return type_, decode(command.record, data[1:])
     if data[0] & IGNORABLE:
         return type_, None
     raise UnknownCommand(f"cannot apply a command of type {_command_name(type_)}: this program does not know it")
@@ -411,13 +411,13 @@ def apply(store: Store, index: int, type_: int, record: object) -> object:
         L{InvalidRequest} is returned and not raised.
     @raise UnknownCommand: this release does not support the type, or this form of the command.
     """
-    row = COMMANDS.get(type_)
-    if row is None:
+    command = COMMANDS.get(type_)
+    if command is None:
         raise UnknownCommand(f"cannot apply a command of type {_command_name(type_)}: this program does not know it")
     tables = store.tables
     mark = tables.mark()  # the position in the tables' journal of changes, to which a rollback returns
     try:
-        return row.function(store, index, record)
+        return command.function(store, index, record)
     except InvalidRequest as refusal:
         tables.rollback(mark)
         # The exception is returned as a value. Its context and traceback would keep this call's variables alive in a

@@ -54,22 +54,22 @@ def digest_tables(store: Store, salt: bytes) -> Steps[Digests]:
 
 def _hash_rows(kinds: Iterable[tuple[int, Values]], salt: bytes, store: Store, tables: Tables) -> Steps[Digests]:
     hashes = defaultdict[str, Any](lambda: sha256(salt))
-    rows = Counter[str]()
-    count = size = 0
+    row_counts = Counter[str]()
+    step_rows = step_bytes = 0
     for type_, values in kinds:
         for value, weight in values:
             if weight != PAUSE and not _is_catalog_index(type_, value):
                 table, row = _row_of(type_, value)
                 packed = pack(row)
                 hashes[table].update(packed)
-                rows[table] += 1
-                count, size = count + 1, size + len(packed)
-            if weight == PAUSE or count >= PIECE_RECORDS or size >= PIECE_BYTES:
-                count = size = 0
+                row_counts[table] += 1
+                step_rows, step_bytes = step_rows + 1, step_bytes + len(packed)
+            if weight == PAUSE or step_rows >= PIECE_RECORDS or step_bytes >= PIECE_BYTES:
+                step_rows = step_bytes = 0
                 yield
             if store.tables is not tables:
                 raise Unavailable("it has loaded a snapshot meanwhile")
-    return {table: TableDigest(rows=rows[table], digest=hashes[table].hexdigest()) for table in rows}
+    return {table: TableDigest(rows=row_counts[table], digest=hashes[table].hexdigest()) for table in row_counts}
 
 
 def _is_catalog_index(type_: int, value: Any) -> bool:

@@ -89,12 +89,12 @@ class StateMachine:
         if is_checkpoint(data, extensions):
             return None
         try:
-            whole = self.store.tables.chunks.add(term, data, extensions)
+            command = self.store.tables.chunks.add(term, data, extensions)
         except InvalidRequest as refusal:
             return refusal
-        if whole is None:
+        if command is None:
             return None
-        result = self.apply(index, whole, None)
+        result = self.apply(index, command, None)
         self.store.tables.chunks.drop(extensions)
         return result
 
@@ -103,9 +103,9 @@ class StateMachine:
         if self.observer is None:
             return apply(self.store, index, type_, record)
         journal = self.store.tables.journal
-        before = len(journal)
+        journal_start = len(journal)
         result = apply(self.store, index, type_, record)
-        self.observer.changed(index, record, journal[before:])
+        self.observer.changed(index, record, journal[journal_start:])
         return result
 
     def applied(self, index: int) -> None:
@@ -133,18 +133,18 @@ class StateMachine:
             until then the old one remains.
         @raise Corrupt: (from a step) the stream is damaged; the old state remains.
         """
-        fresh = Store()
+        new_store = Store()
         try:
-            for share in load(fresh, stream):
+            for progress in load(new_store, stream):
                 self.wrote(STEP_RECORDS)
-                yield share
+                yield progress
         except Exception:
-            self.later(clear_in_steps([fresh]), 0.0)
+            self.later(clear_in_steps([new_store]), 0.0)
             raise
         yield 1.0
-        index, has_same_origin = fresh.index, stored_origin(self.store) in ("", stored_origin(fresh))
+        index, has_same_origin = new_store.index, stored_origin(self.store) in ("", stored_origin(new_store))
         self.store.kept_index = index if has_same_origin and index >= self.store.index else 0
-        for steps, seconds in self.store.adopt(fresh):
+        for steps, seconds in self.store.adopt(new_store):
             self.later(steps, seconds)
         if self.observer is not None:
             self.observer.replaced()

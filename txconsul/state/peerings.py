@@ -204,16 +204,16 @@ class Peerings:
                 raise InvalidRequest("invalid request when persisting stream secret for dialing peer")
             changed = PeeringSecrets(stream=StreamSecrets(active_secret_id=request.establish.active_stream_secret))
         elif request.generate_token is not None:
-            fresh = self._require_unused(request.generate_token.establishment_secret)
-            changed = replace(present, establishment=EstablishmentSecret(secret_id=fresh))
+            new_secret = self._require_unused(request.generate_token.establishment_secret)
+            changed = replace(present, establishment=EstablishmentSecret(secret_id=new_secret))
         elif request.exchange_secret is not None:
-            known = present.establishment
-            if known is None or not known.secret_id:
+            establishment = present.establishment
+            if establishment is None or not establishment.secret_id:
                 raise InvalidRequest("invalid establishment secret: peering was already established")
-            if not same_secret(known.secret_id, request.exchange_secret.establishment_secret):
+            if not same_secret(establishment.secret_id, request.exchange_secret.establishment_secret):
                 raise InvalidRequest("invalid establishment secret")
-            fresh = self._require_unused(request.exchange_secret.pending_stream_secret)
-            changed = PeeringSecrets(stream=replace(stream, pending_secret_id=fresh))
+            new_secret = self._require_unused(request.exchange_secret.pending_stream_secret)
+            changed = PeeringSecrets(stream=replace(stream, pending_secret_id=new_secret))
         elif request.promote_pending is not None:
             promoted = request.promote_pending.active_stream_secret
             if not same_secret(stream.pending_secret_id, promoted):

@@ -116,12 +116,12 @@ class PreparedQueries:
         present = rows.get(key)
         name = query.name.lower()
         if name:
-            other = self._id_by_name(name)
-            if other is not None and other != key:
+            namesake_key = self._id_by_name(name)
+            if namesake_key is not None and namesake_key != key:
                 raise InvalidRequest(f"name '{query.name}' aliases an existing query name")
         elif query.template.type:
-            others = tables.query_templates_by_name.keys("")
-            if others and others[0] != key:
+            unnamed_keys = tables.query_templates_by_name.keys("")
+            if unnamed_keys and unnamed_keys[0] != key:
                 raise InvalidRequest("a query template with an empty name already exists")
         if UUID_TEXT.fullmatch(query.name) and query_key(query.name) in rows:
             raise InvalidRequest(f"name '{query.name}' aliases an existing query ID")

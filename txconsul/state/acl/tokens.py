@@ -164,19 +164,19 @@ class ACLTokens:
             raise InvalidRequest("Missing ACL Token AccessorID")
         if request.from_replication and token.local:
             raise InvalidRequest("Cannot replicate local tokens")
-        present = self._find_by_accessor(token.accessor_id, "failed token lookup")
-        if request.cas and token.modify_index != (0 if present is None else present.modify_index):
+        stored = self._find_by_accessor(token.accessor_id, "failed token lookup")
+        if request.cas and token.modify_index != (0 if stored is None else stored.modify_index):
             return None
         token = self._resolve_links(token, request)
-        if present is not None:
-            if token.accessor_id != present.accessor_id:
+        if stored is not None:
+            if token.accessor_id != stored.accessor_id:
                 raise InvalidRequest("The ACL Token AccessorID field is immutable")
-            if not same_secret(present.secret_id, token.secret_id):
+            if not same_secret(stored.secret_id, token.secret_id):
                 raise InvalidRequest("The ACL Token SecretID field is immutable")
         if token.expiration_time is not None and expires(token) and unpack_time(token.expiration_time) < 0:
             when = format_time(token.expiration_time)
             raise InvalidRequest(f"token expiration time cannot be before the unix epoch: {when}")
-        token = with_indexes(replace(token, hash=token_hash(token)) if token.hash is None else token, index, present)
+        token = with_indexes(replace(token, hash=token_hash(token)) if token.hash is None else token, index, stored)
         self._acl.tokens.put(token.secret_id, token)
         self._tables.raise_index(index, "acl-tokens")
         return self._with_names(token)
@@ -184,7 +184,7 @@ class ACLTokens:
     def _resolve_links(self, token: ACLToken, request: ACLTokenBatchSetRequest) -> ACLToken:
         """Return the token with the present names of its policies and roles, if all of them exist."""
         missing = request.allow_missing_links
-        policies, known = resolve_links(
+        policies, known_policies = resolve_links(
             "Token", token.policies, "policy", self._acl.policies.rows, allow_missing=missing
         )
         roles, known_roles = resolve_links("Token", token.roles, "role", self._acl.roles.rows, allow_missing=missing)
@@ -193,7 +193,7 @@ class ACLTokens:
             raise InvalidRequest(f"No such auth method with Name: {method}")
         check_identities("Token", token)
         identities = token.service_identities or token.node_identities or token.templated_policies
-        if request.prohibit_unprivileged and not (known or known_roles or identities):
+        if request.prohibit_unprivileged and not (known_policies or known_roles or identities):
             raise InvalidRequest("Token has no privileges")
         return replace(token, policies=policies, roles=roles)
 

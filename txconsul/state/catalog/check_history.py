@@ -47,18 +47,18 @@ class CheckHistory:
         self._flapping_until: dict[Pair, int] = {}
 
     def add(self, key: Pair, check: HealthCheck, time: int) -> None:
-        """A check has got another status."""
+        """Record a check's new status at a Unix time in ns, and mark the check as flapping if it changes often."""
         status, changes = check.status, self.changes
         change = time, status, "" if status == PASSING else check.output[:OUTPUT_MAX]
-        changes[key] = last = (change, *changes.pop(key, ())[: CHANGES_MAX - 1])
+        changes[key] = history = (change, *changes.pop(key, ())[: CHANGES_MAX - 1])
         if len(changes) > CHECKS_MAX:
             self.remove(next(iter(changes)))
-        if len(last) < FLAPPING_CHANGES or time - last[FLAPPING_CHANGES - 1][0] > FLAPPING_SECONDS * SECOND:
+        if len(history) < FLAPPING_CHANGES or time - history[FLAPPING_CHANGES - 1][0] > FLAPPING_SECONDS * SECOND:
             self.recent.append((time, check, False))
             return
         if not self.is_flapping(key, time):
             self.recent.append((time, check, True))
-        pause = max([newer[0] - older[0] for newer, older in pairwise(last[:FLAPPING_CHANGES])])
+        pause = max([newer[0] - older[0] for newer, older in pairwise(history[:FLAPPING_CHANGES])])
         self._flapping_until[key] = time + min(max(2 * pause, STABLE_SECONDS_MIN * SECOND), STABLE_SECONDS_MAX * SECOND)
 
     def remove(self, key: Pair) -> None:

@@ -47,14 +47,14 @@ class InstanceCache:
         tables.checks.follow(_Callback(self._check_changed))
 
     def __getitem__(self, key: Pair) -> CheckServiceNode:
-        of_node = self._by_node.get(key[0])
-        if of_node is None:
-            of_node = self._by_node[key[0]] = {}
-        instance = of_node.get(key)
+        node_instances = self._by_node.get(key[0])
+        if node_instances is None:
+            node_instances = self._by_node[key[0]] = {}
+        instance = node_instances.get(key)
         if instance is None:
             tables = self._tables
             check_keys = tables.checks_by_instance.keys
-            instance = of_node[key] = CheckServiceNode(
+            instance = node_instances[key] = CheckServiceNode(
                 node=tables.nodes.rows[key[0]],
                 service=tables.services.rows[key],
                 checks=tuple(map(tables.checks.rows.__getitem__, check_keys((key[0], "")) + check_keys(key))),
@@ -85,11 +85,11 @@ class InstanceCache:
         self._by_node.get(key[0], {}).pop(key, None)
 
     def _check_changed(self, key: Pair, before: HealthCheck | None, after: HealthCheck | None) -> None:
-        of_node = self._by_node.get(key[0])
-        if of_node:
+        node_instances = self._by_node.get(key[0])
+        if node_instances:
             for check in (before, after):
                 if check is not None and check.service_id:
-                    of_node.pop((key[0], check.service_id.lower()), None)
+                    node_instances.pop((key[0], check.service_id.lower()), None)
                 elif check is not None:
                     del self._by_node[key[0]]
                     return

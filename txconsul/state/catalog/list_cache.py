@@ -122,18 +122,18 @@ class Listing:
         return rows
 
     def _replace_outdated(self, rows: list[LazyRow]) -> list[LazyRow]:
-        """The rows with the outdated ones replaced. If no row was added or removed, the positions are kept."""
-        same = True
+        """Rebuild the outdated rows, and return all rows. They are sorted again only if one was added or removed."""
+        has_same_names = True
         for name in self._stale:
-            before, after = self._by_name.pop(name, []), self._rows_of(name)
-            if after:
-                self._by_name[name] = after
-            same = same and [*map(_NAME, before)] == [*map(_NAME, after)]
-            if same:
-                for row in after:
+            old_rows, new_rows = self._by_name.pop(name, []), self._rows_of(name)
+            if new_rows:
+                self._by_name[name] = new_rows
+            has_same_names = has_same_names and [*map(_NAME, old_rows)] == [*map(_NAME, new_rows)]
+            if has_same_names:
+                for row in new_rows:
                     rows[bisect_left(self._places, row.name)] = row
         self._stale.clear()
-        return rows if same else self._sort_rows()
+        return rows if has_same_names else self._sort_rows()
 
 
 class Listings:
@@ -215,7 +215,7 @@ class Listings:
             keys = sorted({*keys, *tables.services_by_mesh_name.keys(key)})
         summaries = Summaries()
         yield from summaries.add_in_steps(self._catalog.instance(key) for key in keys if key in tables.services.rows)
-        entry = summaries.by_name.get(name)
-        if entry is None or not tables.gateways_by_service:
-            return None if entry is None else listing_summary(entry)
-        return listing_summary(entry, tables.gateways.is_linked(key), len(tables.gateways.rows(key)))
+        totals = summaries.by_name.get(name)
+        if totals is None or not tables.gateways_by_service:
+            return None if totals is None else listing_summary(totals)
+        return listing_summary(totals, tables.gateways.is_linked(key), len(tables.gateways.rows(key)))

@@ -22,19 +22,19 @@ _STATUSES = (PASSING, WARNING, CRITICAL)
 def overview(tables: Tables) -> CatalogSummary:
     """Count by status the nodes, each service's instances, and the checks with each name."""
     checks: _Counts = defaultdict(Counter)
-    worst: dict[Pair, int] = {}
+    worst_severity: dict[Pair, int] = {}
     for (node, _), check in tables.checks.rows.items():
         checks[check.name][check.status] += 1
-        badness = _BADNESS.get(check.status)
-        if badness:
+        severity = _BADNESS.get(check.status)
+        if severity:
             instance = (node, check.service_id.lower())
-            worst[instance] = max(badness, worst.get(instance, 0))
+            worst_severity[instance] = max(severity, worst_severity.get(instance, 0))
     services: _Counts = defaultdict(Counter)
     for key, service in tables.services.rows.items():
-        services[service.service][_STATUSES[worst.get(key, 0)]] += 1
+        services[service.service][_STATUSES[worst_severity.get(key, 0)]] += 1
     nodes: _Counts = defaultdict(Counter)
     for name in tables.nodes.rows:
-        nodes[""][_STATUSES[worst.get((name, ""), 0)]] += 1
+        nodes[""][_STATUSES[worst_severity.get((name, ""), 0)]] += 1
     return CatalogSummary(nodes=_summaries(nodes), services=_summaries(services), checks=_summaries(checks))
 
 

@@ -100,12 +100,12 @@ class Catalog:
         node = tables.nodes.rows.get(name_or_id.lower())
         index = self._index(node_index(name_or_id))
         if node is None:
-            digits = digits_of_id(name_or_id)
-            nodes = tables.nodes.rows.values() if digits else ()
-            named = [node for node in nodes if node.id.lower().replace("-", "").startswith(digits)]
-            if len(named) != 1:
-                return self._index(_NODES if named else NODE_EXTINCTION), None
-            node = named[0]
+            id_prefix = digits_of_id(name_or_id)
+            nodes = tables.nodes.rows.values() if id_prefix else ()
+            matching = [node for node in nodes if node.id.lower().replace("-", "").startswith(id_prefix)]
+            if len(matching) != 1:
+                return self._index(_NODES if matching else NODE_EXTINCTION), None
+            node = matching[0]
             index = self._index(node_index(node.node), NODE_EXTINCTION)  # the prefix may have been ambiguous before
         return index, (node, tables.services_in_order.of_node(node.node.lower()))
 
@@ -252,9 +252,9 @@ class Catalog:
         keys = tables.mesh_keys(name.lower())
         if not keys:
             return indexes.get(MESH_EXTINCTION, 1)
-        own = indexes.get(mesh_index(name))
-        if own is not None:
-            return own
+        stored_index = indexes.get(mesh_index(name))
+        if stored_index is not None:
+            return stored_index
         # restored from a snapshot by Consul, and not changed since
         services = tables.services.rows
         return tables.index(*[service_index(services[key].service) for key in keys]) or 1

@@ -188,8 +188,8 @@ class CatalogWriter:
             return
         services = tables.services_by_node.keys(key)
         # each deletion may change the services that a gateway represents
-        for together in [[service] for service in services] if tables.gateways_by_service else [services]:
-            self._delete_services(index, key, together)
+        for batch in [[service] for service in services] if tables.gateways_by_service else [services]:
+            self._delete_services(index, key, batch)
         for pair in tables.checks_by_node.keys(key):
             self.delete_check(index, *pair)
         for pair in tables.coordinates_by_node.keys(key):
@@ -221,18 +221,18 @@ class CatalogWriter:
             raise InvalidRequest(_MISSING_NODE)
         present = tables.services.rows.get(key)
         service = replace(service, weights=valid_weights(service.weights), locally_registered_as_sidecar=False)
-        moves = updates_locality and present is not None and service.locality != present.locality
-        if present is not None and same_service(service, present) and not moves:
+        changes_locality = updates_locality and present is not None and service.locality != present.locality
+        if present is not None and same_service(service, present) and not changes_locality:
             return
-        created = index if present is None else present.create_index
-        service = replace(service, create_index=created, modify_index=index)
+        create_index = index if present is None else present.create_index
+        service = replace(service, create_index=create_index, modify_index=index)
         listed = tables.services_by_kind_and_name
-        new = [name for name in kinds_and_names(service) if name not in listed]
-        spellings = tables.upstream_names.services.version
+        added_names = [name for name in kinds_and_names(service) if name not in listed]
+        names_version = tables.upstream_names.services.version
         tables.services.put(key, service)
         self._raised.clear()
-        gone = [name for name in kinds_and_names(present) if name not in listed] if present is not None else []
-        self._raise_kinds(index, new + gone, spellings)
+        removed_names = [name for name in kinds_and_names(present) if name not in listed] if present is not None else []
+        self._raise_kinds(index, added_names + removed_names, names_version)
         tables.raise_index(index, *_SERVICES, *_affected_indexes(tables, service), *_NODES, node_index(node))
         if present is not None:
             if present.service.lower() != service.service.lower():
@@ -254,10 +254,10 @@ class CatalogWriter:
     def _with_virtual_ips(self, index: int, service: NodeService) -> NodeService:
         """Add the virtual addresses of the services that an instance makes reachable in the mesh."""
         if service.kind == TERMINATING and not service.peer_name:
-            behind = self._virtual_ips.of_gateway(index, service.service)
-            if behind is None:
+            linked_addresses = self._virtual_ips.of_gateway(index, service.service)
+            if linked_addresses is None:
                 return service
-            return replace(service, tagged_addresses={**(service.tagged_addresses or {}), **behind})
+            return replace(service, tagged_addresses={**(service.tagged_addresses or {}), **linked_addresses})
         name = mesh_name(service)
         if not name or not self._virtual_ips.enabled:
             return service
@@ -300,41 +300,41 @@ class CatalogWriter:
         for key in keys:
             for pair in tables.checks_by_instance.keys(key):
                 self.delete_check(index, *pair)
-        gone = [tables.services.rows[key] for key in keys]
+        deleted = [tables.services.rows[key] for key in keys]
         #: By name, in the order in which their last instances are deleted: their addresses are released in this order.
-        names = {service.service.lower(): service for service in reversed(gone)}
+        by_name = {service.service.lower(): service for service in reversed(deleted)}
         # a service of a gateway keeps its address
-        reach = self._virtual_ips.reach_gateways
-        behind = {name for name in names if tables.gateways.names(TERMINATING, name)} if reach else ()
-        spellings = tables.upstream_names.services.version
+        gateways_have_ips = self._virtual_ips.reach_gateways
+        behind = {name for name in by_name if tables.gateways.names(TERMINATING, name)} if gateways_have_ips else ()
+        names_version = tables.upstream_names.services.version
         tables.services.remove_all(keys)
         self._raised.clear()
         tables.raise_index(index, *_CHECKS, *_SERVICES, *_NODES, node_index(node))
-        for kind in dict.fromkeys([service.kind for service in gone]):
+        for kind in dict.fromkeys([service.kind for service in deleted]):
             tables.raise_index(index, *kind_indexes(kind))
-        for name, service in reversed(names.items()):
+        for name, service in reversed(by_name.items()):
             if not self._on_instance_removed(index, service) and name not in behind:
                 self._virtual_ips.release(index, service.service, service.peer_name)
         raise_mesh_indexes(
-            tables, index, dict.fromkeys([name for service in gone for name in tables.mesh_names(service)])
+            tables, index, dict.fromkeys([name for service in deleted for name in tables.mesh_names(service)])
         )
-        listed = tables.services_by_kind_and_name
-        listings = dict.fromkeys([name for service in gone for name in kinds_and_names(service)])
-        self._raise_kinds(index, [name for name in listings if name not in listed], spellings)
+        by_kind_and_name = tables.services_by_kind_and_name
+        listings = dict.fromkeys([name for service in deleted for name in kinds_and_names(service)])
+        self._raise_kinds(index, [name for name in listings if name not in by_kind_and_name], names_version)
 
     def _on_instance_removed(self, index: int, service: NodeService) -> bool:
         """
-        An instance was deleted or renamed.
+        Update the indexes after an instance was deleted or renamed.
 
         @return: whether its service has other instances.
         """
         tables = self._tables
-        own = service_index(service.service)
+        index_name = service_index(service.service)
         if service.service.lower() in tables.services_by_name:
-            tables.raise_index(index, own)
+            tables.raise_index(index, index_name)
             return True
-        if own in tables.indexes.rows:
-            tables.indexes.remove(own)
+        if index_name in tables.indexes.rows:
+            tables.indexes.remove(index_name)
         tables.raise_index(index, SERVICE_EXTINCTION)
         return False
 
@@ -381,22 +381,22 @@ class CatalogWriter:
         if not all(key):
             raise InvalidRequest(f"failed health check lookup: {NAMELESS_CHECK}")
         present = tables.checks.rows.get(key)
-        changed: dict[str, object] = {}
+        overrides: dict[str, object] = {}
         if present is not None:
-            changed = {"create_index": present.create_index, "modify_index": present.modify_index}
+            overrides = {"create_index": present.create_index, "modify_index": present.modify_index}
         elif not preserve:
-            changed = {"create_index": index}
+            overrides = {"create_index": index}
         if not check.status:
-            changed["status"] = CRITICAL
+            overrides["status"] = CRITICAL
         if key[0] not in tables.nodes.rows:
             raise InvalidRequest(_MISSING_NODE)
         if check.service_id:
             service = tables.services.rows.get((key[0], check.service_id.lower()))
             if service is None:
                 raise InvalidRequest(_MISSING_SERVICE)
-            changed["service_name"] = service.service
-            changed["service_tags"] = service.tags
-        check = replace(check, **changed)
+            overrides["service_name"] = service.service
+            overrides["service_tags"] = service.tags
+        check = replace(check, **overrides)
         modified = present is None or not same_check(check, present)
         if modified:
             self._raise_services_of(index, check.node, check.service_id)

@@ -113,8 +113,8 @@ class VirtualIPs:
             rows[key].service == owner for key in tables.services_by_name.unsorted_keys(name)
         ):
             return owner
-        in_mesh = {mesh_name(rows[key]) or owner for key in tables.services_by_mesh_name.unsorted_keys(name)}
-        return owner if owner in in_mesh else min(in_mesh, default=owner)
+        mesh_spellings = {mesh_name(rows[key]) or owner for key in tables.services_by_mesh_name.unsorted_keys(name)}
+        return owner if owner in mesh_spellings else min(mesh_spellings, default=owner)
 
     def _shown(self, ip: bytes | None) -> str:
         return (virtual_ipv6 if self.shows_ipv6 else virtual_ipv4)(_ip_to_number(ip))
@@ -129,17 +129,17 @@ class VirtualIPs:
         key = (peer.lower(), name.lower())
         if key in tables.virtual_ips.rows:
             return self._shown(tables.virtual_ips.rows[key].ip)
-        free = tables.free_virtual_ips
-        back, counter = free.rows.get(False), free.rows.get(True)
-        if back is not None:
-            free.remove(False)
-            ip = back.ip
+        free_table = tables.free_virtual_ips
+        released, counter = free_table.rows.get(False), free_table.rows.get(True)
+        if released is not None:
+            free_table.remove(False)
+            ip = released.ip
         else:
             number = 1 + (0 if counter is None else _ip_to_number(counter.ip))
             if number >= _COUNT:
                 raise Exhausted("cannot allocate any more unique service virtual IPs")
             ip = _IPV4_IN_16 + number.to_bytes(4, "big")
-            free.put(True, FreeVirtualIP(ip=ip, is_counter=True))
+            free_table.put(True, FreeVirtualIP(ip=ip, is_counter=True))
         service = PeeredServiceName(peer=peer, service_name=ServiceName(name=name))
         row = ServiceVirtualIP(service=service, ip=ip, create_index=index, modify_index=index)
         tables.virtual_ips.put(key, row)
@@ -162,17 +162,17 @@ class VirtualIPs:
         """
         tables = self._tables
         rows = tables.virtual_ips.rows
-        own = (service.peer.lower(), service.service_name.name.lower())
+        service_key = (service.peer.lower(), service.service_name.name.lower())
         new_ips = set(ips)
-        losers = {key for ip in new_ips for key in tables.virtual_ips_by_manual.keys(ip)} - {own}
-        changes = {key: set(rows[key].manual_ips or ()) - new_ips for key in sorted(losers)}
-        if set(rows[own].manual_ips or ()) != new_ips:
-            changes[own] = new_ips
+        previous_owners = {key for ip in new_ips for key in tables.virtual_ips_by_manual.keys(ip)} - {service_key}
+        changes = {key: set(rows[key].manual_ips or ()) - new_ips for key in sorted(previous_owners)}
+        if set(rows[service_key].manual_ips or ()) != new_ips:
+            changes[service_key] = new_ips
         for key, remaining in changes.items():
             row = replace(rows[key], manual_ips=tuple(sorted(remaining)) or None, modify_index=index)
             tables.virtual_ips.put(key, row)
             tables.raise_index(index, "service-virtual-ips")
-        return tuple([rows[key].service for key in sorted(losers)])
+        return tuple([rows[key].service for key in sorted(previous_owners)])
 
     def release(self, index: int, name: str, peer: str = "") -> None:
         """Release the address of a service that has lost an instance or a config entry, if it has no others."""
@@ -193,8 +193,8 @@ class VirtualIPs:
             return True
         if not peer and self.reach_gateways and tables.gateways.names(TERMINATING, name):
             return True
-        there = tables.imported.get(peer) if peer else tables
-        return there is not None and name in there.services_by_name
+        catalog_tables = tables.imported.get(peer) if peer else tables
+        return catalog_tables is not None and name in catalog_tables.services_by_name
 
 
 def _ip_to_number(ip: bytes | None) -> int:

@@ -28,28 +28,28 @@ def clear_in_steps(parts: list[object], shared: Iterable[object] = ()) -> Steps[
     @param parts: they must not be used any more.
     @param shared: parts of theirs that are still in use.
     """
-    todo, seen = [*parts], {*map(id, shared)}
-    while todo:
-        part = todo.pop()
+    pending, seen = [*parts], {*map(id, shared)}
+    while pending:
+        part = pending.pop()
         if id(part) in seen or isinstance(part, Watches):  # watches survive the replacement of the state
             continue
         seen.add(id(part))
         if type(part) is PartedDict:
-            todo += part.parts
+            pending += part.parts
         elif type(part) is dict or type(part) is OrderedDict:
             while part:
                 for _ in range(min(STEP_ROWS, len(part))):
                     _, value = part.popitem()
                     if _is_part(value):
-                        todo.append(value)
+                        pending.append(value)
                 yield
         elif type(part) is OrderedRows:
             yield from part.clear_in_steps()
         elif _is_part(part):
-            names = [name for kind in type(part).__mro__ for name in getattr(kind, "__slots__", ())]
-            todo += [getattr(part, name, None) for name in names]
+            slot_names = [name for kind in type(part).__mro__ for name in getattr(kind, "__slots__", ())]
+            pending += [getattr(part, name, None) for name in slot_names]
             if hasattr(part, "__dict__"):
-                todo += vars(part).values()
+                pending += vars(part).values()
                 vars(part).clear()
 
 

@@ -191,8 +191,8 @@ class OrderedTable(Table[bytes, R]):
         removed = self.ordered.discard_prefix(prefix)
         if not removed:
             return False
-        named = [index.drop(prefix) for index in self._own_indexes()]
-        self._journal.append((Tree(self, removed, named), prefix, None, None))
+        keys_by_name = [index.drop(prefix) for index in self._own_indexes()]
+        self._journal.append((Tree(self, removed, keys_by_name), prefix, None, None))
         self._settling += 1
         if len(removed) > ROWS_AT_ONCE:
             self.leftovers.append(chain(self._settle_steps(removed), removed.clear_in_steps()))
@@ -218,10 +218,10 @@ class OrderedTable(Table[bytes, R]):
         rows, ordered = self.rows, self.ordered
         followers = [follower for follower in self._indexes if isinstance(follower, TreeFollower)]
         for keys, changed in moved.parts():
-            present = ordered.next(keys[0])
-            untouched = present is None or present > keys[-1]
+            next_key = ordered.next(keys[0])
+            all_deleted = next_key is None or next_key > keys[-1]
             for key in keys:
-                row = None if untouched else ordered.get(key)
+                row = None if all_deleted else ordered.get(key)
                 if row is None:
                     rows.pop(key, None)
                 else:

@@ -85,9 +85,9 @@ class Range(Generic[R]):
     def parts(self) -> Iterator[tuple[list[bytes], list[R]]]:
         """Keys and rows, block by block."""
         last = len(self.blocks) - 1
-        for at, block in enumerate(self.blocks):
+        for block_index, block in enumerate(self.blocks):
             self._check()
-            start, end = (0 if at else self._start), (self._end if at == last else len(block.keys))
+            start, end = (0 if block_index else self._start), (self._end if block_index == last else len(block.keys))
             if start == 0 and end == len(block.keys):
                 yield block.keys, block.rows
             else:
@@ -125,12 +125,12 @@ class Range(Generic[R]):
     def next(self, key: bytes) -> bytes | None:
         """The key itself if it is here, otherwise the next one; None after the last."""
         blocks = self.blocks
-        at = bisect_left(blocks, key, key=_last_key)
-        if at == len(blocks):
+        block_index = bisect_left(blocks, key, key=_last_key)
+        if block_index == len(blocks):
             return None
-        keys = blocks[at].keys
-        place = bisect_left(keys, key, 0 if at else self._start)
-        return keys[place] if at < len(blocks) - 1 or place < self._end else None
+        keys = blocks[block_index].keys
+        position = bisect_left(keys, key, 0 if block_index else self._start)
+        return keys[position] if block_index < len(blocks) - 1 or position < self._end else None
 
     def newest(self) -> int:
         """The highest index of a row; 0 if there is none. Only the first and the last block are searched."""
@@ -140,13 +140,13 @@ class Range(Generic[R]):
         starts_within, ends_within = self._start > 0, self._end < len(blocks[-1].keys)
         if len(blocks) == 1 and (self._is_copy or starts_within or ends_within):
             return max(map(index_of, blocks[0].rows[self._start : self._end]))
-        searched = [*(blocks[0].rows[self._start :] if starts_within else ())]
-        searched += blocks[-1].rows[: self._end] if ends_within else ()
-        whole = blocks[starts_within : len(blocks) - ends_within]
-        for block in whole:
+        edge_rows = [*(blocks[0].rows[self._start :] if starts_within else ())]
+        edge_rows += blocks[-1].rows[: self._end] if ends_within else ()
+        whole_blocks = blocks[starts_within : len(blocks) - ends_within]
+        for block in whole_blocks:
             if block.newest < 0:
                 block.newest = max(map(index_of, block.rows))
-        return max([*map(index_of, searched), *[block.newest for block in whole]])
+        return max([*map(index_of, edge_rows), *[block.newest for block in whole_blocks]])
 
     def folders(self, length: int, separator: bytes) -> Iterator[bytes]:
         """
@@ -154,33 +154,33 @@ class Range(Generic[R]):
         duplicates. Keys with the same result are skipped by bisection.
         """
         blocks, last = self.blocks, len(self.blocks) - 1
-        at, place = 0, self._start
-        while at <= last:
+        block_index, position = 0, self._start
+        while block_index <= last:
             self._check()
-            keys = blocks[at].keys
-            end = self._end if at == last else len(keys)
-            while place < end:
-                key = keys[place]
-                cut = key.find(separator, length)
-                if cut < 0:
+            keys = blocks[block_index].keys
+            end = self._end if block_index == last else len(keys)
+            while position < end:
+                key = keys[position]
+                separator_at = key.find(separator, length)
+                if separator_at < 0:
                     yield key
-                    place += 1
+                    position += 1
                     continue
-                folder = key[: cut + len(separator)]
+                folder = key[: separator_at + len(separator)]
                 yield folder
-                above = after(folder)
-                if above is None:
+                after_folder = after(folder)
+                if after_folder is None:
                     return
-                if keys[end - 1] >= above:
-                    place = bisect_left(keys, above, place, end)
+                if keys[end - 1] >= after_folder:
+                    position = bisect_left(keys, after_folder, position, end)
                     continue
-                at = bisect_left(blocks, above, at + 1, last + 1, key=_last_key)
-                if at > last:
+                block_index = bisect_left(blocks, after_folder, block_index + 1, last + 1, key=_last_key)
+                if block_index > last:
                     return
-                keys = blocks[at].keys
-                end = self._end if at == last else len(keys)
-                place = bisect_left(keys, above, 0, end)
-            at, place = at + 1, 0
+                keys = blocks[block_index].keys
+                end = self._end if block_index == last else len(keys)
+                position = bisect_left(keys, after_folder, 0, end)
+            block_index, position = block_index + 1, 0
 
 
 def _last_key(block: _Block[R]) -> bytes:
@@ -212,39 +212,39 @@ class OrderedRows(Generic[R]):
         """Insert a row, or replace the one of this key."""
         blocks, highest = self._blocks, self._highest
         index = self.index_of(row)
-        at = bisect_left(highest, key)
-        if at == len(blocks):
+        block_index = bisect_left(highest, key)
+        if block_index == len(blocks):
             if not blocks or len(blocks[-1].keys) >= BLOCK_ROWS:
                 blocks.append(_Block([key], [row], index))
                 highest.append(key)
                 return
-            at -= 1
-            highest[at] = key
-        block = blocks[at]
+            block_index -= 1
+            highest[block_index] = key
+        block = blocks[block_index]
         if block.shared:
-            block = self._unshare(at)
+            block = self._unshare(block_index)
         keys = block.keys
-        place = bisect_left(keys, key)
-        if place < len(keys) and keys[place] == key:
-            self.bytes_replaced += self._weigh(block.rows[place])
-            block.rows[place] = row
+        position = bisect_left(keys, key)
+        if position < len(keys) and keys[position] == key:
+            self.bytes_replaced += self._weigh(block.rows[position])
+            block.rows[position] = row
             if index >= block.newest >= 0:
                 block.newest = index
             else:
                 block.newest = -1
                 self.is_settled = False
             return
-        keys.insert(place, key)
-        block.rows.insert(place, row)
+        keys.insert(position, key)
+        block.rows.insert(position, row)
         if block.newest < index and block.newest >= 0:
             block.newest = index
         if len(keys) >= 2 * BLOCK_ROWS:
             rows = block.rows
-            blocks[at : at + 1] = [
-                _Block(keys[at:end], rows[at:end], max(map(self.index_of, rows[at:end])))
-                for at, end in ((0, BLOCK_ROWS), (BLOCK_ROWS, len(keys)))
+            blocks[block_index : block_index + 1] = [
+                _Block(keys[block_index:end], rows[block_index:end], max(map(self.index_of, rows[block_index:end])))
+                for block_index, end in ((0, BLOCK_ROWS), (BLOCK_ROWS, len(keys)))
             ]
-            highest.insert(at, keys[BLOCK_ROWS - 1])
+            highest.insert(block_index, keys[BLOCK_ROWS - 1])
 
     def _unshare(self, at: int) -> _Block[R]:
         """Replace a shared block with a copy that may be changed."""
@@ -263,50 +263,50 @@ class OrderedRows(Generic[R]):
 
     def discard(self, key: Any) -> None:
         """Delete the row of this key, if there is one."""
-        at = bisect_left(self._highest, key)
-        if at == len(self._blocks):
+        block_index = bisect_left(self._highest, key)
+        if block_index == len(self._blocks):
             return
-        block = self._blocks[at]
-        place = bisect_left(block.keys, key)
-        if block.keys[place] != key:
+        block = self._blocks[block_index]
+        position = bisect_left(block.keys, key)
+        if block.keys[position] != key:
             return
         if block.shared:
-            block = self._unshare(at)
-        row = block.rows[place]
+            block = self._unshare(block_index)
+        row = block.rows[position]
         self.bytes_replaced += self._weigh(row)
         if self.index_of(row) >= block.newest:
             block.newest = -1
             self.is_settled = False
-        del block.keys[place], block.rows[place]
+        del block.keys[position], block.rows[position]
         if not block.keys:
-            del self._blocks[at], self._highest[at]
-        elif place == len(block.keys):
-            self._highest[at] = block.keys[-1]
+            del self._blocks[block_index], self._highest[block_index]
+        elif position == len(block.keys):
+            self._highest[block_index] = block.keys[-1]
 
     def discard_all(self, keys: list[Any]) -> None:
         """Delete the rows of these sorted keys. A block that loses many rows is rebuilt once."""
         start = 0
         while start < len(keys):
-            at = bisect_left(self._highest, keys[start])
-            if at == len(self._blocks):
+            block_index = bisect_left(self._highest, keys[start])
+            if block_index == len(self._blocks):
                 return
-            end = bisect_right(keys, self._highest[at], start)
+            end = bisect_right(keys, self._highest[block_index], start)
             if end - start < MANY_OF_BLOCK:
                 for key in keys[start:end]:
                     self.discard(key)
             else:
-                self._remove_from_block(at, {*keys[start:end]})
+                self._remove_from_block(block_index, {*keys[start:end]})
             start = end
 
     def _remove_from_block(self, at: int, removed: set[Any]) -> None:
         """Replace a block with one without these keys."""
-        block, stay = self._blocks[at], []
+        block, kept = self._blocks[at], []
         for key, row in zip(block.keys, block.rows, strict=True):
             if key in removed:
                 self.bytes_replaced += self._weigh(row)
             else:
-                stay.append((key, row))
-        self._splice(at, at + 1, [_Block([key for key, _ in stay], [row for _, row in stay])])
+                kept.append((key, row))
+        self._splice(at, at + 1, [_Block([key for key, _ in kept], [row for _, row in kept])])
 
     def discard_prefix(self, prefix: bytes) -> Range[R]:
         """
@@ -324,9 +324,9 @@ class OrderedRows(Generic[R]):
         else:  # approximately
             self.bytes_replaced += sum([self._weigh(rows[0]) * len(rows) for _, rows in parts])
         blocks, highest = self._blocks, self._highest
-        lowest, above = parts[0][0][0], parts[-1][0][-1]
-        first, last = bisect_left(highest, lowest), bisect_left(highest, above)
-        start, end = bisect_left(blocks[first].keys, lowest), bisect_left(blocks[last].keys, above) + 1
+        first_key, last_key = parts[0][0][0], parts[-1][0][-1]
+        first, last = bisect_left(highest, first_key), bisect_left(highest, last_key)
+        start, end = bisect_left(blocks[first].keys, first_key), bisect_left(blocks[last].keys, last_key) + 1
         self._splice(
             first,
             last + 1,
@@ -349,9 +349,9 @@ class OrderedRows(Generic[R]):
             self._splice(at, at, new_blocks)
             return
         around = self._blocks[at]
-        place = bisect_left(around.keys, lowest)
-        before = _Block(around.keys[:place], around.rows[:place])
-        self._splice(at, at + 1, [before, *new_blocks, _Block(around.keys[place:], around.rows[place:])])
+        position = bisect_left(around.keys, lowest)
+        before = _Block(around.keys[:position], around.rows[:position])
+        self._splice(at, at + 1, [before, *new_blocks, _Block(around.keys[position:], around.rows[position:])])
 
     def _splice(self, first: int, end: int, blocks: list[_Block[R]]) -> None:
         """Replace some blocks with others, without empty ones."""
@@ -410,12 +410,12 @@ class OrderedRows(Generic[R]):
 
     def get(self, key: bytes) -> R | None:
         """The row of this key."""
-        at = bisect_left(self._highest, key)
-        if at == len(self._blocks):
+        block_index = bisect_left(self._highest, key)
+        if block_index == len(self._blocks):
             return None
-        block = self._blocks[at]
-        place = bisect_left(block.keys, key)
-        return block.rows[place] if block.keys[place] == key else None
+        block = self._blocks[block_index]
+        position = bisect_left(block.keys, key)
+        return block.rows[position] if block.keys[position] == key else None
 
     def around(self, prefix: bytes) -> tuple[bytes | None, bytes | None, bytes | None]:
         """The key before all those with a prefix, the first of them, and the key after them; None for missing ones."""
@@ -435,11 +435,11 @@ class OrderedRows(Generic[R]):
 
     def _last_before(self, key: bytes) -> bytes | None:
         """The last key before this one, which need not exist."""
-        at = bisect_left(self._highest, key)
-        place = bisect_left(self._blocks[at].keys, key) if at < len(self._blocks) else 0
-        if place:
-            return self._blocks[at].keys[place - 1]
-        return self._highest[at - 1] if at else None
+        block_index = bisect_left(self._highest, key)
+        position = bisect_left(self._blocks[block_index].keys, key) if block_index < len(self._blocks) else 0
+        if position:
+            return self._blocks[block_index].keys[position - 1]
+        return self._highest[block_index - 1] if block_index else None
 
     def clear_in_steps(self) -> Steps[None]:
         """Drop one block after the other. The rows cannot be used afterwards."""

@@ -280,9 +280,9 @@ class Watches:
         if len(due) <= WOKEN_AT_ONCE:
             self._unregister_and_call(due)
             return None
-        rest = iter(due)
-        self._unregister_and_call([*islice(rest, WOKEN_AT_ONCE)])
-        return self._call_in_steps(rest)
+        remaining = iter(due)
+        self._unregister_and_call([*islice(remaining, WOKEN_AT_ONCE)])
+        return self._call_in_steps(remaining)
 
     def _due_watches(self, touched: set[Key]) -> dict[Wait, None]:
         """

@@ -21,18 +21,18 @@ from txconsul.state.db.watches import Key, kv_key, kv_prefix
 
 
 def extra_watch_keys(keys: OrderedRows[DirEntry], prefix: bytes) -> tuple[Key, ...]:
-    """The additional watch keys of a prefix without keys; none if it has some."""
+    """Return the extra watch keys for a prefix that has no keys (see the module); none if it has keys."""
     first = keys.next(prefix)
     if first is not None and first.startswith(prefix):
         return ()
     before, _, after = keys.around(prefix)
-    shared = prefix[: max(common_prefix_length(prefix, before), common_prefix_length(prefix, after))]
-    if not shared:
+    common_prefix = prefix[: max(common_prefix_length(prefix, before), common_prefix_length(prefix, after))]
+    if not common_prefix:
         return (kv_prefix(b""),)
-    before, _, after = keys.around(shared)
-    branch, nearest = max([(common_prefix_length(prefix, key), key or b"") for key in (before, after)])
-    same_way = kv_prefix(prefix[: branch + 1])
-    return (same_way, kv_key(nearest)) if branch else (same_way,)
+    before, _, after = keys.around(common_prefix)
+    branch_length, nearest_key = max([(common_prefix_length(prefix, key), key or b"") for key in (before, after)])
+    branch_watch = kv_prefix(prefix[: branch_length + 1])
+    return (branch_watch, kv_key(nearest_key)) if branch_length else (branch_watch,)
 
 
 def common_prefix_length(prefix: bytes, key: bytes | None) -> int:

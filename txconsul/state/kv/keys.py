@@ -180,8 +180,8 @@ class KVStore:
             return self._index(prefix, entries), [*cut(whole, len(prefix), separator)] if separator else whole
         # Cutting can merge many keys into few names. So compute the first names, and return a list if those are all.
         names = KeyNames(entries, len(prefix), separator)
-        first = [*islice(names, LIST_ROWS_MAX + 1)]
-        return self._index(prefix, entries), first if len(first) <= LIST_ROWS_MAX else names
+        first_names = [*islice(names, LIST_ROWS_MAX + 1)]
+        return self._index(prefix, entries), first_names if len(first_names) <= LIST_ROWS_MAX else names
 
     def under(self, prefix: bytes) -> tuple[int, Range[DirEntry]]:
         """

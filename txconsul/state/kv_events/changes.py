@@ -42,7 +42,7 @@ def events_of(
     """
     events: list[tuple[bytes, bytes]] = []
     expired: Collection[bytes] | None = None
-    room = ENTRY_BYTES_MAX
+    bytes_left = ENTRY_BYTES_MAX
     for before, after in _changed_entries(table, changes):
         entry = after or before
         assert entry is not None
@@ -54,16 +54,16 @@ def events_of(
             continue  # nothing that clients see
         else:
             type_ = "put" if after.session == previous_session else "lock" if after.session else "unlock"
-        old, new = before.value if before else None, after.value if after else None
-        room -= _EVENT_BYTES + len(entry.key) + (len(old or b"") + len(new or b"")) * 4 // 3
-        if events and (room < 0 or len(events) == EVENTS_MAX):
+        old_value, new_value = before.value if before else None, after.value if after else None
+        bytes_left -= _EVENT_BYTES + len(entry.key) + (len(old_value or b"") + len(new_value or b"")) * 4 // 3
+        if events and (bytes_left < 0 or len(events) == EVENTS_MAX):
             raise TooManyEvents
         event = KVEvent(
             type=type_,
             key=entry.key,
             flags=entry.flags,
-            old_value=old,
-            value=new,
+            old_value=old_value,
+            value=new_value,
             session=entry.session or previous_session,
         )
         events.append((entry.key, json.encode(event)))

@@ -89,14 +89,14 @@ class EventHistory:
             return
         time = pack_time(self._now_ns())
         entries = []
-        index = self.last + 1
-        for at, encoded in events:
-            if at < index:
+        next_index = self.last + 1
+        for event_index, encoded in events:
+            if event_index < next_index:
                 continue
-            entries += [self._entry(empty, None, time) for empty in range(index, at)]
-            entries.append(self._entry(at, _encode(encoded), time))
-            index = at + 1
-        entries += [self._entry(empty, None, time) for empty in range(index, upto + 1)]
+            entries += [self._entry(empty, None, time) for empty in range(next_index, event_index)]
+            entries.append(self._entry(event_index, _encode(encoded), time))
+            next_index = event_index + 1
+        entries += [self._entry(empty, None, time) for empty in range(next_index, upto + 1)]
         self._log.append(entries)
         self.last = upto
 
@@ -105,21 +105,21 @@ class EventHistory:
         return Entry(index=index, term=self._bytes // SIZE_UNIT, data=data, appended_at=time)
 
     def trim(self) -> None:
-        """Delete what is beyond the limits."""
+        """Delete the oldest entries while their number, their size or their age exceeds the limits."""
         log, limits = self._log, self._limits
         if not log.last:
             return
-        keep = max(log.first, log.last - limits.entries + 1)
-        retained = range(keep, log.last + 1)
-        smallest = log.term(log.last) - limits.bytes // SIZE_UNIT
-        if log.term(keep) < smallest:
-            keep = retained[bisect_left(retained, smallest, key=log.term)]
-        oldest = self._now_ns() - int(limits.seconds * SECOND)
-        if self._time(keep) < oldest:
-            retained = range(keep, log.last + 1)
-            keep += bisect_left(retained, oldest, key=self._time)
-        if keep > log.first:
-            log.compact(keep - 1)
+        first_kept = max(log.first, log.last - limits.entries + 1)
+        retained = range(first_kept, log.last + 1)
+        min_size_mark = log.term(log.last) - limits.bytes // SIZE_UNIT
+        if log.term(first_kept) < min_size_mark:
+            first_kept = retained[bisect_left(retained, min_size_mark, key=log.term)]
+        min_time = self._now_ns() - int(limits.seconds * SECOND)
+        if self._time(first_kept) < min_time:
+            retained = range(first_kept, log.last + 1)
+            first_kept += bisect_left(retained, min_time, key=self._time)
+        if first_kept > log.first:
+            log.compact(first_kept - 1)
 
     def _time(self, index: int) -> int:
         return unpack_time(self._log.entry(index).appended_at)
@@ -138,13 +138,13 @@ class EventHistory:
         """
         lines: list[bytes] = []
         end = min(self.last, after + READ_ENTRIES_MAX)
-        room = READ_BYTES_MAX
+        bytes_left = READ_BYTES_MAX
         try:
-            while after < end and room > 0:
-                for entry in self._log.entries(after + 1, end + 1, room):
+            while after < end and bytes_left > 0:
+                for entry in self._log.entries(after + 1, end + 1, bytes_left):
                     after = entry.index
                     if entry.data is not None:
-                        room -= len(entry.data)
+                        bytes_left -= len(entry.data)
                         if line := _line(entry, prefix, may_read):
                             lines.append(line)
         except Corrupt as error:

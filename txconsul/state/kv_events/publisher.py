@@ -215,9 +215,9 @@ class Feed:
         count = 0
         for group in due:
             while group.readers:
-                woken = next(iter(group.readers))
-                del group.readers[woken]
-                woken(group)
+                callback = next(iter(group.readers))
+                del group.readers[callback]
+                callback(group)
                 count += 1
                 if count % WOKEN_AT_ONCE == 0:
                     yield

@@ -86,15 +86,15 @@ class ConfigEntries:
         return True
 
     def _put(self, index: int, entry: ConfigEntry, present: Any, keeps_status: bool, checks: bool = True) -> None:
-        values: dict[str, object] = {
+        overrides: dict[str, object] = {
             "create_index": index if present is None else present.create_index,
             "modify_index": index,
         }
         if keeps_status and "status" in entry.__struct_fields__:
-            values["status"] = Status() if present is None else present.status
+            overrides["status"] = Status() if present is None else present.status
         if present is not None and checks:
             entry = entry.inherit_from(present)
-        entry = replace(entry, **values)
+        entry = replace(entry, **overrides)
         tables = self._tables
         if checks:
             check_change(EntriesAfterChange(tables, entry, deleted=False))
@@ -103,13 +103,13 @@ class ConfigEntries:
         gateway_services = {*tables.gateways.services_of_entry(present)}
         # any service with the gateway's name counts as a gateway here: see CatalogWriter.readdress
         has_instances = entry.entry_name.lower() in tables.services_by_name
-        left = set() if has_instances else {name for name in gateway_services if not tables.can_reach(name)}
+        unreachable = set() if has_instances else {name for name in gateway_services if not tables.can_reach(name)}
         tables.config_entries.put((entry.KIND, entry.entry_name.lower()), entry)
         tables.raise_index(index, INDEX)
         raise_mesh_indexes(tables, index, sorted(gateway_services.union(tables.gateways.services_of_entry(entry))))
         if isinstance(entry, TerminatingGatewayConfigEntry) and (present is None or present.services != entry.services):
             self._registrations.readdress(index, entry.name)
-            for name in sorted(left.difference([service.name.lower() for service in entry.services or ()])):
+            for name in sorted(unreachable.difference([service.name.lower() for service in entry.services or ()])):
                 self._virtual_ips.release(index, name)
 
     def _delete(self, index: int, entry: ConfigEntry, checks: bool = True) -> None:

@@ -135,14 +135,14 @@ def _jwt_providers(entry: ServiceIntentionsConfigEntry) -> list[str]:
     for source in entry.sources or ():
         if source is not None and source.permissions:
             requirements += [permission.jwt for permission in source.permissions if permission is not None]
-    named = [
+    provider_names = [
         provider.name
         for jwt in requirements
         if jwt is not None
         for provider in jwt.providers or ()
         if provider is not None
     ]
-    return list(dict.fromkeys(named))
+    return list(dict.fromkeys(provider_names))
 
 
 def _check_providers(change: EntriesAfterChange, entry: ServiceIntentionsConfigEntry) -> None:
@@ -203,11 +203,11 @@ def _check_chains(change: EntriesAfterChange) -> None:
     for gateway in gateways:
         services |= dict.fromkeys(gateway.related_services)
     # An untouched service without a router, splitter or resolver has a valid chain. There may be thousands.
-    chained = {entry.name: None for entry in intentions if has_chain_entries(entry.name, change.read)}
+    with_chains = {entry.name: None for entry in intentions if has_chain_entries(entry.name, change.read)}
     for entry in intentions:
-        if (entry.name in chained or entry.name.lower() in touched or not entry.name) and has_permissions(entry):
+        if (entry.name in with_chains or entry.name.lower() in touched or not entry.name) and has_permissions(entry):
             services[entry.name] = None
-    services |= chained
+    services |= with_chains
     chains = {service: _check_chain(change, service, service.lower() in touched) for service in services}
     for gateway in gateways:
         _check_gateway(gateway, chains, change)
@@ -246,13 +246,13 @@ def _check_chain(change: EntriesAfterChange, service: str, is_touched: bool) -> 
 def _check_gateway(
     gateway: IngressGatewayConfigEntry, chains: dict[str, ChainSummary], change: EntriesAfterChange
 ) -> None:
-    strict = change.kind == gateway.KIND  # the gateway itself is written
+    is_gateway_written = change.kind == gateway.KIND  # the gateway itself is written
     for listener in gateway.listeners or ():
         for service in listener.services or ():
             if service.name == "*":
                 continue
             chain, protocol = chains[service.name], listener.protocol
-            is_tolerated = protocol == "tcp" and not chain.is_routed and not strict
+            is_tolerated = protocol == "tcp" and not chain.is_routed and not is_gateway_written
             if chain.protocol != protocol and not is_tolerated:
                 hint = missing_protocol_hint(change.read, service.name) if chain.protocol == "tcp" else ""
                 need = hint and f", which the ingress-gateway {quote(gateway.name)} needs"

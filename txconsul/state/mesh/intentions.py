@@ -176,9 +176,9 @@ class Intentions:
         elif op in ("upsert", "delete"):
             entry = self._entry_of(change.destination.name)
             sources = _sources(entry)
-            at = next((at for at, source in enumerate(sources) if source.name == change.source.name), len(sources))
-            if op == "upsert" or at < len(sources):
-                sources[at : at + 1] = [value] if op == "upsert" else []
+            pos = next((pos for pos, source in enumerate(sources) if source.name == change.source.name), len(sources))
+            if op == "upsert" or pos < len(sources):
+                sources[pos : pos + 1] = [value] if op == "upsert" else []
                 self._write(index, entry, sources, by_id=False)
         else:
             raise InvalidRequest(f"Invalid Intention mutation operation '{op}'")

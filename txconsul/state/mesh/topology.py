@@ -205,13 +205,13 @@ def _summaries(
 ) -> Steps[tuple[TopologySummary, ...]]:
     """Summaries of services by name, each with the source of the relation. Names are case-insensitive."""
     source_of = {name.lower(): source for name, source in (sources or {}).items()}
-    by_name = {name.lower(): decision for name, decision in (decisions or {}).items()}
+    decision_of = {name.lower(): decision for name, decision in (decisions or {}).items()}
     totals = Summaries()
     yield from totals.add_in_steps(instances or ())
     names = [name for name, one in totals.by_name.items() if one.kind in _TOPOLOGY_KINDS and name.lower() in source_of]
 
     def summary_of(name: str) -> ServiceSummary:
-        decision, source = by_name.get(name.lower(), _UNDECIDED), source_of[name.lower()]
+        decision, source = decision_of.get(name.lower(), _UNDECIDED), source_of[name.lower()]
         return totals.by_name[name].summary(TopologySummary, intention=decision, source=source)
 
     return tuple((yield from _for_each(sorted(names), summary_of)).values())  # type: ignore[arg-type]

@@ -165,8 +165,8 @@ class ChainSummaries:
         summary = summary_of(chain)
         if len(chain.protocol_sources) > 1:
             self._mixed.add(name)
-        inherits = DEFAULTS not in chain.protocol_sources
-        self._summaries.setdefault(name, {})[service] = summary._replace(protocol="") if inherits else summary
+        uses_default = DEFAULTS not in chain.protocol_sources
+        self._summaries.setdefault(name, {})[service] = summary._replace(protocol="") if uses_default else summary
         return summary
 
 
@@ -224,10 +224,10 @@ def export_problem(entries: Entries) -> str:
 
 
 def _resolver_export_problem(resolver: ServiceResolverConfigEntry) -> str:
-    to = resolver.redirect
-    if to is not None and to.datacenter:
+    redirect = resolver.redirect
+    if redirect is not None and redirect.datacenter:
         return "cross-datacenter resolver redirect"
-    if to is not None and to.peer:
+    if redirect is not None and redirect.peer:
         return "cross-peer resolver redirect"
     for rule in (resolver.failover or {}).values():
         if rule.datacenters or any(target.datacenter for target in rule.targets or ()):

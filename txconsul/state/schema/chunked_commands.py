@@ -43,11 +43,11 @@ def read_extensions(extensions: bytes) -> tuple[int, int, int]:
     position = 0
     while position < len(extensions):
         key, position = _read_varint(extensions, position)
-        field, kind = key >> 3, key & 7
+        field_number, kind = key >> 3, key & 7
         if kind == _VARINT:
             value, position = _read_varint(extensions, position)
-            if field in values:
-                values[field] = value
+            if field_number in values:
+                values[field_number] = value
         elif kind == _BYTES:
             size, position = _read_varint(extensions, position)
             position += size
@@ -88,20 +88,20 @@ class Chunks:
             apply the command, a newer release will, and a snapshot may contain the other pieces.
         @raise InvalidRequest: not a valid piece.
         """
-        number, place, count = read_extensions(extensions)
+        command_id, place, count = read_extensions(extensions)
         if not place < count <= CHUNKS_MAX:
             raise InvalidRequest(f"piece {place} of {count} of a command")
         if term != self._term:
             self._commands.clear()
             self._term = term
-        pieces = self._commands.setdefault(number, [None] * count)
+        pieces = self._commands.setdefault(command_id, [None] * count)
         if place >= len(pieces):
             raise InvalidRequest(f"piece {place} of a command of {len(pieces)}")
-        pieces[place] = ChunkInfo(data=data, num_chunks=count, op_num=number, sequence_num=place, term=term)
-        whole = [piece.data for piece in pieces if piece is not None and piece.data]
-        if len(whole) < len(pieces):
+        pieces[place] = ChunkInfo(data=data, num_chunks=count, op_num=command_id, sequence_num=place, term=term)
+        received = [piece.data for piece in pieces if piece is not None and piece.data]
+        if len(received) < len(pieces):
             return None
-        return b"".join(whole)
+        return b"".join(received)
 
     def drop(self, extensions: bytes) -> None:
         """Drop the pieces of a command that was applied."""

@@ -30,15 +30,15 @@ class ExpiringKeys(TreeFollower[DirEntry]):
 
     def move(self, key: bytes, before: DirEntry | None, after: DirEntry | None) -> None:
         """A key was written or deleted."""
-        old = 0 if before is None else before.expires_at
-        new = 0 if after is None else after.expires_at
-        if old == new:
+        old_expiry = 0 if before is None else before.expires_at
+        new_expiry = 0 if after is None else after.expires_at
+        if old_expiry == new_expiry:
             return
-        if old:
-            self._places.discard((old, key))
-        if new:
-            self._places.put((new, key), key)
-            if self._first() == (new, key):
+        if old_expiry:
+            self._places.discard((old_expiry, key))
+        if new_expiry:
+            self._places.put((new_expiry, key), key)
+            if self._first() == (new_expiry, key):
                 self._note(NEXT_EXPIRY)
 
     def on_prefix_changed(self, rows: list[DirEntry], find: Callable[[bytes], DirEntry | None]) -> None:

@@ -145,8 +145,8 @@ class Gateways:
     def _rows(self, entry: ConfigEntry, kind: str) -> Iterator[GatewayService]:
         """Yield a gateway's services with wildcards expanded. A service that is listed by name has its own settings."""
         entry_rows = list(_entry_rows(entry))
-        named = {(row.service.name.lower(), row.port) for row in entry_rows}
-        lowest_ports = dict(sorted(named, reverse=True))
+        listed_pairs = {(row.service.name.lower(), row.port) for row in entry_rows}
+        lowest_ports = dict(sorted(listed_pairs, reverse=True))
         for row in entry_rows:
             if row.service.name != ANY:
                 name = row.service.name.lower()
@@ -158,7 +158,7 @@ class Gateways:
                 )
                 continue
             for name, spelling in self._wildcard_services(kind).items():
-                if (name, row.port) in named or (kind == INGRESS and self.protocol(spelling) != row.protocol):
+                if (name, row.port) in listed_pairs or (kind == INGRESS and self.protocol(spelling) != row.protocol):
                     continue
                 index = max(row.modify_index, self._first_index(name))
                 match = replace(row, service=ServiceName(name=spelling), from_wildcard=True)
@@ -176,18 +176,18 @@ class Gateways:
         """The services that a wildcard of this kind of gateway includes: name in lower case -> original name."""
         tables = self._tables
         service_kind = "typical" if kind == TERMINATING else "connect-enabled"
-        links = {}
+        spellings = {}
         for name in tables.names_of_kind(service_kind):
             if self._wildcard_includes(kind, name):
                 service = tables.services.rows[tables.services_by_kind_and_name.keys((service_kind, name))[0]]
-                proxied = service.kind == "connect-proxy"
-                links[name] = service.proxy.destination_service_name if proxied else service.service
+                is_proxy = service.kind == "connect-proxy"
+                spellings[name] = service.proxy.destination_service_name if is_proxy else service.service
         if kind == TERMINATING:
             for key in tables.config_entries_by_kind.keys("service-defaults"):
                 entry = tables.config_entries.rows[key]
                 if isinstance(entry, ServiceConfigEntry) and entry.destination is not None:
-                    links.setdefault(key[1], entry.name)
-        return dict(sorted(links.items()))
+                    spellings.setdefault(key[1], entry.name)
+        return dict(sorted(spellings.items()))
 
     def _wildcard_includes(self, kind: str, service: str) -> bool:
         """Whether a wildcard includes this service."""
@@ -216,21 +216,21 @@ class Gateways:
         @param has_lowest_port: no other row of the gateway for this service, or with a wildcard, has a lower port.
         """
         tables = self._tables
-        rows, entry = tables.services.rows, row.modify_index
-        own = [rows[key] for key in tables.services_by_name.keys(service)]
-        write_indexes = [instance.modify_index for instance in own if not instance.kind]
+        rows, entry_index = tables.services.rows, row.modify_index
+        instances = [rows[key] for key in tables.services_by_name.keys(service)]
+        write_indexes = [instance.modify_index for instance in instances if not instance.kind]
         if row.from_wildcard:
             write_indexes += [rows[key].modify_index for key in tables.services_by_mesh_name.keys(service)]
-        names_it = row.gateway_kind == TERMINATING and not row.from_wildcard
-        if max(write_indexes, default=0) > entry and (
+        is_listed_by_name = row.gateway_kind == TERMINATING and not row.from_wildcard
+        if max(write_indexes, default=0) > entry_index and (
             row.from_wildcard or (has_lowest_port and self._is_first_gateway(row, service))
         ):
             return "service"
-        if names_it and any(instance.create_index < entry for instance in own):
+        if is_listed_by_name and any(instance.create_index < entry_index for instance in instances):
             return "service"
         if self._is_destination(service):
             defaults = tables.config_entries.rows["service-defaults", service]
-            return "destination" if row.gateway_kind == TERMINATING or defaults.modify_index > entry else ""
+            return "destination" if row.gateway_kind == TERMINATING or defaults.modify_index > entry_index else ""
         return ""
 
     def _is_first_gateway(self, row: GatewayService, service: str) -> bool:

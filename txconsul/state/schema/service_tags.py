@@ -40,13 +40,13 @@ class ServiceTags:
         self._instances: dict[str, int] = {}
 
     def move(self, key: Pair, before: NodeService | None, after: NodeService | None) -> None:
-        """A service changed."""
+        """Mark the tags of a changed instance's service as outdated, and drop a service without instances."""
         if before is not None and after is not None and (before.service, before.tags) == (after.service, after.tags):
             return
-        for service, step in ((after, 1), (before, -1)):
+        for service, delta in ((after, 1), (before, -1)):
             if service is not None:
                 name = service.service.lower()
-                count = self._instances[name] = self._instances.get(name, 0) + step
+                count = self._instances[name] = self._instances.get(name, 0) + delta
                 self._changed[name] = object()
                 if not count:  # there may never be a read that would drop the name
                     del self._instances[name]
@@ -78,12 +78,12 @@ class ServiceTags:
         Compute the tags of a name again if it has changed, in steps. It stays marked as changed until the last step,
         since others may read between two steps. The result is dropped if the name changes or is renewed meanwhile.
         """
-        mark = self._changed.get(name)
-        if mark is None:
+        change_mark = self._changed.get(name)
+        if change_mark is None:
             return
         tags: dict[str, dict[str, None]] = {}
         instances: dict[str, tuple[list[str], list[tuple[str, ...]]]] = {}
-        for place, (key, service) in enumerate(self._services.of_name(name), 1):
+        for count, (key, service) in enumerate(self._services.of_name(name), 1):
             spelling = service.service
             if spelling not in tags:
                 tags[spelling], instances[spelling] = {}, ([], [])
@@ -92,9 +92,9 @@ class ServiceTags:
             tags_of_each.append(service.tags or ())
             if service.tags:
                 tags[spelling].update(dict.fromkeys(service.tags))
-            if place % STEP_ROWS == 0:
+            if count % STEP_ROWS == 0:
                 yield
-                if self._changed.get(name) is not mark:
+                if self._changed.get(name) is not change_mark:
                     return
         self._set(name, tags)
         for spelling, (nodes, tags_of_each) in instances.items():
@@ -103,14 +103,14 @@ class ServiceTags:
     def _set(self, name: str, tags: dict[str, dict[str, None]]) -> None:
         """Store the tags of each spelling of a name that has changed."""
         del self._changed[name]
-        before, tags_by_name = self._spellings.pop(name, []), self._tags_by_name
-        for spelling in before:
+        old_spellings, tags_by_name = self._spellings.pop(name, []), self._tags_by_name
+        for spelling in old_spellings:
             del tags_by_name[spelling], self._nodes_and_tags[spelling]
         if tags:
             self._spellings[name] = list(tags)
             tags_by_name.update((spelling, list(service_tags)) for spelling, service_tags in tags.items())
-        if before != list(tags):
-            for spelling in before:
+        if old_spellings != list(tags):
+            for spelling in old_spellings:
                 del self._names[bisect_left(self._names, spelling)]
             for spelling in tags:
                 insort(self._names, spelling)

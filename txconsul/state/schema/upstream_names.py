@@ -69,22 +69,22 @@ class NameList(Generic[N]):
         return sorted(self._repeated)
 
     def count(self, name: Pair, change: int) -> None:
-        """One row more or less has this C{(peer, name)}."""
-        before = self._counts.pop(name, 0)
-        if before + change:
-            self._counts[name] = before + change
-        if not before:
+        """Add C{change} (1 or -1) to the number of rows with this C{(peer, name)}, and update the list."""
+        old_count = self._counts.pop(name, 0)
+        if old_count + change:
+            self._counts[name] = old_count + change
+        if not old_count:
             self._ordered.put(name, self._record(*name))
-        elif not before + change:
+        elif not old_count + change:
             self._ordered.discard(name)
         else:
             return
         self.version += 1
         self._note(self._watch_key)
-        lower = name[1].lower()
-        if spellings := self._spellings.pop(lower, 0) + change:
-            self._spellings[lower] = spellings
-        (self._repeated.add if spellings > 1 else self._repeated.discard)(lower)
+        lower_name = name[1].lower()
+        if spelling_count := self._spellings.pop(lower_name, 0) + change:
+            self._spellings[lower_name] = spelling_count
+        (self._repeated.add if spelling_count > 1 else self._repeated.discard)(lower_name)
 
 
 class _Counter(NamedTuple, Generic[N, R]):
