@@ -174,20 +174,20 @@ def _encode_pieces(index: int, kinds: Iterable[tuple[int, Values]]) -> Iterator[
     packer = msgpack.Packer(use_bin_type=False, autoreset=False, unicode_errors="surrogateescape")
     pack = packer.pack
     pack({"LastIndex": index})
-    count = size = 0
+    piece_records = piece_bytes = 0
     for type_, values in kinds:
-        for value, weight in values:
-            if weight == PAUSE:
+        for value, value_bytes in values:
+            if value_bytes == PAUSE:
                 yield b""
                 continue
             pack(type_)
             pack(value)
-            count += 1
-            size += weight
-            if count >= PIECE_RECORDS or size >= PIECE_BYTES:
+            piece_records += 1
+            piece_bytes += value_bytes
+            if piece_records >= PIECE_RECORDS or piece_bytes >= PIECE_BYTES:
                 yield packer.bytes()
                 packer.reset()
-                count = size = 0
+                piece_records = piece_bytes = 0
     yield packer.bytes()
 
 
@@ -279,18 +279,18 @@ def _indexes(rows: dict[str, int], imported: dict[str, dict[str, int]]) -> Value
 
 
 def _registrations(rows: _Rows) -> Values:
-    """For each node a record without a service, then one for each service and each check."""
-    write = to_wire(RegisterRequest)
+    """Yield for each node a record of the node alone, then a record for each of its services and checks."""
+    encode = to_wire(RegisterRequest)
     services, checks = rows["services"], rows["checks"]
     service_ids, check_ids = dict[str, list[str]](), dict[str, list[str]]()
     yield from _group_by_node(services, service_ids)
     yield from _group_by_node(checks, check_ids)
-    for key, node in sorted(rows["nodes"].items()):
-        yield write(registration_of(node, service=None, check=None)), _WEIGHT
-        for id in sorted(service_ids.get(key, ())):
-            yield write(registration_of(node, service=services[key, id], check=None)), _WEIGHT
-        for id in sorted(check_ids.get(key, ())):
-            yield write(registration_of(node, service=None, check=checks[key, id])), _WEIGHT
+    for node_key, node in sorted(rows["nodes"].items()):
+        yield encode(registration_of(node, service=None, check=None)), _WEIGHT
+        for id in sorted(service_ids.get(node_key, ())):
+            yield encode(registration_of(node, service=services[node_key, id], check=None)), _WEIGHT
+        for id in sorted(check_ids.get(node_key, ())):
+            yield encode(registration_of(node, service=None, check=checks[node_key, id])), _WEIGHT
 
 
 def _group_by_node(rows: dict[tuple[str, str], object], ids_by_node: dict[str, list[str]]) -> Values:

@@ -65,14 +65,14 @@ def load(store: Store, source: BinaryIO) -> Iterator[float]:
     for type_ in values:
         if type(type_) is not int:
             raise Corrupt("the type of a snapshot record is not a number")
-        read = readers.get(type_)
-        if read is None:
+        store_record = readers.get(type_)
+        if store_record is None:
             raise Corrupt(f"a snapshot record of the unknown type {type_}")
         value = next(values, _NOTHING)
         if value is _NOTHING:
             raise BadMessage("the stream ends after a record's type")
         try:
-            read(value)
+            store_record(value)
         except RecursionError:  # a registration may contain one of its own class
             raise BadMessage("a snapshot record is nested too deeply") from None
         except Corrupt as error:
@@ -110,13 +110,13 @@ def _stream_length(source: BinaryIO) -> int:
 
 
 def _readers(store: Store, last: int) -> dict[int, Callable[[object], object]]:
-    """For each type of snapshot record, the function that stores one."""
+    """Return, for each type of snapshot record, the function that decodes such a record and stores it."""
     tables = store.tables
     by_name = {table.name: table for table in tables.all()}
     entry, kv, kv_by_session = from_wire(DirEntry), tables.kv, tables.kv_by_session
     indexes, tombstones, expiring = tables.indexes, tables.tombstones, tables.expiring_keys
-    registration, coordinate = from_wire(RegisterRequest), from_wire(Coordinate)
-    federation = from_wire(FederationStateRequest)
+    decode_registration, decode_coordinate = from_wire(RegisterRequest), from_wire(Coordinate)
+    decode_federation_state = from_wire(FederationStateRequest)
 
     def read_entry(value: object) -> None:
         record = entry(value)
@@ -135,7 +135,7 @@ def _readers(store: Store, last: int) -> dict[int, Callable[[object], object]]:
     def read_coordinates(value: object) -> None:
         if type(value) is not list:
             raise BadMessage("expected a list of coordinates")
-        store.coordinates.update(last, [coordinate(item) for item in value], restoring=True)
+        store.coordinates.update(last, [decode_coordinate(item) for item in value], restoring=True)
 
     def read_config_entry(value: object) -> None:
         kind = kind_of(value)
@@ -147,7 +147,7 @@ def _readers(store: Store, last: int) -> dict[int, Callable[[object], object]]:
         tables.raise_index(entry.modify_index, INDEX)
 
     def read_federation_state(value: object) -> None:
-        record = federation(value).state
+        record = decode_federation_state(value).state
         if record is None or not record.datacenter:
             raise Corrupt("a federation state of no datacenter")
         tables.federation_states.put(record.datacenter.lower(), record)
@@ -157,16 +157,16 @@ def _readers(store: Store, last: int) -> dict[int, Callable[[object], object]]:
         if type(value) is not dict or type(value.get(b"Key")) is not bytes or type(value.get(b"Value")) is not int:
             raise BadMessage("expected an entry of the index table")
         name = value[b"Key"].decode("utf-8", "surrogateescape").lower()
-        foreign = None if name.startswith(PEER) else _FOREIGN.fullmatch(name)
-        if foreign is None:
+        peer_match = None if name.startswith(PEER) else _FOREIGN.fullmatch(name)
+        if peer_match is None:
             indexes.put(name, value[b"Value"])
         else:
-            store.of_peer(foreign[1]).tables.indexes.put(PEER + foreign[2], value[b"Value"])
+            store.of_peer(peer_match[1]).tables.indexes.put(PEER + peer_match[2], value[b"Value"])
 
     return {
         **{int(type_): _preserving_reader(tables.preserved, int(type_)) for type_ in PRESERVED},
         **{int(type_): _table_reader(tables, by_name[stored.table], stored, last) for type_, stored in STORED.items()},
-        int(Command.REGISTER): lambda value: _restore_registration(store, registration(value)),
+        int(Command.REGISTER): lambda value: _restore_registration(store, decode_registration(value)),
         int(Command.COORDINATE_BATCH_UPDATE): read_coordinates,
         int(Command.KVS): read_entry,
         int(Command.TOMBSTONE): read_tombstone,
@@ -187,8 +187,8 @@ def _restore_registration(store: Store, request: RegisterRequest) -> None:
     service = request.service
     if service is not None:
         tables.services.put((name, service.id.lower()), with_default_port(service))
-        own = (service_index(service.service), *kind_indexes(service.kind))
-        tables.raise_index(service.modify_index, "services", PEER + "services", *own)
+        service_index_names = (service_index(service.service), *kind_indexes(service.kind))
+        tables.raise_index(service.modify_index, "services", PEER + "services", *service_index_names)
     for check in (*([request.check] if request.check is not None else []), *(request.checks or ())):
         if check.node.lower() != name:
             raise Corrupt(f"a check of the node {check.node!r:.80} stands in a record of the node {name!r:.80}")

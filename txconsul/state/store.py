@@ -116,12 +116,12 @@ class Store:
         """Delete a peering, and drop the empty catalogs of earlier ones except for L{DELETED_PEERS_KEPT}."""
         self.peerings.delete(index, name)
         imported = self.tables.imported
-        unused = [
+        unused_catalogs = [
             (max(tables.indexes.rows.values(), default=0), key)
             for key, tables in imported.items()
             if not tables.nodes.rows and self.peerings.by_name(key) is None
         ]
-        for _, key in sorted(unused)[:-DELETED_PEERS_KEPT]:
+        for _, key in sorted(unused_catalogs)[:-DELETED_PEERS_KEPT]:
             parts: list[object] = [imported.pop(key), self._peers.pop(key, None)]
             self._leftovers.append(clear_in_steps(parts, shared=[self.virtual_ips]))
 
@@ -169,23 +169,23 @@ class Store:
         return transact(self, 0, operations)
 
     def applied(self) -> None:
-        """A batch of commands has ended: call the watches of what it touched."""
+        """End a batch of commands: invalidate the caches and call the watches of the keys that it changed."""
         journal = self.tables.journal
-        is_followed = self.watches or self.derived or any(self.caches) or self.listings
-        if is_followed or any(part.listings for part in self._peers.values()):
+        has_observers = self.watches or self.derived or any(self.caches) or self.listings
+        if has_observers or any(peer_store.listings for peer_store in self._peers.values()):
             touched = self.tables.touched_keys()
             journal.clear()
             if touched:
                 self._leftovers += self.listings.invalidate(touched)
-                for name, part in self._peers.items():
-                    if part.listings:
-                        self._leftovers += part.listings.invalidate(keys_of_peer(name, touched))
+                for peer_name, peer_store in self._peers.items():
+                    if peer_store.listings:
+                        self._leftovers += peer_store.listings.invalidate(keys_of_peer(peer_name, touched))
                 for cache in self.caches:
                     self._leftovers += cache.invalidate(touched)
                 self.derived.wake(touched)
-                waking = self.watches.wake_in_steps(touched)
-                if waking is not None:
-                    self._leftovers.append(waking)
+                wake_steps = self.watches.wake_in_steps(touched)
+                if wake_steps is not None:
+                    self._leftovers.append(wake_steps)
         else:
             journal.clear()
         self.tables.noted.clear()
@@ -193,10 +193,10 @@ class Store:
     def take_leftovers(self) -> list[Iterator[None]]:
         """Remove and return pending cleanup work, each in steps."""
         tables = self.tables
-        lists = (self._leftovers, tables.kv.leftovers, tables.tombstones.leftovers)
-        taken = [steps for left in lists for steps in left]
-        for left in lists if taken else ():
-            left.clear()
+        queues = (self._leftovers, tables.kv.leftovers, tables.tombstones.leftovers)
+        taken = [steps for queue in queues for steps in queue]
+        for queue in queues if taken else ():
+            queue.clear()
         return taken
 
     def take_lock_delays(self) -> list[tuple[bytes, int]]:
@@ -216,11 +216,11 @@ class Store:
         @return: remaining work, in steps, each with the seconds after which it may start: calling all watches, and
             freeing the old state. Unfinished responses from the old state have that time to end.
         """
-        old, recent = [*vars(self).values()], self.check_history.recent
+        old_parts, recent_check_changes = [*vars(self).values()], self.check_history.recent
         self._use_tables(other.tables)
         for unused in (other.sessions, other.listings):  # they are in reference cycles
             vars(unused).clear()
-        self.check_history.recent += recent  # the timeline keeps what happened before
+        self.check_history.recent += recent_check_changes  # the timeline keeps what happened before
         freeing = [(steps, 0.0) for cache in self.caches if cache for steps in cache.invalidate(None)]
         self.derived.wake_all()
-        return [(self.watches.wake_all_in_steps(), 0.0), *freeing, (clear_in_steps(old), FREED_AFTER_SECONDS)]
+        return [(self.watches.wake_all_in_steps(), 0.0), *freeing, (clear_in_steps(old_parts), FREED_AFTER_SECONDS)]

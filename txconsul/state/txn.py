@@ -81,16 +81,16 @@ def transact(store: Store, index: int, operations: Iterable[TxnOp]) -> TxnRespon
     @raise UnknownVerb: an operation is unknown.
     """
     tables = store.tables
-    mark = tables.mark()
+    savepoint = tables.mark()
     results: Found = []
     errors: list[TxnError] = []
-    for place, operation in enumerate(operations):
+    for op_index, operation in enumerate(operations):
         try:
             results += _run_operation(store, index, operation)
         except InvalidRequest as error:
-            errors.append(TxnError(op_index=place, what=str(error)))
+            errors.append(TxnError(op_index=op_index, what=str(error)))
     if errors:
-        tables.rollback(mark)
+        tables.rollback(savepoint)
         return TxnResponse(errors=tuple(errors))
     all_results: Any = LazyResults(results) if Range in map(type, results) else tuple(results)
     return TxnResponse(results=all_results)

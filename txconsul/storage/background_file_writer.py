@@ -133,7 +133,7 @@ class Journal:
         self._write()
 
     def _write(self) -> None:
-        """Start to write."""
+        """Start to write the whole file or the pending lines. If there is nothing to write, notify the waiters."""
         if self._call is not None:
             self._call.cancel()
             self._call = None

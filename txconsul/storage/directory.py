@@ -273,7 +273,7 @@ class OpenDirectory(OwnDirectory):
         return False
 
     def _moved(self, path: str) -> str:
-        """Return a path relative to the open directory if that is elsewhere now; empty if the path itself is right."""
+        """Return C{path} relative to the open directory if the directory has moved; empty if C{path} still works."""
         if self._descriptor < 0 or not (os.path.abspath(path) + os.sep).startswith(self._path + os.sep):
             return ""
         if self._is_in_place():
@@ -321,9 +321,9 @@ class OpenDirectory(OwnDirectory):
                 path=self._path,
                 stale=stale,
             )
-            at_path = Files()
-            at_path.rename(vote, stale)
-            at_path.sync_directory(self._path)
+            plain_files = Files()
+            plain_files.rename(vote, stale)
+            plain_files.sync_directory(self._path)
 
     def keep_open(self, path: str) -> None:
         """See L{Files.keep_open}."""

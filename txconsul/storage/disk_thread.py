@@ -139,17 +139,17 @@ class DiskThread:
             self._reactor.callLater(RETRY_SECONDS, self._start)
 
     def _serve(self) -> None:
-        take, call_back = self._queue.get, self._reactor.callFromThread
+        take, call_in_reactor = self._queue.get, self._reactor.callFromThread
         while (task := take()) is not None:
             work, arguments, done = task
             try:
                 result = work(*arguments)
             except BaseException as error:
                 self._watch.finished += 1
-                call_back(done.errback, error)
+                call_in_reactor(done.errback, error)
             else:
                 self._watch.finished += 1
-                call_back(done.callback, result)
+                call_in_reactor(done.callback, result)
             task = work = arguments = done = result = None  # type: ignore[assignment]
 
 

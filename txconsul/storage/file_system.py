@@ -198,13 +198,13 @@ def replace_file(files: Files, path: str, data: bytes) -> None:
 
 def sync_found_bytes(files: Files, path: str, data: bytes, offset: int) -> None:
     """
-    Make bytes durable that a start has read from a file.
+    Make sure that bytes which were read from a file at startup are on the disk.
 
-    A sync is not enough: after a failed one, Linux keeps the pages readable but never writes them. So the same bytes
-    are written to the same place, which changes nothing if they were durable. A full disk may refuse even that. Then
-    they are compared with what it has.
+    A sync is not enough: after a failed sync, Linux keeps the pages readable but never writes them. So the same bytes
+    are written to the same place, which changes nothing if they were durable. If a full disk refuses even that write,
+    the bytes are compared with those on the disk.
 
-    @raise DiskFailed: they may not be durable.
+    @raise DiskFailed: the bytes may not be durable.
     """
     with DiskErrors(path, is_lost=True), open_descriptor(files, path, os.O_RDWR) as descriptor:
         try:

@@ -230,15 +230,15 @@ class RedoLog:
         return 1 if folder == self._owners else 2 if folder == self._parts and is_deleted else 0
 
     def write(self, changes: Mapping[str, bytes | None]) -> None:
-        """Make these changes the durable content of the log. A single one is atomic, and needs no entry."""
+        """Record these changes durably in the log. A change of a single file is atomic, and needs no entry."""
         entries: _Entries = []
         for path, data in changes.items():
             if (old := _digest(self._read(path))) != _digest(data):
                 entries.append((path.removeprefix(f"{self._root}/"), old, data))
         if len(entries) > 1:
             self._may_have_entries = True
-            text = msgpack.encode(entries)
-            self._replace(_checksum(text) + text, os.O_CREAT)
+            encoded = msgpack.encode(entries)
+            self._replace(_checksum(encoded) + encoded, os.O_CREAT)
             if not self._has_synced_name:
                 self._files.sync_directory(self._root)
                 self._has_synced_name = True
@@ -363,7 +363,7 @@ class _BatchWriter:
         self._sync_directories(changes)
 
     def _spread_errors(self, changes: Changes, related: Collection[frozenset[FileName]]) -> None:
-        """Let each change fail that is related to a failed one, also indirectly."""
+        """Mark each change as failed that is related to a failed change, directly or through other changes."""
         if not self._errors:
             return
         sets_of: dict[FileName, list[frozenset[FileName]]] = {}
@@ -372,7 +372,7 @@ class _BatchWriter:
                 sets_of.setdefault(path, []).append(paths)
         failed = [*self._errors]
         seen: set[frozenset[FileName]] = set()
-        for path in failed:  # it grows meanwhile
+        for path in failed:  # the loop appends to this list
             for paths in {*sets_of.get(path, ())} - seen:
                 seen.add(paths)
                 for other in [one for one in paths if one in changes and one not in self._errors]:
@@ -421,8 +421,8 @@ class _BatchWriter:
                 if content is not None and not self._keep_file(path, content):
                     new[path] = self._create(f"{path}{TEMPORARY}")
                     write_all(self._files, new[path], content.data, 0)
-        durable = [path for path, content in changes if content and content.sync and path in new]
-        syncs = [partial(self._sync, path, new[path]) for path in durable if path not in self._errors]
+        paths_to_sync = [path for path, content in changes if content and content.sync and path in new]
+        syncs = [partial(self._sync, path, new[path]) for path in paths_to_sync if path not in self._errors]
         run_together([*other_syncs, *syncs])
         for path, descriptor in new.items():
             with self._noting_error(path):
@@ -484,14 +484,14 @@ class _BatchWriter:
 
 def run_together(tasks: list[Callable[[], None]]) -> None:
     """Run blocking tasks at the same time, and return when all have ended. A single one needs no thread."""
-    errors: SimpleQueue[Exception | None] = SimpleQueue()
+    outcomes: SimpleQueue[Exception | None] = SimpleQueue()
 
     def run(task: Callable[[], None]) -> None:
         try:
             task()
-            errors.put(None)
+            outcomes.put(None)
         except Exception as error:
-            errors.put(error)
+            outcomes.put(error)
 
     for task in tasks[1:]:
         try:
@@ -500,7 +500,7 @@ def run_together(tasks: list[Callable[[], None]]) -> None:
             run(task)
     if tasks:
         run(tasks[0])
-    for error in [errors.get() for _ in tasks]:
+    for error in [outcomes.get() for _ in tasks]:
         if error is not None:
             raise error
 

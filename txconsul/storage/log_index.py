@@ -182,8 +182,8 @@ class Tail:
 
     def trim(self, durable: int) -> None:
         """Drop entries until the cache is within its limit. Entries after C{durable} always stay."""
-        excess = bisect_left(self._totals, self._totals[-1] - self._bytes_max, self._gone) - self._gone
-        count = min(excess, durable - self.first + 1)
+        entries_over_limit = bisect_left(self._totals, self._totals[-1] - self._bytes_max, self._gone) - self._gone
+        count = min(entries_over_limit, durable - self.first + 1)
         if count > 0:
             self._gone += count
             self.first += count

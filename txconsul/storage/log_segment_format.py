@@ -130,9 +130,9 @@ def encode_frames(entries: Sequence[Entry], parts: list[bytes], lengths: list[in
 
     @raise ValueError: a number does not fit into its field; nothing was appended.
     """
-    frame, checksum, crc = _FRAME.pack, _CRC.pack, crc32
-    before = len(lengths)
-    add, add_length = parts.extend, lengths.append
+    pack_header, pack_checksum, crc = _FRAME.pack, _CRC.pack, crc32
+    original_count = len(lengths)
+    add_parts, add_length = parts.extend, lengths.append
     try:
         for entry in entries:
             data = entry.data
@@ -141,11 +141,11 @@ def encode_frames(entries: Sequence[Entry], parts: list[bytes], lengths: list[in
                 size = len(head) - _FRAME.size + len(data)
             else:
                 size = len(data)
-                head = frame(size, entry.index, entry.term, entry.type, 0, entry.appended_at)
-            add((head, data, checksum(crc(data, crc(head)))))
+                head = pack_header(size, entry.index, entry.term, entry.type, 0, entry.appended_at)
+            add_parts((head, data, pack_checksum(crc(data, crc(head)))))
             add_length(size + _FRAME_BYTES)
     except error as reason:
-        del lengths[before:], parts[3 * before :]
+        del lengths[original_count:], parts[3 * original_count :]
         raise ValueError(f"the log cannot store this entry: {reason}") from None
 
 
@@ -169,12 +169,12 @@ def encode_batch(
     @return: the bytes, and where each entry's frame starts in the file.
     """
     count = len(lengths)
-    table = pack(f"<{count}I", *lengths)
-    payload = b"".join((table, *parts))
-    kind, index = (0, 0) if cut is None else (1 + cut.reset, cut.after)
+    length_table = pack(f"<{count}I", *lengths)
+    payload = b"".join((length_table, *parts))
+    cut_kind, cut_index = (0, 0) if cut is None else (1 + cut.reset, cut.after)
     term = terms[0] if terms[0] == terms[1] else 0
-    head = _BATCH.pack(BATCH_MAGIC, count, len(payload), kind, index, number, first, term, crc32(payload))
-    offsets = list(accumulate(lengths, initial=offset + BATCH_HEADER_BYTES + len(table)))
+    head = _BATCH.pack(BATCH_MAGIC, count, len(payload), cut_kind, cut_index, number, first, term, crc32(payload))
+    offsets = list(accumulate(lengths, initial=offset + BATCH_HEADER_BYTES + len(length_table)))
     offsets.pop()
     return b"".join((head, _CRC.pack(_header_crc(head, salt, offset)), payload)), offsets
 
@@ -189,7 +189,7 @@ def _header_crc(head: bytes | memoryview, salt: bytes, offset: int) -> int:
 
 
 def _unusual_frame(entry: Entry) -> tuple[bytes, bytes]:
-    """Header and data of an entry without data, with extensions, or with a time that is not in Go's format."""
+    """Encode the header and data of an entry that has no data, has extensions, or has a time not in Go's format."""
     data = entry.data or b""
     flags = _NO_DATA if entry.data is None else 0
     when = entry.appended_at
@@ -249,7 +249,7 @@ def decode_batch(data: bytes | memoryview, at: int, salt: bytes, offset: int) ->
         raise Damaged("the frames do not fill the batch")
     terms = None
     if header.entries and not header.term:
-        terms = [_FRAME.unpack_from(data, at + where - offset)[2] for where in offsets]
+        terms = [_FRAME.unpack_from(data, at + frame_offset - offset)[2] for frame_offset in offsets]
     return Batch(header, offsets, terms)
 
 
@@ -263,7 +263,7 @@ def decode_frame(data: bytes | memoryview, at: int, index: int) -> Entry:
     """
     if len(data) - at < _FRAME_BYTES:
         raise Damaged("truncated")
-    size, stored_index, term, kind, flags, when = _FRAME.unpack_from(data, at)
+    size, stored_index, term, kind, flags, appended_at = _FRAME.unpack_from(data, at)
     start = at + _FRAME.size
     end = start + size
     if end + _CRC.size > len(data):
@@ -283,7 +283,7 @@ def decode_frame(data: bytes | memoryview, at: int, index: int) -> Entry:
         if length_plus_one:
             extensions = bytes(data[start : start + length_plus_one - 1])
             start += length_plus_one - 1
-        when = bytes(data[start : start + time_bytes])
+        appended_at = bytes(data[start : start + time_bytes])
         start += time_bytes
     body: bytes | None = None if flags & _NO_DATA else bytes(data[start:end])
-    return Entry(index=stored_index, term=term, type=kind, data=body, extensions=extensions, appended_at=when)
+    return Entry(index=stored_index, term=term, type=kind, data=body, extensions=extensions, appended_at=appended_at)

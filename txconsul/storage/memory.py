@@ -236,25 +236,25 @@ class MemoryLogStore:
         self._disk.later(lambda: self._on_synced(count, newest))
 
     def _on_synced(self, count: int, newest: int) -> None:
-        disk, done = self._disk, self._running
+        disk, waiters = self._disk, self._running
         self._running = []
         if disk.failing:
             self._failed = True
-            done, self._waiting = done + self._waiting, []
-            for waiting in done:
-                waiting.errback(DiskFailed())
+            waiters, self._waiting = waiters + self._waiting, []
+            for waiter in waiters:
+                waiter.errback(DiskFailed())
         elif disk.full and any(name == "append" for name, _ in disk.unsynced[:count]):
-            done, self._waiting = done + self._waiting, []
+            waiters, self._waiting = waiters + self._waiting, []
             disk.unsynced = [change for change in disk.unsynced if not change[0].startswith("append")]
             self._log = _Log(disk.log.base, disk.log.entries)
             for name, argument in disk.unsynced:
                 getattr(self._log, name)(argument)
-            for waiting in done:
-                waiting.errback(DiskFull())
+            for waiter in waiters:
+                waiter.errback(DiskFull())
         else:
             disk.synced(count)
-            for waiting in done:
-                waiting.callback(newest)
+            for waiter in waiters:
+                waiter.callback(newest)
         if self._waiting and not self._running:
             self._start_sync()
         elif not self._running:

@@ -257,15 +257,15 @@ class SegmentLog:
         room = bytes_max
         while low < high:
             if low >= self._tail.first:
-                more = self._tail.slice(low, min(high, low + _SLICE_ENTRIES_MAX))
+                next_entries = self._tail.slice(low, min(high, low + _SLICE_ENTRIES_MAX))
             else:
-                more = self._read_stored(low, min(high, self._tail.first), room)
-            for entry in more:
+                next_entries = self._read_stored(low, min(high, self._tail.first), room)
+            for entry in next_entries:
                 room -= len(entry.data or b"")
                 if room < 0 and entries:
                     return entries
                 entries.append(entry)
-            low += len(more)
+            low += len(next_entries)
         return entries
 
     def read_entries(self, low: int, high: int) -> Deferred[list[Entry]]:
@@ -279,10 +279,10 @@ class SegmentLog:
         while low < min(high, self._tail.first):
             places.append(self._locate(low, min(high, self._tail.first)))
             low += len(places[-1].offsets)
-        newest = self._tail.slice(low, high) if low < high else []
+        cached_entries = self._tail.slice(low, high) if low < high else []
         if not places:
-            return succeed(newest)
-        return self._reads.run(open_and_read, self._files, places).addCallback(lambda stored: stored + newest)
+            return succeed(cached_entries)
+        return self._reads.run(open_and_read, self._files, places).addCallback(lambda stored: stored + cached_entries)
 
     def term(self, index: int) -> int:
         """Return the term of the entry at C{index}. This never reads from the disk."""

@@ -165,16 +165,16 @@ class ArchiveReader:
         at, size = 0, len(plain)
         while at < size:
             if self._name and self._left:
-                take = min(self._left, size - at)
-                self._add_content(plain[at : at + take])
-                self._left -= take
-                at += take
+                byte_count = min(self._left, size - at)
+                self._add_content(plain[at : at + byte_count])
+                self._left -= byte_count
+                at += byte_count
                 if not self._left:
                     self._end_member()
             elif self._filling:
-                take = min(self._filling, size - at)
-                self._filling -= take
-                at += take
+                byte_count = min(self._filling, size - at)
+                self._filling -= byte_count
+                at += byte_count
             elif self._ended:
                 rest = plain[at:]
                 self._zeros += len(rest)
@@ -182,9 +182,9 @@ class ArchiveReader:
                     raise Corrupt("snapshot archive: extra data after the last member")
                 return
             else:
-                take = min(_BLOCK - len(self._pending), size - at)
-                self._pending += plain[at : at + take]
-                at += take
+                byte_count = min(_BLOCK - len(self._pending), size - at)
+                self._pending += plain[at : at + byte_count]
+                at += byte_count
                 if len(self._pending) == _BLOCK:
                     block = bytes(self._pending)
                     self._pending.clear()

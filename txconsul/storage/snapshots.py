@@ -161,7 +161,7 @@ class SnapshotSink:
             self._store.worker.run(self._remove)
 
     def _finish(self) -> SnapshotMeta:
-        """In the thread: make everything durable, then rename."""
+        """Write the metadata, sync all files, and give the directory its final name. This runs in the thread."""
         files, store = self._files, self._store
         meta = msgspec.structs.replace(self._meta, size=self._size, crc=self._crc.digest())
         line = encode_meta(meta)

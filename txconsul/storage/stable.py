@@ -74,10 +74,10 @@ def encode_copy(vote: Vote) -> bytes:
     name = vote.vote.encode("utf-8", "surrogateescape")
     if len(name) > VOTE_BYTES_MAX or not 0 <= vote.term < 1 << 64:
         raise ValueError(f"no room for term {vote.term} and a vote of {len(name)} bytes")
-    edge = _EDGES[vote.generation % 2]
-    head = _HEAD.pack(edge, _MAGIC, FORMAT_VERSION, vote.generation, vote.term, len(name)) + name
+    edge_byte = _EDGES[vote.generation % 2]
+    head = _HEAD.pack(edge_byte, _MAGIC, FORMAT_VERSION, vote.generation, vote.term, len(name)) + name
     body = head.ljust(COPY_BYTES - _TAIL.size, b"\0")
-    return body + _TAIL.pack(crc32(body), edge)
+    return body + _TAIL.pack(crc32(body), edge_byte)
 
 
 def decode_copy(data: bytes) -> Vote | None:

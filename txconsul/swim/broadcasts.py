@@ -70,23 +70,23 @@ class Broadcasts:
 
     def take(self, overhead: int, room: int, limit: int) -> list[bytes]:
         """
-        Return messages for one packet: those sent least often first, and of these the longest that fits. In a long
-        queue, some of the newest come before them.
+        Return messages for one packet. Messages that were sent least often come first, and among them the longest that
+        fits. If the queue is long, some of its newest messages precede all others.
 
-        @param overhead: bytes per message in addition to its own.
+        @param overhead: the bytes that each message takes in addition to its length.
         @param room: how many bytes are free.
         @param limit: the transmissions per message, see L{txconsul.swim.timing.transmit_limit}.
         """
         taken: list[_Entry] = []
         if len(self._sent) > NEWEST:
-            half = room // 2
+            room_for_older = room // 2
             for entry in self._waiting(self._newest_own) + self._waiting(self._newest):
-                if overhead + entry.size <= room - (half if taken else 0):
+                if overhead + entry.size <= room - (room_for_older if taken else 0):
                     self._remove(entry)
                     room -= overhead + entry.size
                     taken.append(entry)
-        for sent in sorted(self._tiers):
-            tier = self._tiers[sent]
+        for transmissions in sorted(self._tiers):
+            tier = self._tiers[transmissions]
             while tier and room > overhead:
                 if tier[-1].size <= room - overhead:
                     entry = tier.pop()
@@ -97,11 +97,11 @@ class Broadcasts:
                 room -= overhead + entry.size
                 taken.append(entry)
             if not tier:
-                del self._tiers[sent]
+                del self._tiers[transmissions]
         for entry in taken:
-            sent = self._sent[entry.number] = self._sent[entry.number] + 1
-            if sent < limit:
-                insort(self._tiers.setdefault(sent, []), entry)
+            transmissions = self._sent[entry.number] = self._sent[entry.number] + 1
+            if transmissions < limit:
+                insort(self._tiers.setdefault(transmissions, []), entry)
             else:
                 self._finish(entry)
         return [entry.message for entry in taken]
@@ -111,18 +111,18 @@ class Broadcasts:
         Return those entries that are still queued, ordered by their transmissions. Each newer entry counts as one more,
         so that the newest gets the several transmissions that it needs to spread.
         """
-        sent = self._sent
-        waiting = [entry for entry in reversed(entries) if entry.number in sent]
-        ranks = [(sent[entry.number] + newer, newer) for newer, entry in enumerate(waiting)]
-        return [waiting[newer] for _, newer in sorted(ranks)]
+        transmissions = self._sent
+        waiting = [entry for entry in reversed(entries) if entry.number in transmissions]
+        ranks = [(transmissions[entry.number] + newer_count, newer_count) for newer_count, entry in enumerate(waiting)]
+        return [waiting[newer_count] for _, newer_count in sorted(ranks)]
 
     def prune(self, most: int) -> None:
         """Drop all but C{most} messages, first those sent most often, and of these the oldest."""
         excess = len(self) - most
-        for sent in sorted(self._tiers, reverse=True):
+        for transmissions in sorted(self._tiers, reverse=True):
             if excess <= 0:
                 return
-            tier = self._tiers[sent]
+            tier = self._tiers[transmissions]
             tier.sort(key=lambda entry: entry.number)
             dropped = tier[:excess]
             excess -= len(dropped)
@@ -131,7 +131,7 @@ class Broadcasts:
                 self._finish(entry)
             tier.sort()
             if not tier:
-                del self._tiers[sent]
+                del self._tiers[transmissions]
 
     def _remove(self, entry: _Entry) -> None:
         """Take an entry out of its tier."""

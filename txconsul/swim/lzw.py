@@ -38,50 +38,50 @@ def compress_in_pieces(data: bytes) -> Iterator[bytes]:
     """Compress C{data} like L{compress}, and yield the result in pieces."""
     table: dict[int, int] = {}
     out = bytearray()
-    waiting, held = _CLEAR, _WIDTH_MIN  # bits that are not written yet, and their number
-    width, newest, overflow = _WIDTH_MIN, _END, 1 << _WIDTH_MIN
+    bit_buffer, bit_count = _CLEAR, _WIDTH_MIN  # bits that are not written yet, and their number
+    code_bits, last_code, code_limit = _WIDTH_MIN, _END, 1 << _WIDTH_MIN
     code = data[0] if data else -1
     for start in range(1, len(data), _STEP_BYTES):
         for literal in data[start : start + _STEP_BYTES]:
             key = code << 8 | literal
-            longer = table.get(key)
-            if longer is not None:
-                code = longer
+            longer_code = table.get(key)
+            if longer_code is not None:
+                code = longer_code
                 continue
-            waiting |= code << held
-            held += width
-            while held >= 8:
-                out.append(waiting & 255)
-                waiting >>= 8
-                held -= 8
+            bit_buffer |= code << bit_count
+            bit_count += code_bits
+            while bit_count >= 8:
+                out.append(bit_buffer & 255)
+                bit_buffer >>= 8
+                bit_count -= 8
             code = literal
-            newest += 1
-            if newest == overflow:
-                width += 1
-                overflow <<= 1
-            if newest < _CODES - 1:
-                table[key] = newest
+            last_code += 1
+            if last_code == code_limit:
+                code_bits += 1
+                code_limit <<= 1
+            if last_code < _CODES - 1:
+                table[key] = last_code
                 continue
             # All codes are used: write a clear code, and start with an empty table.
-            waiting |= _CLEAR << held
-            held += width
+            bit_buffer |= _CLEAR << bit_count
+            bit_count += code_bits
             table.clear()
-            width, newest, overflow = _WIDTH_MIN, _END, 1 << _WIDTH_MIN
+            code_bits, last_code, code_limit = _WIDTH_MIN, _END, 1 << _WIDTH_MIN
         yield bytes(out)
         out.clear()
     if code >= 0:
-        waiting |= code << held
-        held += width
-        newest += 1
-        if newest == overflow:
-            width += 1
-        if newest == _CODES - 1:
-            waiting |= _CLEAR << held
-            held += width
-            width = _WIDTH_MIN
-    waiting |= _END << held
-    held += width
-    out += waiting.to_bytes((held + 7) // 8, "little")
+        bit_buffer |= code << bit_count
+        bit_count += code_bits
+        last_code += 1
+        if last_code == code_limit:
+            code_bits += 1
+        if last_code == _CODES - 1:
+            bit_buffer |= _CLEAR << bit_count
+            bit_count += code_bits
+            code_bits = _WIDTH_MIN
+    bit_buffer |= _END << bit_count
+    bit_count += code_bits
+    out += bit_buffer.to_bytes((bit_count + 7) // 8, "little")
     yield bytes(out)
 
 
@@ -94,43 +94,43 @@ def decompress_in_pieces(data: bytes | memoryview, bytes_max: int) -> Iterator[b
     """
     table: list[bytes] = [*_LITERALS, b"", b""]
     pieces: list[bytes] = []
-    last = b""  # the previous piece; empty after a clear code
-    total = position = step_start = 0  # the positions count bits
+    previous = b""  # the previous piece; empty after a clear code
+    output_bytes = bit_position = step_start = 0  # the positions count bits
     while True:
         # Each code adds at most one entry to the table, so this many codes have the same width.
         width = min(len(table).bit_length(), _WIDTH_MAX)
-        count = _RUN_CODES if width == _WIDTH_MAX else min(_RUN_CODES, (1 << width) - len(table))
-        end = position + min(count, (8 * len(data) - position) // width) * width
-        if end == position:
+        code_count = _RUN_CODES if width == _WIDTH_MAX else min(_RUN_CODES, (1 << width) - len(table))
+        end = bit_position + min(code_count, (8 * len(data) - bit_position) // width) * width
+        if end == bit_position:
             raise BadCompression("compressed data ends early")
-        bits = int.from_bytes(data[position // 8 : end // 8 + 1], "little") >> position % 8
-        mask, run = (1 << width) - 1, []
-        for shift in range(0, end - position, width):
+        bits = int.from_bytes(data[bit_position // 8 : end // 8 + 1], "little") >> bit_position % 8
+        mask, decoded = (1 << width) - 1, []
+        for shift in range(0, end - bit_position, width):
             code = bits >> shift & mask
             try:
                 piece = table[code]
             except IndexError:
-                if code > len(table) or not last:
+                if code > len(table) or not previous:
                     raise BadCompression(f"compressed data uses code {code}, of {len(table)}") from None
-                piece = last + last[:1]
+                piece = previous + previous[:1]
             if not piece:
                 break
-            run.append(piece)
-            if last:
-                table.append(last + _LITERALS[piece[0]])
-            last = piece
-        position += shift + width
+            decoded.append(piece)
+            if previous:
+                table.append(previous + _LITERALS[piece[0]])
+            previous = piece
+        bit_position += shift + width
         del table[_CODES:]
-        pieces.append(b"".join(run))
-        total += len(pieces[-1])
-        if total > bytes_max:
+        pieces.append(b"".join(decoded))
+        output_bytes += len(pieces[-1])
+        if output_bytes > bytes_max:
             raise BadCompression(f"compressed data holds more than {bytes_max} bytes")
         if code == _END:
             yield b"".join(pieces)
             return
         if code == _CLEAR:
             del table[_END + 1 :]
-            last = b""
-        if position - step_start >= 8 * _STEP_BYTES:
+            previous = b""
+        if bit_position - step_start >= 8 * _STEP_BYTES:
             yield b"".join(pieces)
-            pieces, step_start = [], position
+            pieces, step_start = [], bit_position

@@ -125,7 +125,7 @@ class MemberTable:
         return self._own[self._added[place - len(shared)]]
 
     def put(self, member: SwimMember) -> None:
-        """Add or replace a member."""
+        """Add or replace a member, and update the counts of states, places and forgotten members."""
         name = member.name
         self._uncount(name)
         self.counts[member.state] += 1

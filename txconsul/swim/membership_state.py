@@ -114,13 +114,13 @@ class MembershipState:
 
     def alive(self, message: Alive, now: float, has_moved: bool = False) -> None:
         """
-        Handle an alive message.
+        Handle a message that says that a member is alive: add or update the member, unless the message is outdated.
 
         @param has_moved: the member is known to be at the message's address now.
         """
         is_self, known = message.node == self.name, self.members.get(message.node)
-        moved = known is not None and (message.addr != known.addr or message.port != known.port)
-        if known is not None and not is_self and not moved and message.incarnation <= known.incarnation:
+        has_other_address = known is not None and (message.addr != known.addr or message.port != known.port)
+        if known is not None and not is_self and not has_other_address and message.incarnation <= known.incarnation:
             return  # known already, like almost all messages
         if is_self and self.leaving:
             return
@@ -132,7 +132,7 @@ class MembershipState:
                 )
             )
             return
-        other = SwimMember(
+        announced = SwimMember(
             message.node,
             message.addr,
             message.port,
@@ -142,18 +142,18 @@ class MembershipState:
             MemberState.ALIVE,
             now,
         )
-        refusal = self._delegate.refuse_alive(other)
+        refusal = self._delegate.refuse_alive(announced)
         if refusal:
             self._emit(LogLine(f"Refused member node={message.node}: {refusal}", False))
             return
-        if known is not None and moved and not has_moved and not self._may_move(known, now):
-            if not self._check_move(known, other, now):
-                self._emit(NameConflict(known, other))
+        if known is not None and has_other_address and not has_moved and not self._may_move(known, now):
+            if not self._check_move(known, announced, now):
+                self._emit(NameConflict(known, announced))
             return
         if is_self and known is not None:
             if message.incarnation < known.incarnation:
                 return
-            same = (message.incarnation, other.meta, other.vsn) == (known.incarnation, known.meta, known.vsn)
+            same = (message.incarnation, announced.meta, announced.vsn) == (known.incarnation, known.meta, known.vsn)
             if not same:
                 self._refute(known, message.incarnation)
             return
@@ -164,13 +164,13 @@ class MembershipState:
         self._suspicions.pop(message.node, None)
         self.gone.discard(message.node)
         if known is not None and known.state is MemberState.ALIVE:
-            other = replace(other, changed=known.changed)
-        self.members.put(other)
+            announced = replace(announced, changed=known.changed)
+        self.members.put(announced)
         self._broadcast(message, message.node)
         if known is None or known.is_gone:
-            self._emit(MemberChanged(MemberChange.JOINED, other))
-        elif moved or known.meta != other.meta:
-            self._emit(MemberChanged(MemberChange.UPDATED, other))
+            self._emit(MemberChanged(MemberChange.JOINED, announced))
+        elif has_other_address or known.meta != announced.meta:
+            self._emit(MemberChanged(MemberChange.UPDATED, announced))
 
     def _may_move(self, known: SwimMember, now: float) -> bool:
         """Whether a name may be used from another address: its owner left, or has been dead for long enough."""
@@ -180,15 +180,15 @@ class MembershipState:
         )
 
     def suspect(self, message: Suspect, now: float) -> None:
-        """Handle a suspect message: a member did not respond to another one."""
+        """Handle a report that a member did not respond: start or confirm a suspicion, or refute one of this node."""
         known = self.members.get(message.node)
         if known is None or message.incarnation < known.incarnation:
             return
-        running = self._suspicions.get(message.node)
-        if running is not None:
-            if running.confirm(message.from_):
+        suspicion = self._suspicions.get(message.node)
+        if suspicion is not None:
+            if suspicion.confirm(message.from_):
                 self._broadcast(message, message.node)
-                self._expire_at(running.deadline, message.node)
+                self._expire_at(suspicion.deadline, message.node)
             return
         if known.state is not MemberState.ALIVE:
             return
@@ -198,14 +198,14 @@ class MembershipState:
         self.counts["msg.suspect"] += 1
         self._broadcast(message, message.node)
         self.members.put(replace(known, incarnation=message.incarnation, state=MemberState.SUSPECT, changed=now))
-        count, timing = len(self.members), self._timing
+        member_count, timing = len(self.members), self._timing
         expected = timing.suspicion_mult - 2
-        if count - 2 < expected:
+        if member_count - 2 < expected:
             expected = 0
-        minimum = suspicion_minimum(timing.suspicion_mult, count, timing.probe_interval)
-        maximum = timing.suspicion_max_timeout_mult * minimum
-        running = self._suspicions[message.node] = Suspicion(message.from_, expected, minimum, maximum, now)
-        self._expire_at(running.deadline, message.node)
+        timeout_min = suspicion_minimum(timing.suspicion_mult, member_count, timing.probe_interval)
+        timeout_max = timing.suspicion_max_timeout_mult * timeout_min
+        suspicion = self._suspicions[message.node] = Suspicion(message.from_, expected, timeout_min, timeout_max, now)
+        self._expire_at(suspicion.deadline, message.node)
 
     def _expire_at(self, when: float, name: str) -> None:
         """Request a call of L{expire}, unless one comes earlier anyway. There can be more suspicions than timers."""
@@ -215,7 +215,7 @@ class MembershipState:
             self._later(when, lambda now: self.expire(name, now))
 
     def expire(self, name: str, now: float) -> None:
-        """A timer of L{_expire_at} is due. The suspicion may have timed out."""
+        """Declare a suspected member dead if its suspicion has timed out. Otherwise set the timer again."""
         if self._watched.get(name, now) <= now:
             self._watched.pop(name, None)
         running = self._suspicions.get(name)
@@ -271,12 +271,12 @@ class MembershipState:
             self.gone.difference_update([member.name for member in expired])
 
     def news_in(self, nodes: Sequence[StateEntry]) -> list[StateEntry]:
-        """Return the entries of another node's state without those that only repeat what this node knows of others."""
-        get = self.members.get
+        """Return the entries of another node's state, except those about other members that tell nothing new."""
+        find_member = self.members.get
         return [
             node
             for node in nodes
-            if (known := get(node.name)) is None
+            if (known := find_member(node.name)) is None
             or node.incarnation != known.incarnation
             or node.state != known.state
             or node.addr != known.addr

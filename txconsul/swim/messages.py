@@ -250,14 +250,14 @@ def read_record(record: type[R], fields: object) -> R:
         message: R = gomsgpack.from_wire(record)(fields)
     except gomsgpack.BadMessage as error:
         raise BadGossip(f"{record.__name__}: {error}") from None
-    numbers, addresses, longest = _limits(record)
-    for name, most in numbers:
+    number_limits, address_sizes, length_limits = _limits(record)
+    for name, most in number_limits:
         if not 0 <= getattr(message, name) <= most:
             raise BadGossip(f"{record.__name__}: {name} is out of range")
-    for name, sizes in addresses:
+    for name, sizes in address_sizes:
         if len(getattr(message, name)) not in sizes:
             raise BadGossip(f"{record.__name__}: {name} is not an IP address")
-    for name, most in longest:
+    for name, most in length_limits:
         if len(getattr(message, name) or b"") > most:
             raise BadGossip(f"{record.__name__}: {name} is longer than {most}")
     return message

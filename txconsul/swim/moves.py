@@ -76,7 +76,7 @@ class MoveChecks:
             self._node.send(former.address, write_message(suspect), former.name)
 
     def start(self, known: SwimMember, other: SwimMember, now: float) -> bool:
-        """A name is claimed for another address. Return whether that is checked; otherwise it is a conflict."""
+        """Start to check whether a known member has moved to C{other}'s address. Return False for a name conflict."""
         node, key = self._node, (other.name, other.address)
         check = self._checks.get(key)
         if check is not None:
@@ -96,25 +96,25 @@ class MoveChecks:
         self._node.alarms.set(until, lambda later: self._end(check, later))
 
     def _end(self, check: _Check, now: float) -> None:
-        node, other = self._node, check.other
-        known = node.members.get(other.name)
-        is_current = known is not None and known.address == check.known.address
-        if is_current and not check.responded and check.rounds < ROUNDS:
+        node, claim = self._node, check.other
+        known = node.members.get(claim.name)
+        is_at_old_address = known is not None and known.address == check.known.address
+        if is_at_old_address and not check.responded and check.rounds < ROUNDS:
             node.alarms.set(now + PAUSE_SECONDS, lambda later: self._ping(check, later))
             return
-        del self._checks[other.name, other.address]
-        if known is None or not is_current or other.address not in check.responded:
+        del self._checks[claim.name, claim.address]
+        if known is None or not is_at_old_address or claim.address not in check.responded:
             return  # the claim is outdated
         self._former = {name: former for name, former in self._former.items() if now < former[1]}
-        is_back = known.name in self._former and self._former[known.name][0].address == other.address
+        has_returned = known.name in self._former and self._former[known.name][0].address == claim.address
         is_conflict = known.address in check.responded or known.name == node.name
         if is_conflict:
-            node.emit(NameConflict(known, other))
-        if (is_back or not is_conflict) and known.state is not MemberState.LEFT:
-            if is_back:
+            node.emit(NameConflict(known, claim))
+        if (has_returned or not is_conflict) and known.state is not MemberState.LEFT:
+            if has_returned:
                 del self._former[known.name]
             else:
                 self._former[known.name] = known, now + RETURN_SECONDS
-            old, new = ip_address(known.addr), ip_address(other.addr)
+            old, new = ip_address(known.addr), ip_address(claim.addr)
             node.emit(LogLine(f"Member has another address node={known.name} from={old} to={new}", False))
-            node.membership.alive(other.alive(), now, has_moved=True)
+            node.membership.alive(claim.alive(), now, has_moved=True)

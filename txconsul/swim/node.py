@@ -189,11 +189,11 @@ class SwimNode:
 
     def exchange(self, to: Address, now: float, *, join: bool, name: str = "", looks_first: bool = False) -> int:
         """
-        Start a push/pull with the node at this address. A node joins a pool in this way.
+        Start to exchange full states (a push/pull) with the node at C{to}. A node joins a pool in this way.
 
-        @param name: of that node, here and in the methods that send: see L{SendPacket}.
-        @param looks_first: begin with an empty state, and go on unless the delegate refuses the other node's. That
-            node would merge this one's state even if this one refused.
+        @param name: the other node's name, here and in the methods that send: see L{SendPacket}.
+        @param looks_first: first send an empty state, and continue only if the delegate accepts the state in the
+            response. Without this step, the other node would merge our state even if we refused to merge theirs.
         @return: a number; L{Exchanged} reports the result with it.
         """
         message = PushPull(False, [], b"") if looks_first else self._state(join)
@@ -324,8 +324,8 @@ class SwimNode:
                 self.emit(LogLine(f"Not joining again: {problem}", True))
                 self.emit(result._replace(problem=problem))
             else:
-                second = self.exchange(exchange.to, now, join=exchange.join, name=exchange.name)
-                self._exchanges[second] = exchange._replace(is_look=False)
+                join_request = self.exchange(exchange.to, now, join=exchange.join, name=exchange.name)
+                self._exchanges[join_request] = exchange._replace(is_look=False)
         self._prober.on_stream_response(number, response)
         self.schedule_gossip(now)
 
@@ -340,11 +340,11 @@ class SwimNode:
 
     def _gossip(self, now: float) -> None:
         self._gossip_is_set = False
-        after = self.timing.gossip_to_the_dead_time
+        dead_seconds_max = self.timing.gossip_to_the_dead_time
 
         def is_receiver(member: SwimMember) -> bool:
             if member.state is MemberState.DEAD:
-                return now - member.changed <= after
+                return now - member.changed <= dead_seconds_max
             return member.state is not MemberState.LEFT and member.name != self.name
 
         for member in self.random_members(self.timing.gossip_nodes, is_receiver):
@@ -391,9 +391,9 @@ class SwimNode:
             problem = yield from self.delegate.refuse_merge(remote.nodes)
         if not problem:
             for start in range(0, len(remote.nodes), STEP_ENTRIES):
-                news = self.membership.news_in(remote.nodes[start : start + STEP_ENTRIES])
-                for first in range(0, len(news) or 1, STEP_NODES):
-                    self.membership.merge(news[first : first + STEP_NODES], self._merge_time)
+                changed_nodes = self.membership.news_in(remote.nodes[start : start + STEP_ENTRIES])
+                for first_changed in range(0, len(changed_nodes) or 1, STEP_NODES):
+                    self.membership.merge(changed_nodes[first_changed : first_changed + STEP_NODES], self._merge_time)
                     yield
             for count, part in enumerate(self.delegate.read_state(remote.user_state) if remote.user_state else ()):
                 if count:
@@ -414,15 +414,15 @@ class SwimNode:
             self.emit(SendPacket(to, data, False, name))
 
     def _take_broadcasts(self, room: int) -> list[bytes]:
-        """Return broadcasts that fit into C{room} bytes. This layer and the one above take turns to choose first."""
+        """Return broadcasts that fit into C{room} bytes. Membership and the delegate take turns to choose first."""
         if not self.delegate.has_broadcasts():
             return self._take_membership_broadcasts(room)
         self._is_delegate_first = not self._is_delegate_first
         if self._is_delegate_first:
-            above = self.delegate.broadcasts(_PART_BYTES, room)
-            return self._take_membership_broadcasts(room - _size_of(above)) + above
-        own = self._take_membership_broadcasts(room)
-        return own + self.delegate.broadcasts(_PART_BYTES, room - _size_of(own))
+            from_delegate = self.delegate.broadcasts(_PART_BYTES, room)
+            return self._take_membership_broadcasts(room - _size_of(from_delegate)) + from_delegate
+        from_membership = self._take_membership_broadcasts(room)
+        return from_membership + self.delegate.broadcasts(_PART_BYTES, room - _size_of(from_membership))
 
     def _take_membership_broadcasts(self, room: int) -> list[bytes]:
         broadcasts = self.membership.broadcasts
@@ -451,22 +451,22 @@ class SwimNode:
         Return up to C{count} different random members that are suitable. A small pool is searched completely, a large
         one only at enough random places.
         """
-        places, random, chosen = self.members.places, self.random, dict[str, SwimMember]()
-        if places < count * _TRIES:
-            order = random.sample(range(places), places)
+        place_count, random, chosen = self.members.places, self.random, dict[str, SwimMember]()
+        if place_count < count * _TRIES:
+            places_to_try = random.sample(range(place_count), place_count)
         else:
-            order = [int(random.random() * places) for _ in range(count)]
+            places_to_try = [int(random.random() * place_count) for _ in range(count)]
         tried = 0
-        while order:
-            for place in order:
+        while places_to_try:
+            for place in places_to_try:
                 member = self.members.at(place)
                 if member is not None and is_suitable(member):
                     chosen[member.name] = member
                     if len(chosen) == count:
                         return list(chosen.values())
-            tried += len(order)
-            missing = count - len(chosen) if places >= count * _TRIES and tried < _TRIES * places else 0
-            order = [int(random.random() * places) for _ in range(missing)]
+            tried += len(places_to_try)
+            missing = count - len(chosen) if place_count >= count * _TRIES and tried < _TRIES * place_count else 0
+            places_to_try = [int(random.random() * place_count) for _ in range(missing)]
         return list(chosen.values())
 
     def _start(self, now: float) -> None:

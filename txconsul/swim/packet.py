@@ -220,14 +220,14 @@ def _unpack(data: bytes, opened: OpenedPacket, depth: int, room: int) -> int:
         if kind == SwimMessageKind.COMPOUND or kind == SwimMessageKind.COMPRESS:
             if not depth:
                 raise BadGossip("too many layers in a packet")
-            inner: Iterable[bytes]
+            nested_parts: Iterable[bytes]
             if kind == SwimMessageKind.COMPOUND:
-                inner = parts(data, opened.damage)
+                nested_parts = parts(data, opened.damage)
             else:
-                whole = b"".join(decompress_in_pieces(gomsgpack.unpack(data[1:]), room))
-                room -= len(whole)
-                inner = (whole,)
-            for part in inner:
+                decompressed = b"".join(decompress_in_pieces(gomsgpack.unpack(data[1:]), room))
+                room -= len(decompressed)
+                nested_parts = (decompressed,)
+            for part in nested_parts:
                 room = _unpack(part, opened, depth - 1, room)
                 if len(opened.messages) + len(opened.damage) > MESSAGES_MAX:
                     break  # the limit was reported once; ignore the rest
@@ -247,11 +247,11 @@ def parts(data: bytes, damage: list[str]) -> list[bytes]:
     start = 2 + 2 * count
     if len(data) < max(start, 2):
         raise BadGossip("truncated compound message")
-    whole = []
+    complete_parts = []
     for number, size in enumerate(unpack_from(f">{count}H", data, 2)):
         if start + size > len(data):
             damage.append(f"truncated compound message: {count - number} parts are missing")
             break
-        whole.append(data[start : start + size])
+        complete_parts.append(data[start : start + size])
         start += size
-    return whole
+    return complete_parts

@@ -35,7 +35,7 @@ class ProbeOrder:
         self.capacity = 1 << 2 * self._bits
 
     def next(self, places: int) -> int | None:
-        """Return the next place below C{places}; None after the last one, or if they exceed the capacity."""
+        """Return the permutation's next number below C{places}; None at its end, or if C{places} exceeds capacity."""
         bits = self._bits
         mask = (1 << bits) - 1
         while self._position < self.capacity and places <= self.capacity:

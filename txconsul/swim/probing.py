@@ -174,8 +174,8 @@ class Prober:
         else:
             # Send the suspicion along, so that the member can refute it at once (Lifeguard's buddy system).
             suspicion = Suspect(from_=node.name, incarnation=member.incarnation, node=member.name)
-            both = compound([ping, write_message(suspicion)])
-            node.emit(SendPacket(member.address, both, member.verifies_checksums, member.name))
+            ping_and_suspicion = compound([ping, write_message(suspicion)])
+            node.emit(SendPacket(member.address, ping_and_suspicion, member.verifies_checksums, member.name))
         node.alarms.set(now + timing.probe_timeout, lambda later: self._probe_indirectly(probe, later))
         node.alarms.set(deadline, lambda later: self._end(probe, later))
 
@@ -191,10 +191,10 @@ class Prober:
             node.timing.indirect_checks,
             lambda candidate: candidate.state is MemberState.ALIVE and candidate.name not in (node.name, member.name),
         ):
-            nack = helper.protocol_max >= _NACKS
-            probe.nacks_expected += nack
+            supports_nacks = helper.protocol_max >= _NACKS
+            probe.nacks_expected += supports_nacks
             request = IndirectPing(
-                nack=nack,
+                nack=supports_nacks,
                 node=member.name,
                 port=member.port,
                 seq_no=probe.number,
@@ -205,10 +205,10 @@ class Prober:
             )
             node.send(helper.address, write_message(request), helper.name)
         if not node.timing.disable_tcp_pings and member.protocol_max >= _STREAM_PINGS and probe.deadline > now:
-            number = node.request(
+            request_number = node.request(
                 member.address, self._ping(probe.number, member.name), probe.deadline, name=member.name
             )
-            self._stream_pings[number] = probe
+            self._stream_pings[request_number] = probe
 
     def ping_address(self, address: Address, name: str, until: float, responded: set[Address]) -> None:
         """Send a ping that is no probe. If it gets a response in time, the address is added to C{responded}."""
@@ -291,7 +291,7 @@ class Prober:
             probe.nacks = min(probe.nacks + 1, probe.nacks_expected)
 
     def _end(self, probe: Probe, now: float) -> None:
-        """Neither the member nor any helper responded in time."""
+        """End a probe that got no ack by packet in time. Suspect the member, unless it responded over a stream."""
         if self._probe is not probe:
             return
         self._probe = None

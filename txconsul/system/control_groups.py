@@ -18,20 +18,20 @@ _UNLIMITED_BYTES = 1 << 60
 
 def process_limits(root: Path = Path("/")) -> ProcessLimits:
     """Return the lowest CPU limit that has throttled this process's groups, and their lowest memory limit."""
-    millicores, memory = [], []
+    millicores, limits_and_usage = [], []
     for group in _groups(root, "cpu"):
         with suppress(ValueError, IndexError):  # it has no limit
             quota, period = map(int, _words(group, "cpu.max", "cpu.cfs_quota_us", "cpu.cfs_period_us"))
-            counts = _words(group, "cpu.stat")
-            if quota > 0 and int(counts[counts.index("nr_throttled") + 1]):
+            stat_words = _words(group, "cpu.stat")
+            if quota > 0 and int(stat_words[stat_words.index("nr_throttled") + 1]):
                 millicores.append(1000 * quota // period)
     for group in _groups(root, "memory"):
         with suppress(ValueError):
-            names = ("memory.max", "memory.current", "memory.limit_in_bytes", "memory.usage_in_bytes")
-            limit, used = map(int, _words(group, *names))
+            file_names = ("memory.max", "memory.current", "memory.limit_in_bytes", "memory.usage_in_bytes")
+            limit, used = map(int, _words(group, *file_names))
             if limit < _UNLIMITED_BYTES:
-                memory.append((limit, used))
-    limit, used = min(memory, default=(0, 0))
+                limits_and_usage.append((limit, used))
+    limit, used = min(limits_and_usage, default=(0, 0))
     return ProcessLimits(millicores=min(millicores, default=0), memory_max=limit, memory_used=used)
 
 

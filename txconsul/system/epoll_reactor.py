@@ -189,7 +189,7 @@ class AgentReactor(EPollReactor):
         return due
 
     def timeout(self) -> float:
-        """The seconds until the next call is due."""
+        """Return the seconds until the next call is due, after removing cancelled timers that are in the way."""
         timers = self._timers
         if self._cancelled > CANCELLED_MIN and self._cancelled > len(timers) // 2:
             self._timers = timers = [entry for entry in timers if entry[2] is not None]

@@ -64,17 +64,17 @@ def memory(text: str | None = None) -> dict[str, float]:
     """
     if text is None and not IS_LINUX:
         return _memory_by_psutil()
-    lines = {}
+    meminfo = {}
     for line in (Path("/proc/meminfo").read_text() if text is None else text).splitlines():
         name, _, rest = line.partition(":")
         number, *unit = rest.split()
-        lines[name] = int(number) * (_KIB if unit else 1)
-    lines["MemTotal"]  # otherwise the file has another format
-    sizes: dict[str, float] = {name: lines.get(field, 0) for name, field in _MEMORY.items()}
+        meminfo[name] = int(number) * (_KIB if unit else 1)
+    meminfo["MemTotal"]  # otherwise the file has another format
+    sizes: dict[str, float] = {name: meminfo.get(field, 0) for name, field in _MEMORY.items()}
     sizes["used"] = sizes["total"] - sizes["free"] - sizes["buffers"] - sizes["cached"]
     sizes["usedPercent"] = 100 * sizes["used"] / sizes["total"]
     sizes |= {"wired": 0, "laundry": 0}
-    sizes |= {f"hugePages{which}": lines.get(f"HugePages_{which}", 0) for which in ("Total", "Free", "Rsvd", "Surp")}
+    sizes |= {f"hugePages{which}": meminfo.get(f"HugePages_{which}", 0) for which in ("Total", "Free", "Rsvd", "Surp")}
     return sizes
 
 
@@ -195,11 +195,11 @@ def file_system(path: str, mounts: str | None = None) -> str:
     @param mounts: the content of /proc/self/mounts, which is read by default.
     """
     mount_point, kind = "", ""
-    around = {str(directory) for directory in (Path(path), *Path(path).parents)}
-    for place, mount_type in _mounts(mounts):
+    ancestors = {str(directory) for directory in (Path(path), *Path(path).parents)}
+    for candidate, mount_type in _mounts(mounts):
         # Of the longest matching mount points, the last one hides the others.
-        if len(place) >= len(mount_point) and place in around:
-            mount_point, kind = place, mount_type
+        if len(candidate) >= len(mount_point) and candidate in ancestors:
+            mount_point, kind = candidate, mount_type
     return "ext2/ext3" if kind in ("ext2", "ext3", "ext4") else kind
 
 
@@ -264,17 +264,17 @@ class CPUTimes:
 
         @param text: the content of /proc/stat, which is read by default.
         """
-        shares = {}
+        percentages = {}
         for name, times in _cpu_times(text).items():
             before = self._before.get(name, [0] * len(times))
             self._before[name] = times
-            user, nice, kernel, idle, waiting = (now - then for now, then in zip(times[:5], before[:5], strict=True))
-            whole = sum(times) - sum(before)
-            shares[name] = {
-                "total": _percent(whole - idle - waiting, whole),
-                "user": _percent(user + nice, whole),
-                "idle": _percent(idle, whole),
-                "iowait": _percent(waiting, whole),
-                "system": _percent(kernel, whole),
+            user, nice, kernel, idle, io_wait = (now - then for now, then in zip(times[:5], before[:5], strict=True))
+            elapsed = sum(times) - sum(before)
+            percentages[name] = {
+                "total": _percent(elapsed - idle - io_wait, elapsed),
+                "user": _percent(user + nice, elapsed),
+                "idle": _percent(idle, elapsed),
+                "iowait": _percent(io_wait, elapsed),
+                "system": _percent(kernel, elapsed),
             }
-        return shares
+        return percentages

@@ -68,10 +68,10 @@ def read_interfaces() -> list[Interface]:
 def _read_by_psutil() -> list[Interface]:
     from txconsul.system.portable_facts import default_route_interfaces, interface_addresses
 
-    routes, others = default_route_interfaces(), frozenset(_IFF_OTHERS.values())
+    default_names, other_flags = default_route_interfaces(), frozenset(_IFF_OTHERS.values())
     try:
         return [
-            Interface(name, address, "up" in flags, "loopback" in flags, name in routes, others & flags)
+            Interface(name, address, "up" in flags, "loopback" in flags, name in default_names, other_flags & flags)
             for name, address, flags in interface_addresses()
         ]
     except (OSError, ValueError):
@@ -87,16 +87,16 @@ def _read_by_netlink() -> list[Interface]:
         default = default_interface(_read_routes("/proc/net/route"), _read_routes("/proc/net/ipv6_route"))
         numbered_interfaces = []
         for body in _dump_table(_RTM_GETADDR, struct.pack("=BBBBi", socket.AF_UNSPEC, 0, 0, 0, 0)):
-            family, prefix, _, _, index = struct.unpack_from("=BBBBi", body)
+            family, prefix_length, _, _, index = struct.unpack_from("=BBBBi", body)
             attributes = _parse_attributes(body[8:])
-            packed = attributes.get(_IFA_LOCAL) or attributes.get(_IFA_ADDRESS)
-            if packed is None or index not in links or family not in (socket.AF_INET, socket.AF_INET6):
+            address_bytes = attributes.get(_IFA_LOCAL) or attributes.get(_IFA_ADDRESS)
+            if address_bytes is None or index not in links or family not in (socket.AF_INET, socket.AF_INET6):
                 continue
             name, flags = links[index]
-            address = ipaddress.ip_interface((packed, prefix))
+            address = ipaddress.ip_interface((address_bytes, prefix_length))
             up, loopback = bool(flags & _IFF_UP), bool(flags & _IFF_LOOPBACK)
-            others = frozenset(word for bit, word in _IFF_OTHERS.items() if flags & bit)
-            numbered_interfaces.append((index, Interface(name, address, up, loopback, name == default, others)))
+            other_flags = frozenset(word for bit, word in _IFF_OTHERS.items() if flags & bit)
+            numbered_interfaces.append((index, Interface(name, address, up, loopback, name == default, other_flags)))
     except (OSError, struct.error):  # a sandbox may forbid netlink
         return []
     return [interface for _, interface in sorted(numbered_interfaces, key=lambda numbered: numbered[0])]
@@ -110,25 +110,25 @@ def _dump_table(message_type: int, body: bytes) -> list[bytes]:
         kernel.send(struct.pack("=IHHII", 16 + len(body), message_type, _NLM_F_DUMP_REQUEST, 1, 0) + body)
         while True:
             data = kernel.recv(1 << 16)
-            at = 0
-            while at + 16 <= len(data):
-                length, kind, _, _, _ = struct.unpack_from("=IHHII", data, at)
+            offset = 0
+            while offset + 16 <= len(data):
+                length, kind, _, _, _ = struct.unpack_from("=IHHII", data, offset)
                 if kind == _NLMSG_DONE:
                     return bodies
                 if kind == _NLMSG_ERROR or length < 16:
                     raise OSError("the kernel refused")
-                bodies.append(data[at + 16 : at + length])
-                at += (length + 3) & ~3
+                bodies.append(data[offset + 16 : offset + length])
+                offset += (length + 3) & ~3
 
 
 def _parse_attributes(data: bytes) -> dict[int, bytes]:
-    attributes, at = {}, 0
-    while at + 4 <= len(data):
-        length, kind = struct.unpack_from("=HH", data, at)
+    attributes, offset = {}, 0
+    while offset + 4 <= len(data):
+        length, kind = struct.unpack_from("=HH", data, offset)
         if length < 4:
             break
-        attributes[kind] = data[at + 4 : at + length]
-        at += (length + 3) & ~3
+        attributes[kind] = data[offset + 4 : offset + length]
+        offset += (length + 3) & ~3
     return attributes
 
 

@@ -114,10 +114,10 @@ def has_running_member(group: int, besides: int = 0) -> bool:
         from txconsul.system import portable_facts
 
         return portable_facts.has_running_member(group, besides)
-    for entry in Path("/proc").glob("[0-9]*/stat"):
+    for stat_file in Path("/proc").glob("[0-9]*/stat"):
         with suppress(OSError):
-            state, _, its_group = entry.read_text(errors="replace").rpartition(")")[2].split()[:3]
-            if its_group == str(group) and state != "Z" and entry.parent.name != str(besides):
+            state, _, process_group = stat_file.read_text(errors="replace").rpartition(")")[2].split()[:3]
+            if process_group == str(group) and state != "Z" and stat_file.parent.name != str(besides):
                 return True
     return False
 

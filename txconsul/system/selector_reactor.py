@@ -72,8 +72,8 @@ class SelectorReactor(PosixReactorBase, _PollLikeMixin):
         if (key := self._keys.pop(descriptor, None)) is not None:
             self._selector.unregister(key.fd)
         if events and (number := descriptor.fileno()) >= 0:
-            if (closed := self._selector.get_map().get(number)) is not None:  # its number has been reused
-                self._watch(closed.data, 0)
+            if (stale_key := self._selector.get_map().get(number)) is not None:  # its number has been reused
+                self._watch(stale_key.data, 0)
             self._keys[descriptor] = self._selector.register(number, events, descriptor)
 
     def addReader(self, reader: IReadDescriptor) -> None:

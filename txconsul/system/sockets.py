@@ -127,15 +127,15 @@ def receive_destinations(udp_socket: socket.socket) -> None:
 
 
 def response_source(received: Ancillary) -> Ancillary:
-    """The ancillary data with which a response comes from the address to which its request was sent."""
+    """Return the ancillary data that makes a response come from the address to which its request was sent."""
     for level, kind, info in received:
         if (level, kind) == (socket.IPPROTO_IP, _IP_PKTINFO):  # interface, local address, destination address
             return _ipv4_source(info[4:8] if IS_LINUX else info[8:12])  # only Linux fills in the local address
         if (level, kind) == (socket.IPPROTO_IPV6, _IPV6_PKTINFO):  # address, interface
             if not IS_LINUX and info.startswith(_MAPPED_PREFIX):  # IPv4 sends it, and knows only its own options
                 return _ipv4_source(info[12:16])
-            is_local = info[:2] == b"\xfe\x80"  # link-local: it needs the interface
-            return [(level, kind, info if is_local else info[:16] + bytes(4))]
+            is_link_local = info[:2] == b"\xfe\x80"  # link-local: it needs the interface
+            return [(level, kind, info if is_link_local else info[:16] + bytes(4))]
     return []
 
 

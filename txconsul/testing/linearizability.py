@@ -232,23 +232,23 @@ class _Search:
         self._longest: tuple[int, list[int], Hashable, list[int]] = (-1, [], None, [])
 
     def run(self) -> Violation | None:
-        """Search depth first."""
+        """Search depth first for a valid order. Return None if there is one, and otherwise the violation."""
         prior: Hashable = _SURE
-        state, done = self._model.initial, 0
+        state, placed = self._model.initial, 0
         seen: set[tuple[int, Hashable, Hashable]] = set()
         frames: list[_Frame] = []
         while True:
-            before = done
-            done, candidates, bound = self._place_idle(state, done)
+            placed_before = placed
+            placed, candidates, earliest_return = self._place_idle(state, placed)
             if not self._remaining:
                 return None
-            if done != before:
+            if placed != placed_before:
                 prior = _SURE  # an operation that changes nothing and fits only now needed the last one
-            if (done, state, prior) not in seen:
-                seen.add((done, state, prior))
+            if (placed, state, prior) not in seen:
+                seen.add((placed, state, prior))
                 self._record_longest(state, candidates)
-                others = self._next_steps(state, done, prior, candidates, bound)
-                frames.append(_Frame(state, done, len(self._order), prior, others))
+                alternatives = self._next_steps(state, placed, prior, candidates, earliest_return)
+                frames.append(_Frame(state, placed, len(self._order), prior, alternatives))
             step = None
             while frames:
                 self._unwind(frames[-1].count)
@@ -258,9 +258,9 @@ class _Search:
                 frames.pop()
             if step is None:
                 return self._violation()
-            number, after = step
+            number, next_state = step
             prior = _SURE if self._all[number].returned != inf else frames[-1].state
-            state, done = after, frames[-1].done | 1 << number
+            state, placed = next_state, frames[-1].done | 1 << number
             self._append(number)
 
     def _step(self, state: Hashable, number: int) -> Hashable:
@@ -276,13 +276,13 @@ class _Search:
 
         @return: them, and the earliest time of return.
         """
-        candidates, bound = [], inf
+        candidates, earliest_return = [], inf
         number = self._next[0]
-        while number and self._all[number].called <= bound:
+        while number and self._all[number].called <= earliest_return:
             candidates.append(number)
-            bound = min(bound, self._all[number].returned)
+            earliest_return = min(earliest_return, self._all[number].returned)
             number = self._next[number]
-        return candidates, bound
+        return candidates, earliest_return
 
     def _place_idle(self, state: Hashable, done: int) -> tuple[int, list[int], float]:
         """
@@ -291,31 +291,31 @@ class _Search:
         @return: the operations in the order, and the candidates for the next one.
         """
         while True:
-            candidates, bound = self._candidates()
-            idle = [
+            candidates, earliest_return = self._candidates()
+            fitting = [
                 candidate
                 for candidate in candidates
                 if self._idle[candidate] and self._step(state, candidate) is not IMPOSSIBLE
             ]
-            if not idle:
-                return done, candidates, bound
-            for number in idle:
+            if not fitting:
+                return done, candidates, earliest_return
+            for number in fitting:
                 self._append(number)
                 done |= 1 << number
 
     def _next_steps(
         self, state: Hashable, done: int, prior: Hashable, candidates: list[int], bound: float
     ) -> Iterator[tuple[int, Hashable]]:
-        unsure = self._distinct(
+        unknown_outcomes = self._distinct(
             number for number in self._unsure if self._all[number].called <= bound and not done >> number & 1
         )
-        for numbers, is_sure in ((candidates, True), (unsure, False)):
+        for numbers, has_outcome in ((candidates, True), (unknown_outcomes, False)):
             for number in numbers:
-                after = self._step(state, number)
-                if after is IMPOSSIBLE or not (is_sure or after != state):
+                next_state = self._step(state, number)
+                if next_state is IMPOSSIBLE or not (has_outcome or next_state != state):
                     continue
-                if prior is _SURE or self._step(prior, number) != after:
-                    yield number, after
+                if prior is _SURE or self._step(prior, number) != next_state:
+                    yield number, next_state
 
     def _distinct(self, numbers: Iterable[int]) -> Iterator[int]:
         """Yield the first of each group of equal operations."""

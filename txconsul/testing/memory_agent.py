@@ -188,8 +188,8 @@ class MemoryAgent:
         waiting.append(stopped)
 
         def report(result: Failure | None) -> None:
-            for one in waiting:
-                one.callback(result)  # type: ignore[arg-type]  # a failure is passed on
+            for waiter in waiting:
+                waiter.callback(result)  # type: ignore[arg-type]  # a failure is passed on
 
         if len(waiting) == 1:  # a second signal changes nothing
             self._service.stopService().addCallback(lambda _: self.kill()).addBoth(report)
@@ -265,8 +265,8 @@ class MemoryAgent:
             read_file=lambda path: self.files.get(path.removeprefix(f"{_DIRECTORY}/")),
         )
         # A secured agent treats settings differently from defaults.
-        given: dict[str, Any] = {"settings": json.dumps(keys)} if self.is_secured else {"defaults": keys}
-        loaded = load(agent_flags([]), host=host, received=received, plugins=self._cluster.plugins, **given)
+        keys_argument: dict[str, Any] = {"settings": json.dumps(keys)} if self.is_secured else {"defaults": keys}
+        loaded = load(agent_flags([]), host=host, received=received, plugins=self._cluster.plugins, **keys_argument)
         return msgspec.structs.replace(check(loaded), data_dir="")
 
     # ---- requests ----

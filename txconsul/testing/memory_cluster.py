@@ -172,7 +172,7 @@ class MemoryCluster:
 
         @raise TimeoutError: a datacenter has no leader in time.
         """
-        new = [
+        new_servers = [
             one for one in self.servers if not one.runs and (self._secure or one.configuration.get("retry_join_wan"))
         ]
         if self._secure:
@@ -182,7 +182,7 @@ class MemoryCluster:
                 agent.start()
         self.until(self._has_leaders, START_SECONDS)
         with suppress(TimeoutError):
-            self.until(lambda: _know_each_other(new), START_SECONDS)
+            self.until(lambda: _know_each_other(new_servers), START_SECONDS)
         return self
 
     def _has_leaders(self) -> bool:
@@ -230,18 +230,18 @@ class MemoryCluster:
         @raise TimeoutError: it is still false after this many virtual seconds.
         """
         clock = self.clock
-        end = clock.now + seconds
+        deadline = clock.now + seconds
         while True:
             checked_at, steps = clock.now, self._steps
             if done():
                 return
-            has_asked = checked_at < clock.now or steps < self._steps  # a request over loopback takes no time
-            if has_asked and clock.now < end:
-                clock.run_until(min(end, clock.now + _POLL_SECONDS))
+            has_sent_request = checked_at < clock.now or steps < self._steps  # a request over loopback takes no time
+            if has_sent_request and clock.now < deadline:
+                clock.run_until(min(deadline, clock.now + _POLL_SECONDS))
                 continue
-            due = clock.next_time()
-            if has_asked or due is None or due > end:
-                clock.run_until(end)
+            next_call_time = clock.next_time()
+            if has_sent_request or next_call_time is None or next_call_time > deadline:
+                clock.run_until(deadline)
                 if done():
                     return
                 raise TimeoutError(f"the condition is still false after {seconds} virtual seconds")

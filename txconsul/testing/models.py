@@ -36,12 +36,12 @@ class Register:
             return input[1] if output is UNKNOWN or output is True else IMPOSSIBLE
         if verb == "delete":
             return None if output is UNKNOWN or output is True else IMPOSSIBLE
-        fits = state == input[1]
+        is_expected = state == input[1]
         if output is UNKNOWN:
-            return input[2] if fits else state
-        if bool(output) is not fits:
+            return input[2] if is_expected else state
+        if bool(output) is not is_expected:
             return IMPOSSIBLE
-        return input[2] if fits else state
+        return input[2] if is_expected else state
 
     def is_idle(self, input: tuple[Hashable, ...], output: object) -> bool:
         """See L{Model<txconsul.testing.linearizability.Model>}."""

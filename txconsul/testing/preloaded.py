@@ -177,22 +177,22 @@ def serve(descriptor: int, seconds: int) -> None:
     os.chdir("/")
     listener = socket.socket(fileno=descriptor)
     listener.settimeout(seconds)
-    running: set[int] = set()
+    child_pids: set[int] = set()
     while True:
         try:
             connection, _ = listener.accept()
         except TimeoutError:
-            running = {pid for pid in running if os.waitpid(pid, os.WNOHANG) == (0, 0)}
-            if running:
+            child_pids = {pid for pid in child_pids if os.waitpid(pid, os.WNOHANG) == (0, 0)}
+            if child_pids:
                 continue
             return
-        running = {pid for pid in running if os.waitpid(pid, os.WNOHANG) == (0, 0)}
+        child_pids = {pid for pid in child_pids if os.waitpid(pid, os.WNOHANG) == (0, 0)}
         with connection:
             pid = os.fork()
             if not pid:
                 listener.close()
                 _supervise(connection)
-            running.add(pid)
+            child_pids.add(pid)
 
 
 def _warm_up() -> None:

@@ -234,14 +234,14 @@ class ProcessCluster:
         """
         if any(option.startswith(("--workers", "--reload")) for option in options):
             raise ClusterError("--workers and --reload start processes that would outlive the cluster.")
-        agent, port, taken = self.service_agent(datacenter), self._free_port(), self.supervisor.pids()
+        agent, port, known_programs = self.service_agent(datacenter), self._free_port(), self.supervisor.pids()
         names = (f"{datacenter}-{service}{f'-{number}' if number > 1 else ''}" for number in count(1))
-        name = next(name for name in names if name not in taken)
+        name = next(name for name in names if name not in known_programs)
         self._create_token(name, service, datacenter)
         token_file = self.supervisor.directory / f"{name}.token"
         flags = f"-service={service}", f"-id={name}", f"-http-addr={agent.url}", f"-token-file={token_file}"
-        own = f"--host={HOST}", f"--port={port}", "--workers=1"  # whatever WEB_CONCURRENCY says
-        command = "connect", "uvicorn", *flags, "--", app, f"--app-dir={os.getcwd()}", *options, *own
+        fixed_options = f"--host={HOST}", f"--port={port}", "--workers=1"  # whatever WEB_CONCURRENCY says
+        command = "connect", "uvicorn", *flags, "--", app, f"--app-dir={os.getcwd()}", *options, *fixed_options
         self.supervisor.start(name, "txconsul", *command)
         instance = ProcessService(self.supervisor, agent, service, name, port)
         self.supervisor.wait(name, instance._serves, [name])
@@ -331,14 +331,14 @@ class ProcessCluster:
 
     def _start_programs(self) -> None:
         """Start the agents as an operator would: the first server of each datacenter invites the others."""
-        firsts = {datacenter: self.servers(datacenter)[0] for datacenter in self.datacenters}
-        founder, *secondaries = firsts.values()
+        first_servers = {datacenter: self.servers(datacenter)[0] for datacenter in self.datacenters}
+        founder, *secondaries = first_servers.values()
         self._launch(founder, "--secure")
         for agent in secondaries:
             self._invite(agent, founder, Role="datacenter", Datacenter=agent.datacenter)
         for agent in self.agents.values():
-            if agent not in firsts.values():
-                self._invite(agent, firsts[agent.datacenter], Role="server" if agent.is_server else "client")
+            if agent not in first_servers.values():
+                self._invite(agent, first_servers[agent.datacenter], Role="server" if agent.is_server else "client")
 
     def _wait_until_ready(self) -> None:
         self._progress("Waiting until all agents have joined")

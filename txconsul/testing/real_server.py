@@ -175,15 +175,15 @@ class TestServer:
         self.token = configuration.acl.tokens.get("initial_management", "") if configuration.acl.enabled else ""
         if self._starts_empty:
             address = f"{configuration.advertise_address}:{configuration.ports.server}"
-            alone = Group(servers=(Server(suffrage=Suffrage.VOTER, id=self._node_id, address=address),))
-            self._disk = _empty_disk(self._reactor, alone, self._index, self._term)
+            single_server = Group(servers=(Server(suffrage=Suffrage.VOTER, id=self._node_id, address=address),))
+            self._disk = _empty_disk(self._reactor, single_server, self._index, self._term)
             self._starts_empty = False
         self._disk.crash()  # the stores of an earlier start must not write any more
         stores = volatile(self._reactor, self._node_id, kv_events=configuration.kv_events.enabled, disk=self._disk)
         self._agent = agent = Agent(configuration, stores, self._network, environment, on_failure, ended=on_left)
         dns = self._network.when_listening(_DNS) if configuration.dns_addresses else succeed(0)
-        parts: list[Deferred[Any]] = [self._network.when_listening(_HTTP), dns, agent.delegate.ready]
-        gatherResults(parts).addCallbacks(on_ready, on_failure)
+        ready_events: list[Deferred[Any]] = [self._network.when_listening(_HTTP), dns, agent.delegate.ready]
+        gatherResults(ready_events).addCallbacks(on_ready, on_failure)
         agent.startService()
         return started
 

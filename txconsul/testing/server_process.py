@@ -49,23 +49,23 @@ class ServerProcess:
     def _spawn(self) -> None:
         self._is_waiting = False
         self._output = tempfile.TemporaryFile()  # noqa: SIM115
-        here = str(Path(__file__).parents[2])
-        path = os.pathsep.join(filter(None, [here, os.environ.get("PYTHONPATH")]))
+        package_parent = str(Path(__file__).parents[2])
+        python_path = os.pathsep.join(filter(None, [package_parent, os.environ.get("PYTHONPATH")]))
         variables = {name: value for name, value in os.environ.items() if not name.startswith("CONSUL_")}
-        ours, theirs = socket.socketpair()
-        ours.settimeout(_TIMEOUT_SECONDS)
-        with theirs:
+        parent_socket, child_socket = socket.socketpair()
+        parent_socket.settimeout(_TIMEOUT_SECONDS)
+        with child_socket:
             self._process = subprocess.Popen(
-                [sys.executable, "-P", "-m", "txconsul.testing.server_program", str(theirs.fileno())],
+                [sys.executable, "-P", "-m", "txconsul.testing.server_program", str(child_socket.fileno())],
                 stdin=subprocess.DEVNULL,
                 stdout=self._output,
                 stderr=self._output,
-                pass_fds=[theirs.fileno()],
-                env={**variables, "PYTHONPATH": path},
+                pass_fds=[child_socket.fileno()],
+                env={**variables, "PYTHONPATH": python_path},
                 process_group=0,  # an interrupt from the terminal is for the tests, which then end this process
             )
-        self._socket = ours
-        self._responses = ours.makefile("rb")
+        self._socket = parent_socket
+        self._responses = parent_socket.makefile("rb")
 
     @property
     def pid(self) -> int:

@@ -90,8 +90,8 @@ class EndpointTransport:
         wrapper = self.prepare(options, context, below.clock)
         if not (hasattr(wrapper, "wrap_client") and hasattr(wrapper, "wrap_server")):
             raise ValueError("the transport is broken: prepare must return an object with wrap_client and wrap_server")
-        kind = _ServiceNetwork if IService.providedBy(wrapper) else _WrappedNetwork
-        wrapped: INetwork = kind(below, wrapper, options, context, is_framed=self.changes_bytes)
+        network_class = _ServiceNetwork if IService.providedBy(wrapper) else _WrappedNetwork
+        wrapped: INetwork = network_class(below, wrapper, options, context, is_framed=self.changes_bytes)
         if not self.changes_bytes:
             return wrapped
         network = FramedNetwork(wrapped, context, options)

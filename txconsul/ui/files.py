@@ -119,8 +119,8 @@ class _OwnUI:
             raise NotAPath(_NOT_FOUND)
         if data is None:
             name, data = _INDEX, self._page(files, path)
-        kind = _TYPES.get(PurePosixPath(name).suffix, b"text/plain")
-        head = b"Content-Type: %b; charset=utf-8\r\nVary: Accept-Encoding\r\n" % kind
+        content_type = _TYPES.get(PurePosixPath(name).suffix, b"text/plain")
+        head = b"Content-Type: %b; charset=utf-8\r\nVary: Accept-Encoding\r\n" % content_type
         return HTTPResponse(
             200, api.settings.index_head + _POLICY + (_KEEP if versioned else _DO_NOT_KEEP) + head, data
         )

@@ -33,8 +33,8 @@ def read_files(root: Path, earlier: UIFiles | None) -> UIFiles:
 
     @raise OSError: a file cannot be read.
     """
-    found = {path.relative_to(root).as_posix(): path.stat() for path in root.rglob("*") if path.is_file()}
-    stats = sorted([(name, stat.st_size, stat.st_mtime_ns) for name, stat in found.items()])
+    stat_by_name = {path.relative_to(root).as_posix(): path.stat() for path in root.rglob("*") if path.is_file()}
+    stats = sorted([(name, stat.st_size, stat.st_mtime_ns) for name, stat in stat_by_name.items()])
     if earlier is not None and earlier.stats == stats:
         return earlier
     contents = {name: (root / name).read_bytes() for name, _, _ in stats}

@@ -199,12 +199,12 @@ class ChangeDetector:
         return WatchUpdate(index, data, line, cursor)
 
     def _new_events(self, index: int, data: object) -> WatchUpdate | None:
-        """The events after the last reported one; all, if the agent no longer has that one."""
+        """Return an update with the events after the last reported event; with all if the agent has dropped that."""
         events = data if isinstance(data, list) else []
         ids = [str(event.get("ID", "")) if isinstance(event, dict) else "" for event in events]
-        before = self._cursor
-        new = events[ids.index(before.event) + 1 :] if before.event in ids else events
-        if before.digest and not new:
+        previous = self._cursor
+        new_events = events[ids.index(previous.event) + 1 :] if previous.event in ids else events
+        if previous.digest and not new_events:
             return None
-        self._cursor = Cursor("events", ids[-1] if ids else before.event)
-        return WatchUpdate(index, new, render(new) + b"\n", self._cursor)
+        self._cursor = Cursor("events", ids[-1] if ids else previous.event)
+        return WatchUpdate(index, new_events, render(new_events) + b"\n", self._cursor)

@@ -250,16 +250,16 @@ def _handler_of(value: object) -> HTTPHandler:
         raise BadWatch("expected a map")
     # unknown keys are ignored, as in Consul
     parameters = _Parameters({str(name).lower(): item for name, item in value.items()})
-    url, method, wait = (parameters.string(name) for name in ("path", "method", "timeout"))
+    url, method, timeout_text = (parameters.string(name) for name in ("path", "method", "timeout"))
     verify, headers = not parameters.boolean("tls_skip_verify"), _unwrap_block(parameters.raw("header"))
     if headers is not None and not isinstance(headers, Mapping):
         raise BadWatch("'header' expected a map")
     header_values = _Parameters(headers or {})
-    pairs = tuple((str(name), header_values.strings(name)) for name in headers or ())
+    header_pairs = tuple((str(name), header_values.strings(name)) for name in headers or ())
     if not url:
         raise BadWatch("Requires 'path' to be set")
     try:
-        timeout = parse_duration(wait) / SECOND if wait else HANDLER_SECONDS
+        timeout = parse_duration(timeout_text) / SECOND if timeout_text else HANDLER_SECONDS
     except BadDuration as error:
         raise BadWatch(f"Failed to parse timeout: {error}") from None
-    return HTTPHandler(url, method or "POST", pairs, timeout, verify)
+    return HTTPHandler(url, method or "POST", header_pairs, timeout, verify)

@@ -48,7 +48,7 @@ def record(*fields: ResultField, of: type[Record] = Record) -> Shape:
     @param of: its fields that Consul lacks (C{OMIT_WIRE}) follow, unless they are empty.
     """
     listed = {field.name for field in fields}
-    fields += _optional(" ".join(own.json for own in fields_of(of) if own.omit_wire and own.json not in listed))
+    fields += _optional(" ".join(extra.json for extra in fields_of(of) if extra.omit_wire and extra.json not in listed))
 
     def shape(value: object) -> object:
         if not isinstance(value, Mapping):

@@ -80,9 +80,9 @@ def _access_log(logs: AccessLogsConfig, name: str) -> Prebuilt:
     if logs.text_format and not logs.json_format:
         log_format = {"text_format_source": {"inline_string": logs.text_format.removesuffix("\n") + "\n"}}
     path = {"path": logs.path} if logs.type == "file" else {}
-    only = {"response_flag_filter": {"flags": [_NO_ROUTE]}} if name == _LISTENER_LOG else None
+    log_filter = {"response_flag_filter": {"flags": [_NO_ROUTE]}} if name == _LISTENER_LOG else None
     config = typed(_SINKS[logs.type], log_format=log_format, **path)
-    return prebuilt("AccessLog", {"name": name, "filter": only, "typed_config": config})
+    return prebuilt("AccessLog", {"name": name, "filter": log_filter, "typed_config": config})
 
 
 class LogSearch:
@@ -102,8 +102,8 @@ class LogSearch:
         self._left_out: tuple[OptionalLog | None, ...] = ()
         has_own = any(name in original.data for name in _ENCODED_NAMES)
         logs = (*original.optional_logs, *([None] if has_own else []))  # None stands for those of AccessLogs
-        some = chain.from_iterable(combinations(logs, count) for count in range(1, len(logs)))
-        self._attempts = chain(islice(some, _ATTEMPTS_MAX), [logs] if logs else [])
+        subsets = chain.from_iterable(combinations(logs, count) for count in range(1, len(logs)))
+        self._attempts = chain(islice(subsets, _ATTEMPTS_MAX), [logs] if logs else [])
 
     def try_next(self) -> bool:
         """
@@ -112,8 +112,8 @@ class LogSearch:
         """
         content = resource_content(self.original)
         for logs in self._attempts:
-            starts = tuple(start for log in logs for start in (_ENCODED_NAMES if log is None else [log.data]))
-            remaining = _remove_logs(content, _PATH_TO_FILTERS, starts)
+            log_prefixes = tuple(start for log in logs for start in (_ENCODED_NAMES if log is None else [log.data]))
+            remaining = _remove_logs(content, _PATH_TO_FILTERS, log_prefixes)
             if remaining != content:
                 self.resource, self.is_accepted, self._left_out = self.original.with_content(remaining), False, logs
                 return True

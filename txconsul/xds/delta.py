@@ -218,8 +218,8 @@ class Deltas:
             resources = {**resources, LISTENER: {**listeners, **replaced}}
         if self._awaits_ack(CLUSTER):  # without its endpoints, a cluster would replace a working one and be empty
             endpoints = self._there.get(ENDPOINT, {})
-            kept = {name: endpoints[name] for name in self._warming if name in endpoints}
-            resources = {**resources, ENDPOINT: {**kept, **resources.get(ENDPOINT, {})}}
+            warming_endpoints = {name: endpoints[name] for name in self._warming if name in endpoints}
+            resources = {**resources, ENDPOINT: {**warming_endpoints, **resources.get(ENDPOINT, {})}}
         before, self._there = self._there, dict(resources)
         self._closed = {name for name in self._closed if any(name in resources.get(url, ()) for url in _GUARDS)}
         self._accepted = {key: data for key, data in self._accepted.items() if key[1] in resources.get(key[0], ())}
@@ -244,7 +244,7 @@ class Deltas:
         return kind is not None and bool(kind.known) and not kind.is_answered
 
     def replaced_listeners(self) -> set[str]:
-        """Return the names of the removed listeners and the new ones that have one address, and are yet to be sent."""
+        """Return the names of unsent removed and added listeners that share an address, and so replace each other."""
         kind, listeners = self._kinds.get(LISTENER), self._there.get(LISTENER, {})
         if not self.keeps_ports_open or kind is None or kind.is_current:
             return set()
@@ -279,14 +279,14 @@ class Deltas:
             return ""
         kind = self._kinds.get(url)
         if kind is None:
-            had = dict(request.initial_resource_versions)
+            initial_versions = dict(request.initial_resource_versions)
             if url in _WITHIN and not subscriptions:
                 subscriptions = [_ALL]
-            kind = self._kinds[url] = _Kind(set() if _ALL in subscriptions else set(had), had)
+            kind = self._kinds[url] = _Kind(set() if _ALL in subscriptions else set(initial_versions), initial_versions)
             if url == SECRET:
-                self.earlier_secrets = frozenset(had)
+                self.earlier_secrets = frozenset(initial_versions)
             elif url == CLUSTER:
-                self.earlier_clusters = [*had]
+                self.earlier_clusters = [*initial_versions]
         is_refusal = request.HasField("error_detail")
         replaced = len(self._replacements)
         if kind.pending and request.response_nonce == kind.pending:
@@ -337,7 +337,7 @@ class Deltas:
                 self._continue(search)
 
     def _on_rejection(self, url: str, kind: _Kind, reason: str) -> None:
-        """Envoy rejected the latest response."""
+        """Handle a rejected response: retry it in two halves, or replace, remove or give up its single resource."""
         versions = {name: kind.known.get(name) for name in kind.sent}
         versions |= {resource.name: resource.version for resource in kind.sent_resources}
         kind.known |= dict.fromkeys(kind.sent, _UNKNOWN)
@@ -434,11 +434,11 @@ class Deltas:
             first = {name for name in changed if not there[name].members}
             changed = [name for name in changed if name not in known or first.isdisjoint(there[name].members)]
         # Envoy waits for each subscribed name until it receives the resource or the information that there is none.
-        gone = [name for name in sorted(kind.names - there.keys() - {_ALL}) if known.get(name) != _ABSENT]
+        missing = [name for name in sorted(kind.names - there.keys() - {_ALL}) if known.get(name) != _ABSENT]
         if url == FILTER:
-            gone = [name for name in gone if name in self._closed]
+            missing = [name for name in missing if name in self._closed]
         obsolete = sorted(known.keys() - there.keys() - kind.names - kind.refused) if takes_all else []
-        due = [*(name for name in gone if name not in kind.refused), *(obsolete if removing else ()), *changed]
+        due = [*(name for name in missing if name not in kind.refused), *(obsolete if removing else ()), *changed]
         # It also waits for the first response to a wildcard, even if there are no resources.
         is_awaited = takes_all and not kind.is_answered
         kind.is_current = not (due or obsolete or is_awaited)
@@ -460,8 +460,8 @@ class Deltas:
         """Record that these resources are sent or removed, and encode the response."""
         there = self._there.get(url, {})
         changed = [there[name] for name in names if name in there]
-        gone = [name for name in names if name not in there]
-        for name in gone:
+        removed = [name for name in names if name not in there]
+        for name in removed:
             if name in kind.names:
                 kind.known[name] = _ABSENT
             else:
@@ -478,5 +478,5 @@ class Deltas:
             within.forget(needs)
         self._nonce += 1
         kind.pending = f"{self._nonce:08x}"
-        rest = encode_message("DeltaDiscoveryResponse", type_url=url, nonce=kind.pending, removed_resources=gone)
+        rest = encode_message("DeltaDiscoveryResponse", type_url=url, nonce=kind.pending, removed_resources=removed)
         return b"".join([*(resource.data for resource in changed), rest])

@@ -103,8 +103,8 @@ def declare(table: str) -> None:
     @raise TypeError: it contradicts an earlier table.
     """
     for line in filter(None, re.sub(r"\n +", " ", table).splitlines()):
-        head, _, items = line.partition(": ")
-        name, _, full_name = head.partition(" = ")
+        header, _, items = line.partition(": ")
+        name, _, full_name = header.partition(" = ")
         if name.startswith("enum "):
             values, number = ENUMS.setdefault(name.removeprefix("enum "), {}), -1
             for value, _, given in (item.partition("=") for item in items.split()):
@@ -237,13 +237,13 @@ def split_fields(message: bytes) -> Iterator[tuple[int, bytes, bytes]]:
     end = 0
     while end < len(message):
         start = end
-        tag, at = _read_varint(message, start)
+        tag, content_start = _read_varint(message, start)
         if tag & 7 in (_VARINT, _DELIMITED):
-            number, at = _read_varint(message, at)
-            end = at + number if tag & 7 == _DELIMITED else at
+            number, content_start = _read_varint(message, content_start)
+            end = content_start + number if tag & 7 == _DELIMITED else content_start
         else:
-            end = at + (4 if tag & 7 == _FIXED32 else 8)
-        yield tag >> 3, message[at:end], message[start:end]
+            end = content_start + (4 if tag & 7 == _FIXED32 else 8)
+        yield tag >> 3, message[content_start:end], message[start:end]
 
 
 def _read_varint(data: bytes, at: int) -> tuple[int, int]:

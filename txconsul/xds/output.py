@@ -220,14 +220,14 @@ class Output:
         earlier = self._earlier.get(key)
         if earlier is not None and earlier._arguments == arguments:
             return earlier, False
-        free = _VARIANTS_MAX - 1
+        free_variant = _VARIANTS_MAX - 1
         for variant in range(_VARIANTS_MAX):
             shared = self._shared.get((key, variant))
             if shared is None:
-                free = min(free, variant)
+                free_variant = min(free_variant, variant)
             elif shared._arguments == arguments:
                 return shared, False
-        part = self._shared[key, free] = Output(self.options, self._shared, earlier)
+        part = self._shared[key, free_variant] = Output(self.options, self._shared, earlier)
         part._arguments = arguments
         return part, True
 

@@ -220,7 +220,7 @@ class ValueSearch:
             self._values[field] = known[field] if field in known else self._values_in(field)
             for value in self._values[field]:
                 self._owners.setdefault(value, set()).add(self._type.owner(inner))
-        self._replaced = {field: one for field, one in self._replaced.items() if field in self._values}
+        self._replaced = {field: replacement for field, replacement in self._replaced.items() if field in self._values}
         self._rejected.intersection_update(self._owners)
         groups = [[value for value in group if value in self._owners] for group in (*self._waiting, self._tried)]
         self._waiting, self._tried = [*filter(None, groups)], []

@@ -113,7 +113,7 @@ class Extensions(Record, frozen=True):
         return {**message, "filter_chains": chains, "default_filter_chain": default}
 
     def _change_chain(self, log: ProblemLog, listener: str, direction: str, chain: Message) -> Message:
-        """A closed chain stays, without filters. Otherwise another one could get its connections."""
+        """Apply all extensions to a filter chain. If one fails, empty the chain, so that no other gets its traffic."""
         for extension in self.ordered:
             try:
                 changed = extension.change_chain(direction, chain)

@@ -210,7 +210,7 @@ class YamuxSession:
         self._drop(stream, StreamEvent.SENT_RST, now)
 
     def consumed(self, stream: YamuxStream, size: int) -> None:
-        """This many received bytes were handled. A window update is sent when they reach half a window."""
+        """Note that C{size} received bytes were handled. Send a window update once they add up to half a window."""
         stream.consumed += size
         if (
             stream.consumed < INITIAL_WINDOW // 2
@@ -299,12 +299,12 @@ class YamuxSession:
         """Return all outputs since the last call: events, then the bytes to send, then L{SessionClosed}."""
         output, self._output = self._output, []
         if self._frames:
-            sent = SendBytes(b"".join(self._frames))
+            send_bytes = SendBytes(b"".join(self._frames))
             self._frames.clear()
             if output and type(output[-1]) is SessionClosed:
-                output.insert(-1, sent)
+                output.insert(-1, send_bytes)
             else:
-                output.append(sent)
+                output.append(send_bytes)
         return output
 
     # ---- frames ----
@@ -467,7 +467,7 @@ class YamuxSession:
 
     def _send_unsent(self, stream: YamuxStream) -> None:
         unsent, frames = stream.unsent, self._frames
-        waited = bool(unsent)
+        had_unsent = bool(unsent)
         while unsent and stream.send_window:
             data = unsent.pop(0)
             if len(data) > stream.send_window:
@@ -479,7 +479,7 @@ class YamuxSession:
             return
         if stream.ending:
             self._send_fin(stream)
-        if waited:
+        if had_unsent:
             self._output.append(Flushed(stream))
 
     def _send_fin(self, stream: YamuxStream) -> None:

@@ -200,32 +200,32 @@ class CAProviderContract(PluginCase):
     async def _verify_secondary(self, secondary: _Datacenter, config: Mapping[str, object]) -> None:
         """Verify its certificates after a failed renewal, after a successful one, and after a rotation of the root."""
         root = await self._create_root(self.config)
-        ask = partial(self._sign_intermediate, self.config, root)
+        sign_at_primary = partial(self._sign_intermediate, self.config, root)
 
         async def refuse(pem: str) -> str:
             raise NoLeader()
 
         self.assertEqual(await current_intermediate(await secondary.provider(config)), "")
-        first = await (await secondary.provider(config)).renew(root, ask)
+        first_cert = await (await secondary.provider(config)).renew(root, sign_at_primary)
         with self.assertRaises(NoLeader):
             await (await secondary.provider(config, root)).renew(root, refuse)
-        self.assertEqual(await current_intermediate(await secondary.provider(config, root)), first)
+        self.assertEqual(await current_intermediate(await secondary.provider(config, root)), first_cert)
         await self._sign(await secondary.provider(config, root), root)
-        second = await (await secondary.provider(config, root)).renew(root, ask)
-        self.assertNotEqual(read_certificate(first).public_key(), read_certificate(second).public_key())
+        second_cert = await (await secondary.provider(config, root)).renew(root, sign_at_primary)
+        self.assertNotEqual(read_certificate(first_cert).public_key(), read_certificate(second_cert).public_key())
         leaf = await self._sign(await secondary.provider(config, root), root)
-        leaf.verify_directly_issued_by(read_certificate(second))
+        leaf.verify_directly_issued_by(read_certificate(second_cert))
         if self.other_config is not None:
             new_root = await self._create_root(self.other_config)
-            ask = partial(self._sign_intermediate, self.other_config, new_root)
-            await (await secondary.provider(config, root)).renew(new_root, ask)
+            sign_at_primary = partial(self._sign_intermediate, self.other_config, new_root)
+            await (await secondary.provider(config, root)).renew(new_root, sign_at_primary)
             cross_signed = await self._cross_sign(root, new_root)
             await self._sign(await secondary.provider(config, new_root), new_root, root, cross_signed=cross_signed)
 
 
 def _shake_hands(chain_and_key: str, roots: str) -> None:
     """Use a certificate at both ends of mutual TLS, as services do. @raise ssl.SSLError: OpenSSL refuses it."""
-    ends, up, down = [], ssl.MemoryBIO(), ssl.MemoryBIO()
+    tls_objects, up, down = [], ssl.MemoryBIO(), ssl.MemoryBIO()
     with TemporaryDirectory() as directory:
         (path := Path(directory, "leaf.pem")).write_text(chain_and_key)
         for side, incoming, outgoing in ((ssl.PROTOCOL_TLS_CLIENT, down, up), (ssl.PROTOCOL_TLS_SERVER, up, down)):
@@ -234,11 +234,11 @@ def _shake_hands(chain_and_key: str, roots: str) -> None:
             context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # a root may have an issuer
             context.load_verify_locations(cadata=roots)
             context.load_cert_chain(path)
-            ends.append(context.wrap_bio(incoming, outgoing, server_side=side == ssl.PROTOCOL_TLS_SERVER))
-    while not all(end.version() for end in ends):
-        for end in ends:
+            tls_objects.append(context.wrap_bio(incoming, outgoing, server_side=side == ssl.PROTOCOL_TLS_SERVER))
+    while not all(tls_object.version() for tls_object in tls_objects):
+        for tls_object in tls_objects:
             with suppress(ssl.SSLWantReadError):
-                end.do_handshake()
+                tls_object.do_handshake()
 
 
 def _names() -> x509.SubjectAlternativeName:

@@ -148,19 +148,19 @@ class NetworkContract(StreamContract):
         """Datagrams are sent and received, with the address of the other side; the largest is received completely."""
         network = self.make_network()
         echo, sender = EchoDatagrams(), Datagrams()
-        port = yield network.datagrams("udp:0:interface=127.0.0.1", echo)
-        self.addCleanup(port.stopListening)
-        verifyObject(IListeningPort, port)
-        destination = ("127.0.0.1", port.getHost().port)
-        own = yield network.datagrams("udp:0:interface=127.0.0.1", sender)
-        self.addCleanup(own.stopListening)
+        echo_port = yield network.datagrams("udp:0:interface=127.0.0.1", echo)
+        self.addCleanup(echo_port.stopListening)
+        verifyObject(IListeningPort, echo_port)
+        destination = ("127.0.0.1", echo_port.getHost().port)
+        sender_port = yield network.datagrams("udp:0:interface=127.0.0.1", sender)
+        self.addCleanup(sender_port.stopListening)
         for data in (b"a", b"b" * 65000):
             sender.transport.write(data, destination)
             received = yield sender.next()
             self.assertEqual(received, (data, destination))
-        sender.transport.write(b"c", ("127.0.0.1", own.getHost().port))
+        sender.transport.write(b"c", ("127.0.0.1", sender_port.getHost().port))
         received = yield sender.next()
-        self.assertEqual(received[1][1], own.getHost().port)
+        self.assertEqual(received[1][1], sender_port.getHost().port)
 
     @inlineCallbacks
     def test_datagramsRefused(self) -> _Test:

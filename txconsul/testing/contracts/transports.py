@@ -73,14 +73,14 @@ def _server_settings(directory: Path, node_name: str, datacenter: str) -> dict[s
     pair = read_authority(ca, ca_key).sign([name], [], [SERVER_AUTH, CLIENT_AUTH], name, 1)
     Path(certificate).write_bytes(pair.certificate)
     Path(key).write_bytes(pair.key)
-    checks = dict.fromkeys(("verify_incoming", "verify_outgoing", "verify_server_hostname"), True)
+    verify_settings = dict.fromkeys(("verify_incoming", "verify_outgoing", "verify_server_hostname"), True)
     return {
         "server": True,
         "node_name": node_name,
         "datacenter": datacenter,
         "bind_addr": LOOPBACK,
         "data_dir": str(directory),
-        "tls": {"internal_rpc": {"ca_file": ca, "cert_file": certificate, "key_file": key, **checks}},
+        "tls": {"internal_rpc": {"ca_file": ca, "cert_file": certificate, "key_file": key, **verify_settings}},
     }
 
 
@@ -313,8 +313,8 @@ class TransportContract(StreamContract):
 
     def _dial(self, end: _End, host: str, port: int, client: Collector) -> Deferred[object]:
         """Start to connect, with the description that agents use for gossip or for calls."""
-        more = "" if end.has_datagrams else f":timeout={DIAL_TIMEOUT:g}:bindAddress={end.host}"
-        description = DialTarget(host, port).description() + more
+        call_options = "" if end.has_datagrams else f":timeout={DIAL_TIMEOUT:g}:bindAddress={end.host}"
+        description = DialTarget(host, port).description() + call_options
         return maybeDeferred(end.network.connect, description, factory_for(lambda: client))
 
     async def _connect(self, caller: _End, callee: _End) -> Collector:
@@ -454,20 +454,20 @@ class TransportContract(StreamContract):
         for use in self._uses():
             caller, callee = await self._open_link(*use)
             directions = [(caller, callee), (callee, caller)] if caller.has_datagrams else [(caller, callee)]
-            old = [await self._connect(*ends) for ends in directions]
-            for client in old:
+            old_clients = [await self._connect(*ends) for ends in directions]
+            for client in old_clients:
                 client.transport.write(b"hello")
             if caller.has_datagrams:
                 await self._exchange_packets(caller, callee)
             await self._sleep(1.0)
             self.wire.forget(self._plugin_hosts, self.wire.hosts)
-            for client in old:
+            for client in old_clients:
                 client.transport.write(b"lost")
             deadline = self.clock.seconds() + PATIENCE_SECONDS
             while directions := [ends for ends in directions if not await self._reaches(*ends)]:
                 if self.clock.seconds() > deadline:
                     self.fail(f"{' '.join(use)}: a connection that a firewall has forgotten is not replaced")
-            await self._end(*old)
+            await self._end(*old_clients)
 
     async def _reaches(self, caller: _End, callee: _End) -> bool:
         """Return whether a new connection and packets work in time. Then cancel or abort it, as an agent does."""
@@ -501,13 +501,13 @@ class TransportContract(StreamContract):
         """Whole agents start with the transport. Writes pass from a client agent to each datacenter."""
         provider = self.make_provider()
         choice = " ".join([provider.name, *(f"{key}={json.dumps(value)}" for key, value in self.options.items())])
-        agents, ports = [], []
+        failure_checks, ports = [], []
         datacenters = ("dc1", "dc2") if "wan" in self._links else ("dc1",)
         for number, datacenter in enumerate((*datacenters, "dc1")):
             host, is_server = LOOPBACK if self.reactor else f"10.0.0.{number + 1}", number < len(datacenters)
             ports.append({name: next(self._ports) for name in ("http", "server", "serf_lan", "serf_wan")})
             first = LOOPBACK if self.reactor else "10.0.0.1"
-            keys = _server_settings(self._directory, f"agent{number}", datacenter) | {
+            settings = _server_settings(self._directory, f"agent{number}", datacenter) | {
                 "server": is_server,
                 "bootstrap": is_server,
                 "primary_datacenter": "dc1",
@@ -520,7 +520,7 @@ class TransportContract(StreamContract):
                 "leave_on_terminate": False,
                 "transports": {link: choice for link in self._links if is_server or link != "wan"},
             }
-            agents.append(self._start_agent(keys, provider))
+            failure_checks.append(self._start_agent(settings, provider))
         network = DirectNetwork(self.reactor) if self.reactor else self.wire.host("user", "10.0.0.4")
         deadline = network.clock.seconds() + PATIENCE_SECONDS / 2
         for datacenter in datacenters:
@@ -529,7 +529,7 @@ class TransportContract(StreamContract):
             while getattr(outcome, "status", 0) != 200:
                 self.assertLess(network.clock.seconds(), deadline, f"no write reaches {datacenter}: {outcome}{hint}")
                 await self._sleep(0.1)
-                for raise_failure in agents:
+                for raise_failure in failure_checks:
                     raise_failure()
                 writing = request(network, f"tcp:{host}:{ports[-1]['http']}", "PUT", f"/v1/kv/a?dc={datacenter}", b"")
                 outcome = await self._result_or_failure(writing, "a write")

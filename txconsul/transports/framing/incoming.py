@@ -184,7 +184,7 @@ class _ReceivingProtocol(Protocol):
         self.transport.registerProducer(self, True)
 
     def dataReceived(self, data: bytes) -> None:
-        acceptor, buffer, count = self._acceptor, self._data, 0
+        acceptor, buffer, delivered_count = self._acceptor, self._data, 0
         if self not in acceptor.receiving:
             return
         acceptor.receiving[self] = acceptor.receiving.pop(self)
@@ -196,9 +196,9 @@ class _ReceivingProtocol(Protocol):
                 break
             packet = bytes(buffer[wire.PACKET_HEADER.size : end])
             del buffer[:end]
-            count += 1
+            delivered_count += 1
             acceptor.deliver(packet, self._sender, microseconds / 1e6, acceptor.link.arrival_time(self.transport))
-        self.transport.write(wire.CONFIRMATION * count)
+        self.transport.write(wire.CONFIRMATION * delivered_count)
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
         self._leave_pool()

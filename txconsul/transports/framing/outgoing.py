@@ -117,7 +117,7 @@ class PacketQueue:
         self._watch()
 
     def on_lost(self, reason: Failure) -> None:
-        """The connection has ended, or the attempt has failed."""
+        """Reconnect if the connection was closed. After any other error, drop the packets and report the cause."""
         if reason.check(error.ConnectionClosed):
             self._reconnect()
             return

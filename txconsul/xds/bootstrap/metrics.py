@@ -83,17 +83,15 @@ def labels(own: Iterable[str], known: Mapping[str, str], *, deprecated: bool) ->
 
 
 def _cluster_patterns() -> Iterator[tuple[str, str]]:
-    """
-    Labels with the expressions that find them. Envoy removes the outer group from the name; the inner one is the value.
-    """
-    plain = {part: form.format(_WORD) for part, form in _CLUSTER.items()}
+    """Yield each label with its regex. Envoy cuts the outer group from a metric's name; the inner one is the value."""
+    uncaptured = {part: form.format(_WORD) for part, form in _CLUSTER.items()}
     for part, form in _CLUSTER.items():
-        pieces = {**plain, part: form.format(f"({_WORD})")}
+        pieces = {**uncaptured, part: form.format(f"({_WORD})")}
         if part in ("partition", "datacenter"):  # the cluster of a peer has the peer's name there
             pieces["routing_type"] = r"internal[^.]*\."
         yield part, rf"({''.join(pieces.values())}consul\.)"
-    for label, last in _TOGETHER.items():
-        count = [*plain].index(last) + 1
-        forms = [*plain.values()]
+    for label, last_part in _TOGETHER.items():
+        count = [*uncaptured].index(last_part) + 1
+        forms = [*uncaptured.values()]
         together = "".join(forms[:count]).removesuffix(r"\.")
         yield label, rf"(({together})\.{''.join(forms[count:])}consul\.)"

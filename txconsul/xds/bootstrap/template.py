@@ -83,7 +83,7 @@ def _arguments(options: BootstrapOptions, parts: Parts) -> dict[str, object]:
     return {
         **strings,
         **grpc,
-        **{name: ",\n".join(map(json.dumps, some)) for name, some in messages.items()},
+        **{name: ",\n".join(map(json.dumps, objects)) for name, objects in messages.items()},
         "GRPC": grpc,
         "AdminAccessLogConfig": [json.dumps(logger) for logger in parts.admin_access_logs],
     }

@@ -38,7 +38,7 @@ def allowed_ids(
     if default_allow and not has_denial and not denies_gateways(intentions, has_peers=len(domains) > 1):
         return None, []
     patterns: list[str] = []
-    accepted: list[str] = []
+    denied_but_accepted: list[str] = []
     length = 0
     for peer, sources in decisions.items():
         start = f"^spiffe://{re.escape(domains[peer])}/"
@@ -51,15 +51,15 @@ def allowed_ids(
                 if length <= DENIED_LENGTH_MAX:
                     denied.append(escaped)
                 else:
-                    accepted.append(exceptions[escaped])
-            services = _other_names(denied)
+                    denied_but_accepted.append(exceptions[escaped])
+            service_patterns = _other_names(denied)
         else:
-            services = [*map(re.escape, sorted(exceptions))]
-        patterns += [f"{start}ns/default/dc/[^/]+/svc/{service}$" for service in services]
+            service_patterns = [*map(re.escape, sorted(exceptions))]
+        patterns += [f"{start}ns/default/dc/[^/]+/svc/{service}$" for service in service_patterns]
         if allows_others and default_allow:  # no intention matches agents, or other partitions and namespaces of a peer
             others = ["ap", *(f"ns/{name}" for name in _other_names(["default"]))] if peer else ["agent"]
             patterns += [f"{start}{other}/.*$" for other in others]
-    return [{"safe_regex": {"regex": pattern}} for pattern in patterns] or [_NOBODY], accepted
+    return [{"safe_regex": {"regex": pattern}} for pattern in patterns] or [_NOBODY], denied_but_accepted
 
 
 def allows_any(intentions: Sequence[Intention], peer: str, *, default_allow: bool) -> bool:
@@ -86,12 +86,12 @@ def _other_names(names: Collection[str]) -> list[str]:
     >>> _other_names(["db"])
     ['[^/d][^/]*', 'd(?:[^/b][^/]*)?', 'db[^/][^/]*']
     """
-    following: dict[str, set[str]] = {"": set()}
+    next_letters: dict[str, set[str]] = {"": set()}
     for name in names:
-        for at in range(len(name) + 1):
-            following.setdefault(name[:at], set()).update(name[at : at + 1])
+        for length in range(len(name) + 1):
+            next_letters.setdefault(name[:length], set()).update(name[length : length + 1])
     patterns = []
-    for start, letters in following.items():
+    for start, letters in next_letters.items():
         rest = f"[^/{re.escape(''.join(sorted(letters)))}][^/]*"
         patterns.append(re.escape(start) + (rest if not start or start in names else f"(?:{rest})?"))
     return patterns

@@ -79,7 +79,7 @@ def add_custom_listener(out: Output, name: str, setting: str, text: object, inbo
 
 
 def _protected(out: Output, inbound: Inbound, chain: Message) -> Message:
-    """The user's filter chain with the checks of a generated one. Without HTTP, intentions about requests deny."""
+    """Add mutual TLS and the intentions to the user's filter chain. Without HTTP, HTTP intentions deny access."""
     own = config_of(chain, HTTP_MANAGER)
     if own is None and inbound.rate_limit:
         out.missing(f"RateLimits do not apply to the filter chains of {PUBLIC_LISTENER} without HTTP")

@@ -119,13 +119,13 @@ def add_endpoints(out: Output, cluster: str, instances: Instances) -> Steps[Mess
         out.add(ENDPOINT, load_assignment(cluster, *by_ip) | _ONLY_HEALTHY)
         return {"type": "EDS", "eds_cluster_config": {"eds_config": config_source(out.options.fetch_timeout)}}
     uses_all = has_ips or instances.resolves_all_names
-    used = map(add, by_name, by_ip) if uses_all else [(healthy_names or names)[:1]]
+    used_groups = map(add, by_name, by_ip) if uses_all else [(healthy_names or names)[:1]]
     kind = "STRICT_DNS" if uses_all else "LOGICAL_DNS"
     return {
         "type": kind,
         "dns_refresh_rate": duration(_LOOKUP_SECONDS * SECOND),
         "dns_lookup_family": lookup_family(kind, out.options.dual_stack, "V4_PREFERRED" if has_ips else "V4_ONLY"),
-        "load_assignment": load_assignment(cluster, *used) | _ONLY_HEALTHY,
+        "load_assignment": load_assignment(cluster, *used_groups) | _ONLY_HEALTHY,
     }
 
 

@@ -87,8 +87,8 @@ def trusted_peers(trust_domain: str, peers: Sequence[PeerTrust]) -> list[PeerTru
     valid = [peer for peer in peers if _TRUST_DOMAIN.fullmatch(peer.trust_domain) and peer.root_pems]
     common: dict[str, tuple[str, ...]] = {trust_domain: ()}
     for peer in valid:
-        earlier = common.get(peer.trust_domain, peer.root_pems)
-        common[peer.trust_domain] = tuple([root for root in earlier if root in peer.root_pems])
+        roots_so_far = common.get(peer.trust_domain, peer.root_pems)
+        common[peer.trust_domain] = tuple([root for root in roots_so_far if root in peer.root_pems])
     return [replace(peer, root_pems=roots) for peer in valid if (roots := common[peer.trust_domain])]
 
 
@@ -135,8 +135,8 @@ def inbound_filter_chain(
         filters = [rbac, tcp_proxy(out, stat_prefix, cluster, inbound.idle_timeout)]
     ids = None if is_http else _allowed_ids(out, inbound)
     tls = downstream_tls(out, inbound.protocol if inbound.is_sidecar else "tcp", inbound.leaf, inbound.roots, ids)
-    guard = ambiguity_filters(options.trust_domain, inbound.peers.values())
-    chain = {"filters": [*first, *guard, *filters], "transport_socket": tls}
+    ambiguity_guard = ambiguity_filters(options.trust_domain, inbound.peers.values())
+    chain = {"filters": [*first, *ambiguity_guard, *filters], "transport_socket": tls}
     return {**chain, "metadata": chain_metadata(rules)} if is_http else chain
 
 
@@ -214,8 +214,8 @@ def _http_filter(
     mesh = out.options.mesh.http or MeshHTTPConfig()
     forwards = inbound.protocol != "grpc" and not mesh.sanitize_x_forwarded_client_cert
     normalization = _normalization(out, inbound)
-    guard = [permissions_guard(out.options.has_sourced_metadata)] if normalizes_paths(normalization) else []
-    filters = [*authorization, *guard, *inbound.rate_limit]
+    path_guard = [permissions_guard(out.options.has_sourced_metadata)] if normalizes_paths(normalization) else []
+    filters = [*authorization, *path_guard, *inbound.rate_limit]
     if forwards and inbound.is_sidecar:
         filters.append(_identity_metadata_filter())
     if inbound.peers and not forwards:  # the intentions need the header, which names the callers from peers

@@ -48,10 +48,10 @@ def add_listener(
     elif socket and not 0 < socket["port_value"] <= PORT_MAX:
         out.closed(name, f"there is no port {socket['port_value']}")
     else:
-        first, *others = [socket_address(host, socket["port_value"]) for host in hosts] if socket else [address]
+        main_address, *others = [socket_address(host, socket["port_value"]) for host in hosts] if socket else [address]
         message: Message = {
             "name": name,
-            "address": first,
+            "address": main_address,
             "additional_addresses": [{"address": other} for other in others],
             "filter_chains": [*chains],
             "default_filter_chain": default_chain,

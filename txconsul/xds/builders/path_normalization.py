@@ -58,15 +58,15 @@ def with_single_slash(route: Message) -> list[Message]:
 
 def confined(route: Message) -> Message:
     """
-    Envoy's C{Route}, without the requests of which its rewrite would make a dot segment: replacing C{/public} by
-    C{/files/} turns C{/public../admin} into C{/files/../admin}.
+    Return a C{Route} that does not match requests in whose path its rewrite would create a C{..} segment. For example,
+    replacing C{/public} by C{/files/} turns C{/public../admin} into C{/files/../admin}.
     """
     match = route["match"]
     prefix, rewrite = match.get("prefix"), route.get("route", {}).get("prefix_rewrite") or ""
     if prefix is None or not adds_slash(prefix, rewrite):
         return route
-    others = [
+    exclusions = [
         {"name": ":path", "string_match": {"prefix": prefix + dots, "ignore_case": True}, "invert_match": True}
         for dots in ("..", ".%2e", "%2e")
     ]
-    return {**route, "match": {**match, "headers": [*match.get("headers", ()), *others]}}
+    return {**route, "match": {**match, "headers": [*match.get("headers", ()), *exclusions]}}

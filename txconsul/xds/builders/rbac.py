@@ -155,19 +155,19 @@ def _service_principal(name: str, trust: str, forwarded: _Forwarded | None) -> d
 def _request_matchers(
     permissions: Sequence[IntentionPermission], exception_action: str, issuers: Mapping[str, str]
 ) -> list[dict[str, object]]:
-    """The requests for which the first matching permission has the wanted action. One that lacks its token denies."""
-    matchers, exceptions = [], list[dict[str, object]]()
+    """Return matchers of requests whose first matching permission has C{exception_action}. A missing JWT denies."""
+    matchers, earlier_exclusions = [], list[dict[str, object]]()
     for permission in permissions:
         matching = _request_matcher(permission)
         token = token_condition(permission.jwt, issuers, PERMISSION) if permission.action == "allow" else None
         if token is not None:
             matchers.append(
-                _all_of([matching, *exceptions, token if exception_action == "allow" else {"not_rule": token}])
+                _all_of([matching, *earlier_exclusions, token if exception_action == "allow" else {"not_rule": token}])
             )
         elif permission.action == exception_action:
-            matchers.append(_all_of([matching, *exceptions]))
+            matchers.append(_all_of([matching, *earlier_exclusions]))
             continue  # later matchers have the same effect, so they need not exclude these requests
-        exceptions.append(prebuilt("Permission", {"not_rule": matching}))
+        earlier_exclusions.append(prebuilt("Permission", {"not_rule": matching}))
     return matchers
 
 

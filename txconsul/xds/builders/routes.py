@@ -135,8 +135,8 @@ def _route(out: Output, routing: UpstreamRouting, route: DiscoveryRoute, next_no
 def _resolver_timeout(out: Output, routing: UpstreamRouting, node: DiscoveryGraphNode) -> Message:
     """The C{RequestTimeout} of the resolvers behind a node. A route has one timeout, so splits share the longest."""
     nodes = routing.chain.nodes or {}
-    ends = [nodes[split.next_node] for split in node.splits or () if split.weight > 0] or [node]
-    timeouts = {end.resolver.request_timeout for end in ends if end.resolver is not None}
+    resolver_nodes = [nodes[split.next_node] for split in node.splits or () if split.weight > 0] or [node]
+    timeouts = {end.resolver.request_timeout for end in resolver_nodes if end.resolver is not None}
     if not any(timeouts):
         return {}
     longest = max(timeout or _REQUEST_TIMEOUT for timeout in timeouts)
@@ -147,9 +147,9 @@ def _resolver_timeout(out: Output, routing: UpstreamRouting, node: DiscoveryGrap
 
 def _route_action(routing: UpstreamRouting, node: DiscoveryGraphNode) -> Message:
     """Envoy's C{RouteAction}: the destination of requests at a splitter or resolver node."""
-    by_hash = hash_policy_fields(node.load_balancer)
+    hash_fields = hash_policy_fields(node.load_balancer)
     if node.resolver is not None:
-        return {"cluster": routing.clusters[node.resolver.target], **by_hash}
+        return {"cluster": routing.clusters[node.resolver.target], **hash_fields}
     nodes, shares = routing.chain.nodes or {}, []
     weights = [max(0, round(split.weight * _WHOLE / 100)) for split in node.splits or ()]
     divisor = (sum(weights) >> 32) + 1  # beside a negative weight, the others may exceed Envoy's 32 bits
@@ -161,7 +161,7 @@ def _route_action(routing: UpstreamRouting, node: DiscoveryGraphNode) -> Message
             shares.append(
                 share | (header_fields(definition.request_headers, definition.response_headers) if definition else {})
             )
-    return {"weighted_clusters": {"clusters": shares}, **by_hash}
+    return {"weighted_clusters": {"clusters": shares}, **hash_fields}
 
 
 def destination_options(destination: ServiceRouteDestination) -> Message:

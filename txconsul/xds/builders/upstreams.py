@@ -199,7 +199,7 @@ def settings_by_cluster(upstreams: Iterable[ResolvedUpstream]) -> Steps[dict[str
     Return the settings of the upstreams with limits or passive health checks, by the clusters of their own services.
     Another upstream that is routed, split or redirected to such a service shares its cluster, and must not undo them.
     """
-    found = {}
+    by_cluster = {}
     for upstream in upstreams:
         settings, chain = upstream.settings, upstream.routing.chain
         if settings.has_limits:
@@ -208,8 +208,8 @@ def settings_by_cluster(upstreams: Iterable[ResolvedUpstream]) -> Steps[dict[str
             for id in (node.resolver.target for node in (chain.nodes or {}).values() if node.resolver):
                 target = (chain.targets or {})[id]
                 if (target.service, target.peer or target.datacenter) == own:
-                    found[upstream.routing.clusters[id]] = settings
-    return found
+                    by_cluster[upstream.routing.clusters[id]] = settings
+    return by_cluster
 
 
 def with_shared_settings(upstream: ResolvedUpstream, by_cluster: Mapping[str, UpstreamSettings]) -> ResolvedUpstream:
@@ -266,11 +266,11 @@ def add_upstream_clusters(out: Output, upstream: ResolvedUpstream, is_retried: b
             if policy is not None and policy.regions and policy.mode != ORDER_BY_LOCALITY:
                 out.missing(f"the Regions of a failover policy have no effect without the Mode {ORDER_BY_LOCALITY}")
             # The members keep their names in any order, and so their connections.
-            in_order = [*members]
+            ordered_members = [*members]
             if order := upstream.failover_orders.get(resolver.target):
-                places = {member: order.index(members[member]) for member in in_order[1:]}
-                in_order[1:] = sorted(places, key=places.__getitem__)
-            out.part(add_cluster, f"cluster {name}", cluster, aggregate(name, in_order))
+                rank_by_member = {member: order.index(members[member]) for member in ordered_members[1:]}
+                ordered_members[1:] = sorted(rank_by_member, key=rank_by_member.__getitem__)
+            out.part(add_cluster, f"cluster {name}", cluster, aggregate(name, ordered_members))
         for (member, id), stat_name in zip(members.items(), stat_names, strict=True):
             target = upstream.targets[id]
             others = [upstream.targets[other].instances for other in members.values() if other != id]

@@ -109,15 +109,15 @@ class AddedFilter(Extension, frozen=True):
         return self.network and {**chain, "filters": self._insert(self.network, chain["filters"])}
 
     def _insert(self, new: Message, filters: list[Message]) -> list[Message]:
-        """The last filter forwards the traffic, so it stays the last one."""
+        """Return the filters with a new one at the configured position, but never after the last, which forwards."""
         location, name = self.position.location, self.position.filter_name
         at = 0 if location == "First" else len(filters)
         if location not in ("", "First", "Last"):
             matches = [at for at, one in enumerate(filters) if one.get("name") == name]
             if not matches or location not in _MATCHES:
                 raise CannotApply(f"InsertOptions: there is no location {location} for the filter {name}")
-            which, distance = _MATCHES[location]
-            at = matches[which] + distance
+            match_index, distance = _MATCHES[location]
+            at = matches[match_index] + distance
         at = start_of_filter(filters, min(at, len(filters) - 1))
         return [*filters[:at], new, *filters[at:]]
 

@@ -112,18 +112,18 @@ def _read(patch: Patch, services: CalledServices) -> _Patch:
 
 
 def _patched(api: EnvoyAPI, kind: str, place: Place, message: Message, path: Sequence[str], value: object) -> Message:
-    """The changed field comes last, since protobuf keeps the last one of fields that exclude each other."""
+    """Return the message with one field set or removed. A set field comes last, so that it wins in a oneof."""
     name, *rest = path
     field, encoded = MESSAGES[kind].get(name), message.get(f"#{name}")
-    others = {key: item for key, item in message.items() if key not in (name, f"#{name}")}
+    other_fields = {key: item for key, item in message.items() if key not in (name, f"#{name}")}
     if value is None and (not rest or (message.get(name) is None and encoded is None)):
-        return others
+        return other_fields
     try:
         if field is None or encoded is not None:
             raise Undeclared
-        return {**others, name: _patched_field(api, field, (*place, name), message.get(name), rest, value)}
+        return {**other_fields, name: _patched_field(api, field, (*place, name), message.get(name), rest, value)}
     except Undeclared:
-        return {**others, f"#{name}": api.patch_field(place, encoded or b"", path, value)}
+        return {**other_fields, f"#{name}": api.patch_field(place, encoded or b"", path, value)}
 
 
 def _patched_field(

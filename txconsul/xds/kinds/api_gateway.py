@@ -79,10 +79,10 @@ class APIGateway(ConfigSnapshot, frozen=True):
             if isinstance(route, HTTPRouteConfigEntry):
                 yield
                 retried.update(retried_services(route))
-        shared = yield from settings_by_cluster(self.upstreams.values())
+        shared_settings = yield from settings_by_cluster(self.upstreams.values())
         for name, upstream in self.upstreams.items():
             yield
-            upstream = with_shared_settings(upstream, shared)
+            upstream = with_shared_settings(upstream, shared_settings)
             yield from out.part_in_steps(add_upstream_clusters, f"service {name}", upstream, name in retried)
         problems = {}
         for reference, certificate in self.certificates.items():

@@ -106,7 +106,7 @@ def add_http_routes(
         fields = {
             "name": f"{name}-{crc32(parsed(str.encode, host)):x}",
             "domains": domains,
-            "routes": [route for _, some in sorted(by_host[host], key=itemgetter(0)) for route in some],
+            "routes": [route for _, match_routes in sorted(by_host[host], key=itemgetter(0)) for route in match_routes],
             "response_headers_to_remove": ["server"] if hides_server else None,
         }
         virtual_hosts.append(prebuilt("VirtualHost", fields))
@@ -166,17 +166,17 @@ def _service_routes(
     path = PathRule.of(conditions, options.pop("prefix_rewrite", ""))
     headers = _header_filters(rule, service)
     for at, route in enumerate(chain):
-        own, action = route["match"], route["route"]
+        router_conditions, action = route["match"], route["route"]
         try:
-            _require_unchanged(own.get("headers", ()), headers)
-            paths = combine_paths(path, PathRule.of(own, action.get("prefix_rewrite", "")))
+            _require_unchanged(router_conditions.get("headers", ()), headers)
+            paths = combine_paths(path, PathRule.of(router_conditions, action.get("prefix_rewrite", "")))
         except NotCombinable as error:
             out.problem(f"{where}: Route[{at}] of the router of {service.name} is left out: {error}")
             continue
         for both in paths:
             fields = both.match_fields()
             for key in ("headers", "query_parameters"):
-                fields[key] = [*fields.get(key, ()), *conditions.get(key, ()), *own.get(key, ())]
+                fields[key] = [*fields.get(key, ()), *conditions.get(key, ()), *router_conditions.get(key, ())]
             yield {
                 "match": fields,
                 "route": {**action, **options, "prefix_rewrite": both.rewrite or None},
@@ -254,9 +254,9 @@ def _weighted_route(routes: Sequence[Message], weights: list[int]) -> Message:
     for route, weight in zip(routes, weights, strict=True):
         action = route["route"]
         splits = action.get("weighted_clusters", {}).get("clusters") or [{"name": action["cluster"], "weight": 1}]
-        whole = total * sum(split["weight"] for split in splits)
+        denominator = total * sum(split["weight"] for split in splits)
         for split in splits:
-            share = max(round(_WEIGHTS * weight * split["weight"] / whole), 1)
+            share = max(round(_WEIGHTS * weight * split["weight"] / denominator), 1)
             clusters.append({"name": split["name"], "weight": share, **_nested_headers(route, split)})
     action = {**_action_options(routes[0]), "weighted_clusters": {"clusters": clusters}}
     return {"match": routes[0]["match"], "route": action}
@@ -274,8 +274,8 @@ def _fractional_routes(choices: list[list[Message]], weights: list[int]) -> Iter
 
 def _independent_split(route: Message) -> Message:
     """
-    The same number, modulo the sum of the weights, chooses among weighted clusters. The two choices are independent if
-    that sum has no common divisor with the denominator, so the largest weight grows a little.
+    Return a route whose choice of a weighted cluster is independent of its fraction of requests. Envoy uses one random
+    number for both, so the largest weight grows until the sum has no common divisor with the denominator.
     """
     if "weighted_clusters" not in route.get("route", ()):
         return route

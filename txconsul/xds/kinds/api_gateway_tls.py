@@ -133,7 +133,7 @@ def transport_sockets(
 def _listener_secrets(
     port: GatewayPort, certificates: Mapping[ResourceReference, Certificate]
 ) -> dict[tuple[str, ...], list[Message]]:
-    """The secrets by server names, without those of routes."""
+    """Return the listener's and the gateway's secrets by server names. The key () is for all other names."""
     own = [secret_config(secret_name(reference)) for reference in certificates]
     if sds := certificate_source(port.tls, port.listeners[0]):
         default = [_external_secret(sds)]

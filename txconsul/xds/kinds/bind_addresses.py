@@ -36,5 +36,5 @@ def gateway_addresses(out: Output, proxy: Proxy) -> dict[str, HostPort]:
     hosts = {host for host, _ in addresses.values()}
     if DUAL_ANY in hosts and not hosts.isdisjoint(bound_hosts(DUAL_ANY)):  # Envoy refuses an address twice
         addresses["default"] = ANY_IPV4, service.port
-    first_names = {addresses[name]: name for name in sorted(addresses, reverse=True)}
-    return {name: addresses[name] for name in sorted(first_names.values())}
+    name_by_address = {addresses[name]: name for name in sorted(addresses, reverse=True)}
+    return {name: addresses[name] for name in sorted(name_by_address.values())}

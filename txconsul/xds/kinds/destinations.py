@@ -187,14 +187,14 @@ def destination_chains(out: Output, egresses: Sequence[Egress], passthrough: str
 
 
 def _tcp_chain(out: Output, egress: Egress) -> Message:
-    host = (
+    host_match = (
         {"prefix_ranges": prefix_ranges([egress.host])}
         if canonical_ip(egress.host)
         else {"server_names": [egress.host]}
     )
     filters = [tcp_proxy(out, f"upstream.{egress.cluster}", egress.cluster)]
     return prebuilt(
-        "FilterChain", {"filter_chain_match": {"destination_port": egress.port, **host}, "filters": filters}
+        "FilterChain", {"filter_chain_match": {"destination_port": egress.port, **host_match}, "filters": filters}
     )
 
 

@@ -67,7 +67,7 @@ class IngressGateway(ConfigSnapshot, frozen=True):
         add_roots(out, self.proxy.roots)
         hosts = [*dict.fromkeys(host for host, _ in gateway_addresses(out, self.proxy).values())]
         shared = yield from settings_by_cluster(upstream for port in self.ports for _, upstream in port.services)
-        limited = {
+        limits_by_service = {
             service.name: (port.listener.port, upstream.settings)
             for port in self.ports
             for service, upstream in port.services
@@ -77,7 +77,7 @@ class IngressGateway(ConfigSnapshot, frozen=True):
             name = f"port {port.listener.port}"
             for service, upstream in port.services:
                 yield
-                last_port, settings = limited.get(service.name, (0, upstream.settings))
+                last_port, settings = limits_by_service.get(service.name, (0, upstream.settings))
                 if settings != upstream.settings:
                     out.missing(
                         f"service {service.name} at {name} gets the limits and the passive health check of port "
@@ -148,13 +148,13 @@ def _http_chains(
     taken: set[str] = set()  # Envoy refuses the listener if a server name occurs twice
     for service, routing in services:
         if service.name in own_sockets:
-            own = yield from chain(f"{port}_{service.name}", [(service, routing)], own_sockets[service.name])
+            service_chain = yield from chain(f"{port}_{service.name}", [(service, routing)], own_sockets[service.name])
             names = [name for name in server_names(service.hosts) if name not in taken]
             taken.update(names)
             if names:
-                chains.append({**own, "filter_chain_match": {"server_names": names}})
+                chains.append({**service_chain, "filter_chain_match": {"server_names": names}})
             if default is None and "*" in (service.hosts or ()):
-                default = own
+                default = service_chain
             elif not names:
                 out.problem(f"service {service.name} at port {port} is left out: it has no server name of its own")
     return chains if default is None else [*chains, default]

@@ -72,7 +72,7 @@ def _remote_cluster_name(out: Output, datacenter: str) -> str:
 def _add_service(
     out: Output, service: ServiceSubsets, settings: GatewaySettings, limits: dict[str, int]
 ) -> Steps[None]:
-    """The gateway cannot see requests, so it cannot balance by their hash."""
+    """Add a cluster for each subset of a service. Balancing by hash is left out: the gateway sees no requests."""
     balancer = service.resolver.load_balancer
     for subset, instances in service.subsets:
         name = internal_server_name(out.options.trust_domain, out.options.datacenter, service.name, subset)
@@ -93,14 +93,14 @@ def _add_listener(
     routes: list[ServerRoute],
     chains: list[Message],
 ) -> None:
-    """Any server name without a filter chain is the name of a cluster."""
+    """Add a listener. A server name (SNI) that matches no filter chain is taken as the name of a cluster."""
     clusters = {datacenter: _remote_cluster_name(out, datacenter) for datacenter in datacenters}
     remote = [
         sni_chain(out, f"*.{cluster}", f"mesh_gateway_remote.{name}.{datacenter}", cluster)
         for datacenter, cluster in clusters.items()
     ]
-    here = out.options.datacenter
-    servers = [sni_chain(out, route.server_name, route.stat_prefix(name, here), route.cluster) for route in routes]
+    local_dc = out.options.datacenter
+    servers = [sni_chain(out, route.server_name, route.stat_prefix(name, local_dc), route.cluster) for route in routes]
     local = {
         "filters": [envoy_filter("network.sni_cluster", "SniCluster"), tcp_proxy(out, f"mesh_gateway_local.{name}")]
     }

@@ -75,9 +75,9 @@ def add_peering(
     if peering.own_servers is not None:
         cluster = Cluster(name=_own_server_name(out), limits=limits)
         yield from add_gateway_cluster(out, settings, cluster, peering.own_servers, is_remote=False)
-    all_names = settings._replace(resolves_all_names=True)
+    resolving_all = settings._replace(resolves_all_names=True)
     for name, instances in peering.peer_servers.items():
-        yield from add_gateway_cluster(out, all_names, Cluster(name=name), instances, is_remote=True)
+        yield from add_gateway_cluster(out, resolving_all, Cluster(name=name), instances, is_remote=True)
         chains.append(sni_chain(out, name, f"mesh_gateway_remote_peering_servers.{name}", name))
     return chains
 

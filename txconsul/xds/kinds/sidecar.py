@@ -77,14 +77,14 @@ class Sidecar(ConfigSnapshot, frozen=True):
         paths = [*(config.expose.paths or ()), *(proxy.check_paths or ())]
         add_exposed_paths(out, proxy, [path for path in paths if path not in closed])
         implicit = [upstream.resolved for upstream in self.outbound.upstreams] if self.outbound else []
-        shared = yield from settings_by_cluster((*implicit, *self.upstreams))
+        shared_settings = yield from settings_by_cluster((*implicit, *self.upstreams))
         if self.outbound is not None:
-            yield from add_outbound(out, self.outbound, shared)
+            yield from add_outbound(out, self.outbound, shared_settings)
         for upstream in self.upstreams:
             yield
             name = f"upstream {upstream.routing.name} at port {upstream.upstream.local_bind_port}"
             listens = upstream.routing.name not in closed
-            yield from out.part_in_steps(_add_upstream, name, with_shared_settings(upstream, shared), listens)
+            yield from out.part_in_steps(_add_upstream, name, with_shared_settings(upstream, shared_settings), listens)
 
     def routings(self) -> Sequence[UpstreamRouting]:
         implicit = [upstream.resolved for upstream in self.outbound.upstreams] if self.outbound else []
@@ -143,11 +143,11 @@ def _add_public_listener(out: Output, proxy: Proxy, inbound: Inbound) -> None:
     routes = inline_routes(PUBLIC, limited_routes(out, proxy.rate_limits, local_action(settings, LOCAL, NO_TIMEOUT)))
     if settings.local_request_timeout and settings.protocol not in HTTP_LIKE:
         out.missing(f"local_request_timeout_ms has no effect with the protocol {settings.protocol}")
-    first = []
+    leading_filters = []
     if settings.max_inbound_connections:
         limit = {"stat_prefix": "inbound_connection_limit", "max_connections": settings.max_inbound_connections}
-        first.append(envoy_filter("network.connection_limit", "ConnectionLimit", **limit))
-    chain = inbound_filter_chain(out, inbound, PUBLIC, LOCAL, routes, *first)
+        leading_filters.append(envoy_filter("network.connection_limit", "ConnectionLimit", **limit))
+    chain = inbound_filter_chain(out, inbound, PUBLIC, LOCAL, routes, *leading_filters)
     if settings.handshake_timeout:
         chain["transport_socket_connect_timeout"] = duration(settings.handshake_timeout)
     without_tls = permissive_chains(out, proxy.service.proxy, port, LOCAL, settings.local_idle_timeout)

@@ -157,7 +157,7 @@ def _add_service(
 def _add_destination(
     out: Output, linked: RepresentedService, destination: DestinationConfig, inbound: Inbound, settings: GatewaySettings
 ) -> Steps[dict[str, Message]]:
-    """Likewise for the addresses of a destination. Requests keep their Host header, which has selected the address."""
+    """Add the clusters of a destination's addresses, and return their filter chains. The Host header is kept."""
     link, resolver, chains = replace(linked.link, auto_host_rewrite=False), linked.service.resolver, {}
     for name, discovery in external_clusters(out, linked.service.name, destination, settings.admin).items():
         cluster = Cluster(

@@ -101,14 +101,14 @@ def _add_upstream(out: Output, upstream: ImplicitUpstream) -> Steps[_Reachable |
 
 
 def _add_listener(out: Output, port: int, upstreams: Sequence[_Reachable], egresses: Sequence[Egress]) -> Steps[None]:
-    owned = yield from assign_addresses(out, [upstream.claims for upstream in upstreams])
-    in_mesh = {address for addresses in owned.values() for address in addresses}
-    egresses = yield from unique_egresses(out, egresses, in_mesh)
-    ports = _ports_to_repeat(out, egresses, len(in_mesh))
+    addresses_by_owner = yield from assign_addresses(out, [upstream.claims for upstream in upstreams])
+    mesh_addresses = {address for addresses in addresses_by_owner.values() for address in addresses}
+    egresses = yield from unique_egresses(out, egresses, mesh_addresses)
+    ports = _ports_to_repeat(out, egresses, len(mesh_addresses))
     routings = {upstream.routing.name: upstream.routing for upstream in upstreams}
     timeouts = {name: time for upstream in upstreams for name, time in upstream.connect_timeouts.items()}
     chains: list[Message] = []
-    for (is_direct, name), addresses in sorted(owned.items()):
+    for (is_direct, name), addresses in sorted(addresses_by_owner.items()):
         yield
         if is_direct:
             last_filter = out.part(_direct_filter, f"instances of {name}", name, timeouts.get(name, 0))

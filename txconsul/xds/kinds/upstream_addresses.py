@@ -93,13 +93,13 @@ def _each_claim(upstream: ImplicitUpstream, dual_stack: bool) -> Iterator[tuple[
     for address in (*automatic, *(chain.manual_virtual_ips or ())):
         yield address, Claim(Rank.ASSIGNED, 0, owner)
     is_imported = bool(resolved.upstream.destination_peer)  # then it has no compiled chain with its address
-    shown = Claim(Rank.ASSIGNED if is_imported else Rank.ONCE_ASSIGNED, 0, owner)
+    instance_claim = Claim(Rank.ASSIGNED if is_imported else Rank.ONCE_ASSIGNED, 0, owner)
     for instance in upstream.instances:
         assert instance.service is not None
         service = instance.service
         tag = f"{_SERVERS_TAG}:{chain.service_name}" if service.kind == _TERMINATING else _SERVERS_TAG
         for address in virtual_forms(_tagged(service, tag), dual_stack=dual_stack):
-            yield address, shown
+            yield address, instance_claim
         if service.kind != _TERMINATING:
             yield _tagged(service, _KUBERNETES_TAG), Claim(Rank.TAGGED, service.create_index, owner)
     if not is_imported:
@@ -112,7 +112,7 @@ def _tagged(service: NodeService, tag: str) -> str:
 
 
 def _direct_claims(upstream: ImplicitUpstream) -> Iterator[tuple[str, Claim]]:
-    """The instances in this datacenter whose registration or config entries have C{DialedDirectly}."""
+    """Yield a claim for the address of each instance in this datacenter that has C{DialedDirectly} set."""
     resolved = upstream.resolved
     chain = resolved.routing.chain
     targets = [
