@@ -188,15 +188,15 @@ def authorizer(
     """
     Make the authorizer for stored policies.
 
-    @param read: parses their rules.
+    @param read: parses the rules of one policy.
     @raise PermissionDenied: the rules of a policy cannot be parsed. The others are not used then, since the invalid one
         may deny something. After any other error, a client agent would apply C{down_policy}.
     """
-    decisions = []
+    parsed_policies = []
     for policy in policies:
         try:
-            decisions.append(read(policy.rules))
+            parsed_policies.append(read(policy.rules))
         except InvalidRequest as error:
             name = quote(policy.name)
             raise PermissionDenied(f"Permission denied: the policy {name} cannot be read: {error}") from None
-    return PolicyAuthorizer(decisions, default=default)
+    return PolicyAuthorizer(parsed_policies, default=default)

@@ -87,7 +87,7 @@ def _values_in(node: Node, keys: tuple[str, ...], line: int) -> Iterator[_Value]
 
 
 def _restricts(value: _Value, authorizer: PolicyAuthorizer) -> bool:
-    """Whether a value would take a permission away if it had an effect."""
+    """Return whether a value in a policy's text would take a permission away if it had an effect."""
     keys, permission = value.keys, value.text.strip().lower()
     if permission == DENY or _is_sentinel(value):
         return True

@@ -17,20 +17,20 @@ _RANKS = {READ: 1, LIST: 2, WRITE: 3, DENY: 4}
 
 
 def merge_policies(policies: Iterable[Policy]) -> Policy:
-    """Return one policy with the rules of all of these."""
+    """Merge several policies into one. For each resource and name, the strongest permission is kept."""
     cluster: dict[str, str] = {}
     rules: dict[str, dict[str, ACLRule]] = {}
     for policy in policies:
-        for about, verb in policy.cluster.items():
-            stronger = _stronger(cluster.get(about, ""), verb)
+        for resource, verb in policy.cluster.items():
+            stronger = _stronger(cluster.get(resource, ""), verb)
             if stronger:
-                cluster[about] = stronger
-        for kind, some in policy.rules.items():
-            known = rules.setdefault(kind, {})
-            for rule in some:
-                old = known.get(rule.name)
-                known[rule.name] = rule if old is None else _merge_rules(old, rule)
-    return Policy(cluster, {kind: tuple(known.values()) for kind, known in rules.items()})
+                cluster[resource] = stronger
+        for kind, rules_of_kind in policy.rules.items():
+            rules_by_name = rules.setdefault(kind, {})
+            for rule in rules_of_kind:
+                old = rules_by_name.get(rule.name)
+                rules_by_name[rule.name] = rule if old is None else _merge_rules(old, rule)
+    return Policy(cluster, {kind: tuple(rules_by_name.values()) for kind, rules_by_name in rules.items()})
 
 
 def _merge_rules(old: ACLRule, new: ACLRule) -> ACLRule:

@@ -41,24 +41,24 @@ def sources_of(
     token: ACLToken, roles: Mapping[str, ACLRole], policies: Mapping[str, ACLPolicy], datacenter: str
 ) -> list[RuleSource]:
     """
-    The policies, identities and templated policies of a token and of its roles.
+    Return the rules of each policy, identity and templated policy of a token and of its roles.
 
-    @param roles: those of the token, by ID; C{policies} likewise, with those of the roles.
+    @param roles: the token's roles by ID. C{policies} has the policies of the token and of its roles by ID.
     """
-    effective = policies_of(token, roles.get, policies.get, datacenter)
-    positions = {policy: position for position, policy in enumerate(effective)}
+    effective_policies = policies_of(token, roles.get, policies.get, datacenter)
+    positions = {policy: position for position, policy in enumerate(effective_policies)}
     holders: list[tuple[ACLToken | ACLRole, str]] = [(token, "")]
     holders += [(role, f" of role {role.name}") for role in roles.values()]
     sources = []
     for holder, suffix in holders:
         linked = [policies[link.id] for link in holder.policies or () if link.id in policies]
-        named: list[tuple[str, ACLPolicy | None]] = [(f"policy {policy.name}", policy) for policy in linked]
-        named += [(_name_of(applied), synthetic_policy(applied)) for applied in templated_policies([holder])]
+        named_policies: list[tuple[str, ACLPolicy | None]] = [(f"policy {policy.name}", policy) for policy in linked]
+        named_policies += [(_name_of(applied), synthetic_policy(applied)) for applied in templated_policies([holder])]
         sources += [
             RuleSource(name + suffix, policy.rules, positions.get(policy), policy.datacenters)
             if policy
             else RuleSource(name + suffix, "", None)
-            for name, policy in named
+            for name, policy in named_policies
         ]
     return sources
 
@@ -69,7 +69,7 @@ def _name_of(applied: ACLTemplatedPolicy) -> str:
 
 
 def explain(sources: Sequence[RuleSource], datacenter: str) -> Explanation:
-    """Parse and merge the rules as the authorizer does. Long rules take long, so call it in a thread."""
+    """List the permissions that the rules of C{sources} give together. This may be slow, so call it in a thread."""
     from txconsul.acl.rule_warnings import warnings_for_rules  # idle agents do not load difflib
 
     parsed: list[tuple[str, Policy]] = []
@@ -101,7 +101,7 @@ def explain(sources: Sequence[RuleSource], datacenter: str) -> Explanation:
 
 
 def _permissions(policy: Policy) -> Iterator[Permission]:
-    """The rules of a policy, and what follows from them for resources without a rule."""
+    """Yield a permission for each rule of a policy, and those that the rules imply for resources without a rule."""
     for resource in CLUSTER_WIDE:
         ruled = resource if resource in policy.cluster else INSTEAD.get(resource, "")
         if ruled in policy.cluster:

@@ -57,7 +57,7 @@ def parse_simple_rules(text: str) -> Policy | None:
                 rules.setdefault(kind, []).append((name, verb, intentions))
     except ValueError:
         return None
-    return Policy(cluster, {kind: tuple(starmap(ACLRule, some)) for kind, some in rules.items()})
+    return Policy(cluster, {kind: tuple(starmap(ACLRule, of_kind)) for kind, of_kind in rules.items()})
 
 
 #: The groups of L{_ITEM}.
@@ -75,7 +75,7 @@ def _hcl_items(text: str) -> Iterator[_Item]:
 
 
 def _json_items(text: str) -> Iterator[_Item]:
-    """Yield the items of a policy in JSON. Objects are tuples of pairs here."""
+    """Yield the rules of a policy in JSON, as tuples like L{_Item}. The decoder makes each object a tuple of pairs."""
     try:
         pairs, _ = _OBJECTS_AS_TUPLES.raw_decode(text.lstrip())
     except RecursionError:

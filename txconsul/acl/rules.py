@@ -66,8 +66,8 @@ def _parse_policy(text: str, is_new: bool) -> Policy:
     except HCLError as error:
         raise InvalidRequest(f"Failed to parse ACL rules: {error}") from None
     _check_cluster_wide(cluster, CLUSTER_WIDE[:1])
-    for kind, some in rules.items():
-        _check_named(kind, some)
+    for kind, rules_of_kind in rules.items():
+        _check_named(kind, rules_of_kind)
     _check_cluster_wide(cluster, CLUSTER_WIDE[1:])
     cluster_wide = {resource: verb for resource, verb in cluster.items() if verb}
     return Policy(cluster_wide, {kind: of_kind for kind, of_kind in rules.items() if of_kind})
@@ -95,13 +95,13 @@ def _items_with_key(by_key: _ItemsByKey, name: str) -> tuple[list[Item], list[It
 
 
 def _string_argument(by_key: _ItemsByKey, name: str, where: str) -> str:
-    """Return the value of an argument. The last one counts."""
-    labelled, plain = _items_with_key(by_key, name)
+    """Return the string value of the HCL argument C{name}. If it is set several times, the last value counts."""
+    labelled, unlabelled = _items_with_key(by_key, name)
     result = ""
     end = f"{where}.{name}: unknown type for string"
     if labelled:
         raise _error_at(labelled[0], f"{end} *ast.ObjectList")
-    for item in plain:
+    for item in unlabelled:
         if isinstance(item.value, Body):
             raise _error_at(_first_item(item.value), f"{end} *ast.ObjectList")
         if isinstance(item.value, Elements):
@@ -114,11 +114,11 @@ def _string_argument(by_key: _ItemsByKey, name: str, where: str) -> str:
 
 
 def _rules_of_type(by_key: _ItemsByKey, kind: str) -> tuple[ACLRule, ...]:
-    """Return the rules of a type: blocks with a label, or in one block or object."""
-    labelled, plain = _items_with_key(by_key, kind)
+    """Return the rules of one kind. Each is written as a block with a label, or inside a shared block or object."""
+    labelled, unlabelled = _items_with_key(by_key, kind)
     where = f"root.{kind}"
     rules = [*_labelled_rules(labelled, kind, where)]
-    for item in plain:
+    for item in unlabelled:
         if isinstance(item.value, Body):
             rules += _labelled_rules(item.value.items, kind, where)
         elif isinstance(item.value, Elements):
@@ -137,14 +137,14 @@ def _labelled_rules(items: Iterable[Item], kind: str, where: str) -> Iterator[AC
         place = f"{where}[{number}]"
         name, *more = item.keys
         if len(more) == 1:
-            inside = [_without_key(item)]
+            fields = [_without_key(item)]
         elif isinstance(item.value, Body):
-            inside = item.value.items
+            fields = item.value.items
         elif isinstance(item.value, Elements):
             raise _error_at(item.value, f"{place}: not an object type for struct ({_go_type(item.value)})")
         else:
-            inside = [item]
-        by_key = _group_by_key(inside)
+            fields = [item]
+        by_key = _group_by_key(fields)
         verb = _string_argument(by_key, "Policy", place)
         yield ACLRule(name, verb, _string_argument(by_key, "Intentions", place) if kind in _WITH_INTENTIONS else "")
 

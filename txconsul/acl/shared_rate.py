@@ -112,10 +112,10 @@ class SharedRate:
 
     def refusal(self, name: str, importance: float, now: float) -> str:
         """
-        Count a request of a share, if it fits.
+        Count a request for the share C{name} if the rate limits allow it, or else return the limit that refuses it.
 
         @param importance: L{ORDINARY}, L{MAINTENANCE} or L{RENEWAL}.
-        @return: empty if it fits. Otherwise the limit that it exceeds: C{global}, or C{token} for the share's own.
+        @return: empty if the request is allowed; C{global} for the total limit; C{token} for the share's own limit.
         """
         share = self._shares.get(name) or self._add_share(name, now)
         if share.own is not None and not share.own.has(1.0 + self._own_reserve * (1.0 - importance / RENEWAL), now):

@@ -23,13 +23,13 @@ def policies_of(
     """
     Return all policies that apply to a token in a datacenter, without duplicates.
 
-    @param datacenter: empty for only those that apply in all datacenters.
+    @param datacenter: empty to return only the policies that apply in all datacenters.
     @param role: returns the role with an id, or None; C{policy} likewise.
     """
     roles = [role(link.id) for link in token.roles or ()]
     holders: list[ACLToken | ACLRole] = [token, *(role for role in roles if role is not None)]
-    ids = {link.id for holder in holders for link in holder.policies or ()}
-    policies = [*map(policy, sorted(ids)), *map(synthetic_policy, templated_policies(holders))]
+    policy_ids = {link.id for holder in holders for link in holder.policies or ()}
+    policies = [*map(policy, sorted(policy_ids)), *map(synthetic_policy, templated_policies(holders))]
     return [
         policy
         for policy in dict.fromkeys(policies)
@@ -56,16 +56,16 @@ def synthetic_policy(applied: ACLTemplatedPolicy) -> ACLPolicy | None:
 
 def templated_policies(holders: Iterable[ACLToken | ACLRole]) -> Iterator[ACLTemplatedPolicy]:
     """Yield the templated policies of tokens and roles, including those for their identities."""
-    by_identity: dict[object, ACLTemplatedPolicy] = {}
+    by_template_and_variables: dict[object, ACLTemplatedPolicy] = {}
     for holder in holders:
         for service in holder.service_identities or ():
             yield _render_template(SERVICE_TEMPLATE, service.service_name, service.datacenters)
         for node in holder.node_identities or ():
             yield _render_template(NODE_TEMPLATE, node.node_name, (node.datacenter,))
         for policy in holder.templated_policies or ():
-            # Of two that differ only in their datacenters, the first counts.
-            by_identity.setdefault((policy.template_name, policy.template_variables), policy)
-    yield from by_identity.values()
+            # If two templated policies differ only in their datacenters, the first one is used.
+            by_template_and_variables.setdefault((policy.template_name, policy.template_variables), policy)
+    yield from by_template_and_variables.values()
 
 
 def _render_template(template: str, name: str, datacenters: tuple[str, ...] | None) -> ACLTemplatedPolicy:

@@ -40,7 +40,7 @@ class AwsSession:
         """
         Create a session from the present settings.
 
-        @param credentials: those of txconsul's own settings.
+        @param credentials: the secrets in txconsul's own settings, which are hidden in error texts.
         @raise ImportError: botocore is missing.
         """
         from botocore.session import Session

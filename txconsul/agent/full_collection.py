@@ -63,14 +63,14 @@ def collect_by_type() -> Garbage:
     Only objects that can refer to others are counted, so their strings and numbers are not.
     """
     _collect_unfrozen()
-    flags, earlier = gc.get_debug(), len(gc.garbage)
+    flags, old_count = gc.get_debug(), len(gc.garbage)
     gc.set_debug(flags | gc.DEBUG_SAVEALL)
     try:
         _collect_frozen()
-        return _count_by_type(gc.garbage[earlier:])
+        return _count_by_type(gc.garbage[old_count:])
     finally:
         gc.set_debug(flags)
-        del gc.garbage[earlier:]
+        del gc.garbage[old_count:]
         _collect_frozen()
 
 
@@ -114,13 +114,13 @@ class UnhandledErrors(PeriodicService):
     def _act(self) -> None:
         release_failures()
         gc.collect()
-        earlier, self._seen = self._seen, WeakSet()
-        for info, failure in failed_deferreds():
-            if info in earlier:
-                info.failResult = None  # Twisted does not log it again, and a later errback still gets it
+        seen_before, self._seen = self._seen, WeakSet()
+        for debug_info, failure in failed_deferreds():
+            if debug_info in seen_before:
+                debug_info.failResult = None  # Twisted does not log it again, and a later errback still gets it
                 _log.failure("Unhandled error in Deferred:", failure)
             elif not is_built_in(failure.value):
-                self._seen.add(info)
+                self._seen.add(debug_info)
 
 
 class FullCollections(Service):

@@ -64,19 +64,19 @@ def release_failures() -> None:
     With a Twisted that was not tested, only its public API is used, and no Deferred is remembered.
     """
     if not _has_known_internals():
-        for found in gc.get_referrers(Failure):
-            if type(found) is Failure:
+        for referrer in gc.get_referrers(Failure):
+            if type(referrer) is Failure:
                 with suppress(AttributeError):  # another thread may be creating it
-                    found.cleanFailure()
-                    if isinstance(found.value, BaseException):
-                        drop_frames(found.value)
+                    referrer.cleanFailure()
+                    if isinstance(referrer.value, BaseException):
+                        drop_frames(referrer.value)
         return
-    for found in gc.get_referrers(Failure, defer.DebugInfo):
-        if type(found) is defer.DebugInfo:
-            _debug_infos[id(found)] = found
-        elif type(found) is Failure and hasattr(found, "tb"):  # another thread may be creating it
-            found.frames = found.frames
-            drop_frames(found)
+    for referrer in gc.get_referrers(Failure, defer.DebugInfo):
+        if type(referrer) is defer.DebugInfo:
+            _debug_infos[id(referrer)] = referrer
+        elif type(referrer) is Failure and hasattr(referrer, "tb"):  # another thread may be creating it
+            referrer.frames = referrer.frames
+            drop_frames(referrer)
 
 
 def failed_deferreds() -> Iterator[tuple[defer.DebugInfo, Failure]]:
@@ -123,12 +123,12 @@ class GarbageCollector:
 
     def _check_growth(self) -> None:
         self._rows = 0
-        now = self._allocated()
-        if now - self._before >= BLOCKS:
+        block_count = self._allocated()
+        if block_count - self._before >= BLOCKS:
             self._freeze()
-            self._before = now
+            self._before = block_count
         else:
-            self._before = min(self._before, now)
+            self._before = min(self._before, block_count)
 
 
 class PeriodicFreezer:
@@ -148,9 +148,9 @@ class PeriodicFreezer:
         if cpu_seconds - self._counted_at < COUNT_CPU_SECONDS:
             return
         self._counted_at = cpu_seconds
-        count = len(gc.get_objects())
-        self._counted += count
-        if count > UNFROZEN_MAX or self._counted > COUNTED_MAX:
+        unfrozen_count = len(gc.get_objects())
+        self._counted += unfrozen_count
+        if unfrozen_count > UNFROZEN_MAX or self._counted > COUNTED_MAX:
             self._counted = 0
             gc.collect()
             freeze()

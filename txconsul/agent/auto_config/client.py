@@ -61,9 +61,9 @@ class ReceivedConfiguration:
 
     @property
     def settings(self) -> Mapping[str, object]:
-        """The settings for L{load<txconsul.configuration.load>}. They never switch a verification of TLS off."""
+        """Return the settings for L{load<txconsul.configuration.load>}. They never disable TLS verification."""
         settings = dict(self.response.settings if self.response else {})
-        # The agent has it for RPC anyway. For HTTPS it has no effect, but would need a CA.
+        # The agent has verify_outgoing for RPC anyway. For HTTPS the setting has no effect, but would need a CA.
         settings.pop("tls.defaults.verify_outgoing", None)
         if not settings.get("tls.internal_rpc.verify_server_hostname"):
             settings.pop("tls.internal_rpc.verify_server_hostname", None)
@@ -140,7 +140,7 @@ def _key_of(response: InitialConfigurationResponse) -> bytes:
 
 
 def _joins_of(response: InitialConfigurationResponse) -> list[str]:
-    """Return the gossip addresses of a response. @raise TxconsulError: one is no IP address; it might run code."""
+    """Return the addresses to join. @raise TxconsulError: an entry is not an IP address, and so might run code."""
     joins = response.settings.get("retry_join")
     entries = joins if isinstance(joins, list) else []
     for entry in entries:
@@ -209,14 +209,14 @@ class AutoConfigRequest:
         return response
 
     async def send(self, address: str, csr: str, key: str) -> SignedResponse:
-        token = self._received.token
+        old_token = self._received.token
         response = await self._call(address, csr)
         signed = replace(response.signed, issued_cert=replace(response.signed.issued_cert, private_key_pem=key))
         before, self._received.response = self._received.response, validate_response(response._replace(signed=signed))
         if before is not None and (changed := _need_restart(before.settings, response.settings)):
             _log.warn("auto_config: restart the agent to apply the new values of {keys}", keys=", ".join(changed))
         if self._tokens is not None:
-            self._tokens.replace_configured("agent", token, self._received.token)
+            self._tokens.replace_configured("agent", old_token, self._received.token)
         return signed
 
     def stored(self) -> SignedResponse | None:

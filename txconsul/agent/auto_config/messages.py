@@ -205,7 +205,7 @@ def _from_message(message: Any) -> InitialConfigurationResponse:
 
 
 def _value_at(message: Message, path: str) -> str | bool | list[str]:
-    """A field of nested messages; an empty string if one of these is missing."""
+    """Return the field at a dotted path of nested messages, or an empty string if a message on the path is missing."""
     *blocks, name = path.split(".")
     for block in blocks:
         if not message.HasField(block):

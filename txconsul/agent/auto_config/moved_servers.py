@@ -63,15 +63,15 @@ class MovedServers:
 
     async def _at_usual_ports(self, entry: str, source: AddressSource) -> list[HostPort]:
         """Return the configured hosts with the ports of the stored addresses. This needs no valid intro token."""
-        found = self._found[entry] = await source() or self._found.get(entry, ())
+        rpc_addresses = self._found[entry] = await source() or self._found.get(entry, ())
         ports = {self._own_port}
-        for stored in self._stored:
+        for stored_address in self._stored:
             with suppress(TxconsulError):
-                ports.add(parse(stored, self._own_port).port)
-        return [(host, port) for host, _ in found for port in sorted(ports)]
+                ports.add(parse(stored_address, self._own_port).port)
+        return [(host, port) for host, _ in rpc_addresses for port in sorted(ports)]
 
     async def _by_request(self) -> list[HostPort]:
-        """Return the addresses that a configured server has named."""
+        """Return the gossip addresses that a configured server has named. Ask the servers again if a request is due."""
         if self._clock.seconds() >= self._request_at:
             for address in [join_address(*one) for entry in self._entries for one in self._found.get(entry, ())]:
                 with suppress(TxconsulError):

@@ -177,20 +177,20 @@ class AutoConfigServer:
 
     def _gossip_settings(self) -> Settings:
         lan, configuration = self._pools.lan, self._configuration
-        names = sorted({configuration.node_name, *(server.name for server in self._router.locals())})
-        members = [member for member in map(lan.core.members.get, names) if member is not None]
-        joins = {"retry_join": [join_address(str(ip_address(member.addr)), member.port) for member in members]}
+        server_names = sorted({configuration.node_name, *(server.name for server in self._router.locals())})
+        members = [member for member in map(lan.core.members.get, server_names) if member is not None]
+        join_settings = {"retry_join": [join_address(str(ip_address(member.addr)), member.port) for member in members]}
         if lan.keyring is None:
-            return joins
+            return join_settings
         return {
-            **joins,
+            **join_settings,
             "encrypt": b64encode(lan.keyring.primary).decode(),
             "encrypt_verify_incoming": configuration.encrypt_verify_incoming,
             "encrypt_verify_outgoing": configuration.encrypt_verify_outgoing,
         }
 
     async def _sign(self, request: InitialConfigurationRequest) -> SignedResponse:
-        """The certificate for the node, if the request has a CSR, and the CAs."""
+        """Return the CA certificates, and a new certificate for the node if the request has a signing request (CSR)."""
         server = self._server
         if not self._configuration.connect.enabled:
             raise ca.ConnectDisabled()
@@ -214,7 +214,7 @@ class AutoConfigServer:
 
     async def _token_for(self, request: InitialConfigurationRequest) -> str:
         """
-        The secret of a local token with the node's identity. An agent that still has such a token keeps it, so that
+        Return the secret of a local token with the node's identity. An agent that has such a token keeps it, so that
         tokens do not pile up. Unlike the HTTP API, this accepts names with dots and capitals, as host names have them.
         """
         server = self._server

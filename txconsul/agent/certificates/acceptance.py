@@ -50,8 +50,8 @@ class AcceptanceCheck:
         """
         Ask one server after the other, until one accepts the certificate.
 
-        @param trust_domain: that of the cluster that has issued it.
-        @param is_needed: False ends the attempts.
+        @param trust_domain: the trust domain of the cluster that has issued the certificate.
+        @param is_needed: is called before each attempt; if it returns False, the attempts end.
         """
         results = set()
         for address in addresses:

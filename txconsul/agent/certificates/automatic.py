@@ -95,7 +95,7 @@ class InitialRequest(typing.Protocol):
 
 
 def own_subject(configuration: AgentConfiguration) -> Subject:
-    """The subject of this agent's certificate."""
+    """Return the node name, DNS names and IP addresses for this agent's certificate."""
     encrypt, config = configuration.auto_encrypt, configuration.auto_config
     names, addresses = (config.dns_sans, config.ip_sans) if config.enabled else (encrypt.dns_san, encrypt.ip_san)
     return Subject(
@@ -115,14 +115,14 @@ async def request_until_issued(
     once: bool = False,
 ) -> None:
     """
-    Send the initial request to one server after the other, with pauses, until one issues a certificate.
+    Ask one server after the other for this agent's certificate, in rounds with pauses, until a server issues it.
 
-    @param use: gets the response. It may refuse that with a L{TxconsulError}.
+    @param use: is called with the response, and may refuse the response by raising a L{TxconsulError}.
     @param is_needed: False ends the attempts. A cancellation may not, since a cancelled call fails like others.
     @param once: ask each server only once.
     """
     settings, subject = AuthoritySettings.read(configuration.connect.ca_config), own_subject(configuration)
-    key, pem = await context.worker.run(
+    key, key_pem = await context.worker.run(
         signing.new_key, settings.private_key_type, settings.private_key_bits, context.entropy
     )
     csr = signing.new_request(
@@ -137,7 +137,7 @@ async def request_until_issued(
             if not is_needed():
                 return
             try:
-                use(await request.send(address, csr, pem))
+                use(await request.send(address, csr, key_pem))
             except TxconsulError as error:
                 is_unreachable &= isinstance(error, ServerUnreachable) and not is_tls_error(error)
                 _log.emit(
@@ -179,10 +179,10 @@ def read_identity(signed: SignedResponse) -> tuple[Identity, tuple[X509, ...]]:
     @raise TLSUnusable: a certificate is malformed, or does not match the private key.
     """
     issued = signed.issued_cert
-    servers = tuple(one for pem in signed.manual_ca_roots or () for one in certificates(pem.encode()))
-    mesh = (one for root in signed.connect_ca_roots.roots for one in certificates(root.root_cert.encode()))
+    server_cas = tuple(one for pem in signed.manual_ca_roots or () for one in certificates(pem.encode()))
+    mesh_cas = (one for root in signed.connect_ca_roots.roots for one in certificates(root.root_cert.encode()))
     identity = pair(issued.cert_pem.encode(), issued.private_key_pem.encode())
-    return identity._replace(trusted=(*servers, *mesh)), servers
+    return identity._replace(trusted=(*server_cas, *mesh_cas)), server_cas
 
 
 class AutomaticCertificate(ReportingMultiService):
@@ -273,7 +273,7 @@ class AutomaticCertificate(ReportingMultiService):
     # ---- a stored certificate ----
 
     def _load(self) -> None:
-        """Use the stored certificate. An expired one counts only with auto_config, whose settings came with it."""
+        """Use the stored certificate. An expired one is used only with auto_config, whose settings came with it."""
         signed = self._stored.load(self._request.stored())
         if signed is None:
             return
@@ -299,16 +299,16 @@ class AutomaticCertificate(ReportingMultiService):
         return bool(self.running) and self._is_loaded and self._seconds_left() > 0
 
     async def _check_stored(self) -> None:
-        """Ask the servers until they accept the stored certificate, or have replaced it."""
-        context, refused_until, attempt, requests = self._signing_context, inf, 0, 0
+        """Ask the servers repeatedly whether they accept the stored certificate, until they accept or replace it."""
+        context, refused_until, attempt, replacement_attempts = self._signing_context, inf, 0, 0
         if self._stored.is_outdated:
             await self._replace("the settings have changed")
         while self._uses_loaded():
             attempt += 1
             await deferLater(context.clock, CHECK_PAUSES.pause(attempt, context.rng) + context.spread())
             assert self._signed is not None
-            domain = self._signed.connect_ca_roots.trust_domain
-            result = await self._acceptance.run(await self._request.servers(), domain, self._uses_loaded)
+            trust_domain = self._signed.connect_ca_roots.trust_domain
+            result = await self._acceptance.run(await self._request.servers(), trust_domain, self._uses_loaded)
             if not self._uses_loaded():
                 return
             self.is_refused, now = result is Acceptance.REFUSED, context.clock.seconds()
@@ -323,10 +323,10 @@ class AutomaticCertificate(ReportingMultiService):
                 refused_until = inf
             elif refused_until == inf:
                 refused_until, attempt = now + REFUSED_SECONDS, 0
-            elif now >= refused_until:  # only once, since a server that gets a leader may accept the stored one
+            elif now >= refused_until:  # ask only once: a server that gets a leader may accept the stored certificate
                 await self._replace("the servers refuse it", once=True)
-                requests += 1
-                refused_until = context.clock.seconds() + RETRY.pause(requests, context.rng)
+                replacement_attempts += 1
+                refused_until = context.clock.seconds() + RETRY.pause(replacement_attempts, context.rng)
 
     async def _replace(self, reason: str, once: bool = False) -> None:
         _log.info(
@@ -364,11 +364,11 @@ class AutomaticCertificate(ReportingMultiService):
         self._changed()
 
     def _on_renewal(self, issued: IssuedCert, roots: IndexedCARoots) -> None:
-        """The certificate or the trusted CAs have changed."""
+        """Use and store the agent's certificate and the trusted CAs after either has changed."""
         assert self._signed is not None
         is_new = issued != self._signed.issued_cert
         if not is_new and roots.trust_domain != self._signed.connect_ca_roots.trust_domain:
-            return  # the cache may still have those of another cluster
+            return  # the cache may still have the roots of another cluster
         try:
             self._use(replace(self._signed, issued_cert=issued, connect_ca_roots=roots))
         except TLSUnusable as error:

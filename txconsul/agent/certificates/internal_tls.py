@@ -70,14 +70,14 @@ class InternalTLS:
 
     def prepare(self, configuration: AgentConfiguration) -> Callable[[], None]:
         """
-        Read the files of a configuration.
+        Read and check the TLS files of a configuration, without using them yet.
 
         @return: a function that applies the new settings.
         @raise TLSUnusable: a file or a setting is invalid.
         """
         settings = configuration.tls.internal_rpc
         own = identity(settings.cert_file, settings.key_file, settings.ca_file, settings.ca_path)
-        for name in ("internal_rpc", "https", "grpc"):  # also those that only a later connection would use
+        for name in ("internal_rpc", "https", "grpc"):  # also the curves that only a later connection would use
             if problem := curves_problem(getattr(configuration.tls, name).curves):
                 raise TLSUnusable(f"tls.{name}.tls_ecdh_curves: {problem}")
         if self.is_mutual and not configuration.tls.automatic and (problem := identity_problem(own)):
@@ -86,9 +86,9 @@ class InternalTLS:
         def apply() -> None:
             self._configuration = configuration
             before = self._removed_cas
-            known = before | set(map(_digest, self._own.trusted or self._received_server_cas))
+            known_cas = before | set(map(_digest, self._own.trusted or self._received_server_cas))
             # Without any CA, every server would be accepted.
-            self._removed_cas = known - set(map(_digest, own.trusted)) if own.trusted else set()
+            self._removed_cas = known_cas - set(map(_digest, own.trusted)) if own.trusted else set()
             self._own = own
             self._update_options()
             self._check_own_name()
@@ -173,12 +173,12 @@ class InternalTLS:
             self.insecure = server_options(
                 presented, verify_incoming=False, protocols=(), min_version=version, cipher_suites=suites, curves=curves
             )
-        caller = self._issued if self._issued.chain else self._own
-        caller = caller._replace(trusted=(*self._own.trusted, *server_cas))
+        client_identity = self._issued if self._issued.chain else self._own
+        client_identity = client_identity._replace(trusted=(*self._own.trusted, *server_cas))
         # An agent without a certificate may not have the CA's certificate yet.
         self._client = ClientTLS(
-            caller,
-            verify=bool(caller.trusted),
+            client_identity,
+            verify=bool(client_identity.trusted),
             min_version=version,
             cipher_suites=suites,
             curves=curves,
@@ -187,7 +187,7 @@ class InternalTLS:
         )
         self._mutual_settings = partial(
             MutualSettings,
-            caller,
+            client_identity,
             (*self._agents_mesh, *self._issued.trusted),
             datacenter=self._configuration.datacenter,
             domain=self._configuration.domain.removesuffix("."),

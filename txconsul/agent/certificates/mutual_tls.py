@@ -32,7 +32,7 @@ _MESH_URI = re.compile(r"spiffe://[^/]*\.consul(/|$)", re.IGNORECASE)
 
 
 def identity_problem(own: Identity) -> str:
-    """Why the files of an agent are not enough for mutual TLS; empty if they are."""
+    """Return why an agent's certificate files are not enough for mutual TLS, or an empty string if they are."""
     if not own.chain:
         return "the agent has no certificate: set cert_file and key_file in tls.internal_rpc, or auto_encrypt.tls"
     if not own.trusted:
@@ -84,7 +84,7 @@ class MutualSettings:
         self._of_agents_ca: WeakSet[SSL.Connection] = WeakSet()
 
     def context(self, peers: Peers) -> SSL.Context:
-        """Return the context for both directions. @raise TLSUnusable: there is no certificate."""
+        """Return the cached TLS context for both directions. @raise TLSUnusable: there is no certificate."""
         if self._authorities.is_outdated:
             self._contexts.clear()
             self._authorities = CurrentAuthorities(self.trusted("datacenter"))
@@ -175,9 +175,9 @@ class MutualSettings:
 
 def _mesh_ids(certificate: x509.Certificate) -> list[SpiffeID]:
     """
-    The identities of the service mesh in a certificate. Other systems have SPIFFE IDs too.
+    Return the service mesh's SPIFFE IDs in a certificate. The SPIFFE IDs of other systems are left out.
 
-    @raise BadSpiffeID: one is in a trust domain of the mesh, but of an unknown kind.
+    @raise BadSpiffeID: an ID is in a trust domain of the mesh, but of an unknown kind.
     """
     ids = []
     for uri in uris_of(certificate):

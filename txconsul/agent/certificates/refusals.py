@@ -25,18 +25,18 @@ _NETSCAPE_BITS = {"client": 0x80, "server": 0x40}
 
 
 def refused_certificates(configuration: AgentConfiguration) -> Iterator[tuple[str, str]]:
-    """Yield the path of each such certificate that the agent presents, and the cause. Unusable files are skipped."""
+    """Yield the path and the cause for each certificate of the agent that OpenSSL refuses. Skip unusable files."""
     tls, accepts_agents = configuration.tls, configuration.server or not configuration.transports.are_default
     uses = [(tls.internal_rpc, ("client", "server") if accepts_agents else ("client",))]
     for settings, addresses in (tls.https, configuration.https_addresses), (tls.grpc, configuration.grpc_tls_addresses):
         uses += [(settings, ("server",))] if addresses else []
-    found: dict[tuple[str, str], None] = {}
+    refusals: dict[tuple[str, str], None] = {}
     for settings, sides in uses:
         with suppress(TLSUnusable, BadCertificate, UnsupportedAlgorithm, ValueError):
             own = identity(settings.cert_file, settings.key_file, settings.ca_file, settings.ca_path)
             for cause in _causes(own, sides) if own.chain else ():
-                found[settings.cert_file, cause] = None
-    yield from found
+                refusals[settings.cert_file, cause] = None
+    yield from refusals
 
 
 def _causes(own: Identity, sides: tuple[str, ...]) -> Iterator[str]:

@@ -42,16 +42,16 @@ class ServerCertificate:
         """
         Get a new certificate if this one is old or the root has changed.
 
-        @return: whether there is a new one.
+        @return: whether a new certificate was issued.
         """
         tables, datacenter, now = self._server.store.tables, self._server.status.datacenter, self._now_utc()
         settings = tables.ca_config.rows.get("")
         root_id = next((root.id for root in tables.ca_roots.rows.values() if root.active), "")
         if settings is None or not root_id or (root_id == self._root_id and 0 <= now - self._signed_at < RENEW_SECONDS):
             return False
-        trust = trust_domain(settings.cluster_id)
-        self.name = server_name(datacenter, trust)
-        certificate, key = await self._server.authority.vouch(ServerID(trust, datacenter), self.name)
+        domain = trust_domain(settings.cluster_id)
+        self.name = server_name(datacenter, domain)
+        certificate, key = await self._server.authority.vouch(ServerID(domain, datacenter), self.name)
         self.identity = pair(certificate.encode(), key.encode())
         self._root_id, self._signed_at = root_id, now
         return True

@@ -51,7 +51,7 @@ class LocalHealth(typing.Protocol):
 
 def alias_result(missing: str, checks: Iterable[HealthCheck]) -> CheckResult:
     """
-    The result of an alias: the worst status of the checks.
+    Return the result of an alias check, which has the worst status of the checks that it follows.
 
     @param missing: the output if the service or node does not exist; empty if it does.
     """
@@ -132,11 +132,11 @@ class LocalAlias:
             if self._local.service(id) is None:
                 missing = missing or _missing_service_output(id)
             for check in self._local.checks_of(id):
-                target = self._target_of(check.check_id)
-                if target is None:
+                aliased_service = self._target_of(check.check_id)
+                if aliased_service is None:
                     checks.append(check)
-                elif target not in service_ids:
-                    service_ids.append(target)
+                elif aliased_service not in service_ids:
+                    service_ids.append(aliased_service)
         self._watch(["", *service_ids])
         self.has_failed = bool(missing) or any(self._local.has_failed(check.check_id) for check in checks)
         return alias_result(missing, checks)
@@ -188,7 +188,7 @@ class NodeAlias:
         self._notify(CRITICAL, f"Failure checking aliased node or service: {error}")
 
     async def _update(self, index: int) -> int:
-        """Wait for a change, and report the result."""
+        """Wait until the node's checks or services change, report the result, and return the new index."""
         indexes, self._indexes = self._indexes, None
         if index and indexes:
             await _wait_for_first(self._query(node_checks, indexes[0]), self._query(node_services, indexes[1]))
@@ -204,7 +204,7 @@ class NodeAlias:
         return max(self._indexes)
 
     def _query(self, method: Method[NodeSpecificRequest, ReadResponse[T]], index: int = 0) -> Deferred[ReadResponse[T]]:
-        """Ask the leader, or else any server. A missing leader says nothing about the other node's health."""
+        """Query the leader, or else any server, since a missing leader says nothing about the node's health."""
 
         def send(options: QueryOptions) -> Deferred[ReadResponse[T]]:
             request = NodeSpecificRequest(datacenter=self._datacenter, node=self._node, options=options)

@@ -48,16 +48,16 @@ _RUN_ORDER = ("ttl", "http", "tcp", "udp", "grpc", "docker", "os_service", "scri
 def _types_of(definition: CheckType) -> dict[str, bool]:
     """Return for each check type whether the definition has its fields."""
     has_interval = definition.interval > 0
-    program = bool(definition.script_args) and has_interval
+    runs_program = bool(definition.script_args) and has_interval
     return {
         "alias": bool(definition.alias_node or definition.alias_service),
-        "docker": program and bool(definition.docker_container_id),
+        "docker": runs_program and bool(definition.docker_container_id),
         "grpc": has_interval and bool(definition.grpc),
         "h2ping": has_interval and bool(definition.h2_ping),
         "http": has_interval and bool(definition.http),
         "os_service": has_interval and bool(definition.os_service),
         "plugin": has_interval and bool(definition.plugin),
-        "script": program and not definition.docker_container_id,
+        "script": runs_program and not definition.docker_container_id,
         "tcp": has_interval and bool(definition.tcp),
         "ttl": definition.ttl > 0,
         "udp": has_interval and bool(definition.udp),

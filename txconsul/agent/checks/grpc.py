@@ -104,16 +104,16 @@ class GRPCCheck:
 
     async def _run(self) -> CheckResult:
         request = build_message(_MESSAGES["HealthCheckRequest"], service=self._service)
-        question = UnaryConversation(request.SerializeToString())
+        conversation = UnaryConversation(request.SerializeToString())
         authority = (self._tls.name("") if self._tls is not None else "") or self._address
         metadata = [("grpc-timeout", f"{max(int(self._timeout * 1000), 1)}m")]
-        call = SingleCall(PATH, authority, question.begin, metadata, "http" if self._tls is None else "https")
+        call = SingleCall(PATH, authority, conversation.begin, metadata, "http" if self._tls is None else "https")
         await self._connect(call)
         try:
             await call.ended
-            if question.answer is None:
+            if conversation.answer is None:
                 raise ValueError("the message is cut off")
-            status = serving_status(question.answer)
+            status = serving_status(conversation.answer)
         except (TxconsulError, ValueError) as error:
             raise _call_error(error, call.headers) from error
         finally:

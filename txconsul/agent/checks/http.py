@@ -72,7 +72,7 @@ class HTTPCheck:
 
     def run(self) -> Deferred[CheckResult]:
         result: Deferred[CheckResult] = Deferred.fromCoroutine(self._run(lambda: not timer.active()))
-        # This comes after the timeout of connecting, whose error says more.
+        # This timer fires after the timeout for connecting, whose error says more.
         timer: IDelayedCall = self._network.clock.callLater(self._timeout, result.cancel)
         return result.addBoth(self._end_run, timer)
 
@@ -100,14 +100,14 @@ class HTTPCheck:
         return self._encoder.prepare(self._url, self._method, self._headers, self._body)
 
     async def _run(self, is_late: Callable[[], bool]) -> CheckResult:
-        request, redirects = self._request, 0
+        request, redirect_count = self._request, 0
         while True:
             factory = factory_for(partial(CheckConnection, request, self._output_size_max))
             connection: CheckConnection = await dial(
                 self._network, request.target, factory, self._timeout, request.connect
             )
             response, note = connection.response, ""
-            is_hidden = redirects > 0 and is_other_port(self._request.url, request.url)
+            hides_response = redirect_count > 0 and is_other_port(self._request.url, request.url)
             try:
                 if connection.is_open and not response.status:
                     await connection.progress()
@@ -115,15 +115,15 @@ class HTTPCheck:
                     request = request._replace(target=request.target._replace(tls=tls._replace(protocols=ONLY_HTTP1)))
                     continue
                 if not response.status:
-                    hidden = f"redirected to port {origin(request.url)[2]}, which sent no valid response"
-                    raise PeerMisbehaved(hidden if is_hidden else connection.error)
+                    neutral_error = f"redirected to port {origin(request.url)[2]}, which sent no valid response"
+                    raise PeerMisbehaved(neutral_error if hides_response else connection.error)
                 if response.status in REDIRECTS:
                     try:
-                        request, redirects = self._redirect(request, response, redirects), redirects + 1
+                        request, redirect_count = self._redirect(request, response, redirect_count), redirect_count + 1
                         continue
                     except NotFollowed as error:
                         note = f" (the redirect is not followed: {error})"
-                if is_hidden:
+                if hides_response:
                     reason = usual_reason(response.status) + note
                     body = f"(not shown after a redirect to port {origin(request.url)[2]})"
                     return self._result(response.status, reason, body)
@@ -134,24 +134,24 @@ class HTTPCheck:
                 connection.close()
 
     def _redirect(self, request: OutgoingRequest, response: CheckResponse, followed: int) -> OutgoingRequest:
-        """Return the request that follows a redirect. @raise NotFollowed: there is none."""
+        """Return the request that follows a redirect. @raise NotFollowed: the redirect must not be followed."""
         if not self._redirects:
             raise NotFollowed("redirects are disabled")
         if followed >= REDIRECTS_MAX:
             raise NotFollowed(f"stopped after {REDIRECTS_MAX} redirects")
-        configured, method, headers, body = self._request.url, request.method, self._headers, request.body
+        configured_url, method, headers, body = self._request.url, request.method, self._headers, request.body
         if response.status in REDIRECTS_TO_GET:
             method, body = ("HEAD" if method == "HEAD" else "GET"), b""
-        url = redirect_target(configured, request.url, response.location, method)
-        if is_other_port(configured, url):
+        url = redirect_target(configured_url, request.url, response.location, method)
+        if is_other_port(configured_url, url):
             headers, body = {}, b""
         if self._needs_body and body != request.body:
             raise NotFollowed("the request would lose its body")
         redirected = self._encoder.prepare(url.geturl(), method, headers, body)
-        if (tls := redirected.target.tls) is None or origin(url) == origin(configured):
+        if (tls := redirected.target.tls) is None or origin(url) == origin(configured_url):
             return redirected
-        anonymous = tls._replace(settings=tls.settings.without_certificate())
-        return redirected._replace(target=redirected.target._replace(tls=anonymous))
+        tls_without_cert = tls._replace(settings=tls.settings.without_certificate())
+        return redirected._replace(target=redirected.target._replace(tls=tls_without_cert))
 
     def _result(self, code: int, reason: str, body: str) -> CheckResult:
         status = PASSING if 200 <= code <= 299 else WARNING if code == TOO_MANY_REQUESTS else CRITICAL

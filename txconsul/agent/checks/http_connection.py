@@ -79,7 +79,7 @@ class CheckConnection(Protocol):
     def dataReceived(self, data: bytes) -> None:
         if self._feed is None:
             return
-        self._has_received, status = True, self.response.status
+        self._has_received, status_before = True, self.response.status
         try:
             self._feed(data)
         except PeerMisbehaved as error:
@@ -87,7 +87,7 @@ class CheckConnection(Protocol):
             drop_frames(error)
         if self.error or self.response.is_complete:
             self.close()
-        if self._feed is None or self.response.status != status:
+        if self._feed is None or self.response.status != status_before:
             self._report_progress()
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:

@@ -85,9 +85,9 @@ class TolerantReader:
     def feed(self, data: bytes) -> None:
         """Parse received bytes. @raise PeerMisbehaved: the status line or the headers are malformed."""
         response = self._response
-        searched, data, self._unparsed = len(self._unparsed), self._unparsed + data, b""
+        searched_bytes, data, self._unparsed = len(self._unparsed), self._unparsed + data, b""
         if not response.status:
-            data = self._read_heads(data, searched)
+            data = self._read_heads(data, searched_bytes)
         if not response.status or response.is_complete:
             return
         if self._is_chunked:
@@ -102,41 +102,41 @@ class TolerantReader:
         """Parse interim responses and the final headers. Return the bytes after them."""
         start = 0
         while not self._response.status:
-            end = _search_empty_line(data, max(start, searched - 2))
-            if self._interim_bytes + (end.end() if end else len(data)) > HEADER_BYTES_MAX:
+            empty_line = _search_empty_line(data, max(start, searched - 2))
+            if self._interim_bytes + (empty_line.end() if empty_line else len(data)) > HEADER_BYTES_MAX:
                 raise PeerMisbehaved(f"net/http: the response's headers have more than {HEADER_BYTES_MAX} bytes")
-            if end is None:
+            if empty_line is None:
                 self._unparsed = data[start:].lstrip(b"\r\n")
                 self._interim_bytes += len(data) - len(self._unparsed)
                 if not b"HTTP/".startswith(self._unparsed[:5]):
                     raise _malformed("malformed HTTP response", self._unparsed)
                 return b""
-            if head := data[start : end.end()].lstrip(b"\r\n"):
+            if head := data[start : empty_line.end()].lstrip(b"\r\n"):
                 self._read_head(head)
-            start = end.end()
+            start = empty_line.end()
         return data[start:]
 
     def _read_head(self, head: bytes) -> None:
-        line = _match_status_line(head)
-        if line is None or int(line[1]) < 100:
+        status_line = _match_status_line(head)
+        if status_line is None or int(status_line[1]) < 100:
             raise _malformed("malformed HTTP response", head)
-        status, response = int(line[1]), self._response
+        status, response = int(status_line[1]), self._response
         if status < 200 and status != _SWITCHING_PROTOCOLS:
             return
         if invalid := _search_line_without_colon(head):
             raise _malformed("malformed MIME header: missing colon:", invalid[0][1:])
-        lengths = set()
+        content_lengths = set()
         for name, value in _find_headers(head):
             name, value = name.lower(), b" ".join(value.split())
             if name == b"content-length":
-                lengths.update(value.replace(b", ", b",").split(b","))
+                content_lengths.update(value.replace(b", ", b",").split(b","))
             elif name == b"transfer-encoding":
                 self._is_chunked = value.lower().endswith(b"chunked")
             elif not response.location:
                 response.location = value
         if not self._is_chunked:
-            self._missing = _body_length(lengths)
-        response.status, response.reason = status, (line[2] or b"")[:_SHOWN_BYTES_MAX].strip().decode("latin-1")
+            self._missing = _body_length(content_lengths)
+        response.status, response.reason = status, (status_line[2] or b"")[:_SHOWN_BYTES_MAX].strip().decode("latin-1")
         response.is_complete = not self._has_body or status in _WITHOUT_BODY
 
     def _read_chunks(self, data: bytes) -> None:
@@ -147,17 +147,17 @@ class TolerantReader:
                 position += len(piece)
                 self._missing -= len(piece)
                 continue
-            line = _match_chunk_size(data, position)
-            if line is None or not (size := int(line[1], 16)):
+            size_line = _match_chunk_size(data, position)
+            if size_line is None or not (chunk_size := int(size_line[1], 16)):
                 rest = self._unparsed = data[position:]
                 self._response.is_complete = b"\n" in rest.lstrip() or len(rest) > _CHUNK_LINE_BYTES_MAX
                 break
-            position, self._missing = line.end(), size
+            position, self._missing = size_line.end(), chunk_size
         self._response.add_body(b"".join(pieces))
 
 
 def _body_length(values: set[bytes]) -> int:
-    """Return the bytes to read, by the values of C{Content-Length}. @raise PeerMisbehaved: they are no one number."""
+    """Return the body's size by the values of C{Content-Length}. @raise PeerMisbehaved: they differ or are invalid."""
     if not values - {b""}:
         return BODY_BYTES_MAX
     value = values.pop()

@@ -37,8 +37,8 @@ def redirect_target(configured: SplitResult, before: SplitResult, location: byte
     Return the URL to which a redirect leads.
 
     @param before: the URL that has responded with the redirect.
-    @param method: that of the next request.
-    @raise NotFollowed: the check must not request it.
+    @param method: the HTTP method of the next request.
+    @raise NotFollowed: the check must not request that URL.
     """
     if not location:
         raise NotFollowed("it has no Location")

@@ -47,7 +47,7 @@ class ScriptCheck:
         self._output_size_max = output_size_max
 
     def run(self) -> Deferred[CheckResult]:
-        """See L{ICheck}. The result waits for the end of the program, so two never run at the same time."""
+        """Run the program. The result waits for the program's end, so two programs never run at the same time."""
         output = OutputTail(self._output_size_max)
         try:
             program = self._start(self._arguments, output)
@@ -61,14 +61,14 @@ class ScriptCheck:
             program.kill()
 
         def ended(code: int | None) -> CheckResult:
-            cancel(call)
+            cancel(timeout_call)
             if not timed_out:
                 return CheckResult(status=status_of_exit(code), output=output.text_with_note())
             tail = output.text_with_note()
             text = f"Timed out ({format_duration(int(self._timeout * SECOND))}) running check"
             return CheckResult(status=CRITICAL, output=f"{text}\n\n{tail}" if tail else text, certain=True)
 
-        call = self._clock.callLater(self._timeout, expire)
+        timeout_call = self._clock.callLater(self._timeout, expire)
         result: Deferred[CheckResult] = Deferred()
         # A cancelled Deferred has fired already.
         program.ended.addCallback(ended).addCallback(lambda value: None if result.called else result.callback(value))

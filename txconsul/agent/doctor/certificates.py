@@ -55,10 +55,10 @@ def file_certificates(
     for listener in listeners:
         if listener.chain:
             yield lifetime(f"{listener.protocol} certificate", listener.chain[0])
-        needed = _issuers(listener.chain, listener.trusted)
-        if listener.verifies_clients and not any(issuer in listener.trusted for issuer in needed):
-            needed += authorities_in_use([], listener.trusted)
-        for authority in needed:
+        needed_cas = _issuers(listener.chain, listener.trusted)
+        if listener.verifies_clients and not any(issuer in listener.trusted for issuer in needed_cas):
+            needed_cas += authorities_in_use([], listener.trusted)
+        for authority in needed_cas:
             # An authority is yielded only once, even if several listeners depend on it.
             authorities.setdefault(authority, LISTENER_AUTHORITY.format(listener.protocol))
     yield from [lifetime(name, authority) for authority, name in authorities.items()]
@@ -84,7 +84,7 @@ def _by_end(certificates: Iterable[Certificate]) -> list[Certificate]:
 
 
 def _issuers(chain: Sequence[Certificate], trusted: Sequence[Certificate]) -> list[Certificate]:
-    """Return the issuers of a chain, as far as their names can be decoded. OpenSSL also accepts other names."""
+    """Return the issuers of a chain's first certificate, up to a name that only OpenSSL can decode."""
     by_subject = {}
     for certificate in _by_end([*chain[1:], *trusted]):
         with suppress(ValueError):

@@ -98,10 +98,10 @@ class ClientReports:
             if request.problems:
                 raise InvalidRequest("this server knows no living client agent with that name")
             return self._reply()
-        before = self._reports.pop(member.name, None)
+        previous_report = self._reports.pop(member.name, None)
         if request.problems:
-            self._reports[member.name] = self._to_stored(request, before)
-        if not request.relayed and (request.problems or before):
+            self._reports[member.name] = self._to_stored(request, previous_report)
+        if not request.relayed and (request.problems or previous_report):
             self._relay(replace(request, token="", relayed=True), token)
         return self._reply()
 
@@ -111,10 +111,10 @@ class ClientReports:
 
     def _to_stored(self, request: ReportProblemsRequest, before: _Stored | None) -> _Stored:
         now, seconds = self._wall_ns() // SECOND, self._context.clock.seconds()
-        earlier = before.problems if before and seconds < before.until else ()
-        starts = {(problem.code, problem.name): since for problem, since in earlier}
+        earlier_problems = before.problems if before and seconds < before.until else ()
+        start_times = {(problem.code, problem.name): since for problem, since in earlier_problems}
         known = [problem if is_known_problem(problem) else _UNKNOWN for problem in request.problems]
-        problems = [(one, starts.get((one.code, one.name)) or max(now - one.age, 0)) for one in known]
+        problems = [(one, start_times.get((one.code, one.name)) or max(now - one.age, 0)) for one in known]
         return _Stored(tuple(problems), seconds + MISSED_MAX * repeat_seconds(len(self._lan.core.members)))
 
     def _relay(self, request: ReportProblemsRequest, token: str) -> None:
@@ -161,19 +161,19 @@ class ClientReports:
         @param missed: the names of failed servers. The leader pings them to find out why they have failed.
         """
         groups = ProblemGroups(authorizer)
-        pinging = self._pinged.add_to(groups, missed) if self._context.status.is_leader else succeed([])
-        locating = self._copies.add_to(groups)
-        comparing = [keys.add_to(groups) for keys in self._keys]
+        pending_pings = self._pinged.add_to(groups, missed) if self._context.status.is_leader else succeed([])
+        pending_copies = self._copies.add_to(groups)
+        key_comparisons = [keys.add_to(groups) for keys in self._keys]
         reporting, not_reporting = await self._context.slices.run(self.add_clients(groups))
-        await pinging
-        await locating
-        compared = [await comparison for comparison in comparing]
+        await pending_pings
+        await pending_copies
+        keys_compared = [await comparison for comparison in key_comparisons]
         return MemberProblems(
             groups=groups.result(),
             reporting=reporting,
             not_reporting=not_reporting,
             encrypted=self._lan.keyring is not None,
-            keys_compared=compared[0],
+            keys_compared=keys_compared[0],
         )
 
     def add_clients(self, groups: ProblemGroups) -> Steps[tuple[int, int]]:

@@ -86,10 +86,10 @@ class CopyFinder:
         """
         if not (id := member.tags.get("id")):
             return
-        first = self._pool.core.members.get(self._names.get(id, ""))
-        if first is not None and first.name != member.name and first.tags.get("id") == id:
+        first_with_id = self._pool.core.members.get(self._names.get(id, ""))
+        if first_with_id is not None and first_with_id.name != member.name and first_with_id.tags.get("id") == id:
             if is_present:
-                self._add_claim(first.name, (member.address, member.name))
+                self._add_claim(first_with_id.name, (member.address, member.name))
         elif is_present:
             self._names[id] = member.name
         else:
@@ -120,22 +120,22 @@ class CopyFinder:
         return gatherResults(found, consumeErrors=True)
 
     def _ask(self, name: str) -> Deferred[list[str]]:
-        """Return one address for each agent that responds as a member."""
+        """Ping the member C{name} and its suspected copies, and return one address for each agent that responds."""
         member = self._pool.core.members.get(name)
-        known = [] if member is None else [(member.address, name)]
+        member_claims = [] if member is None else [(member.address, name)]
         self._claims[name] = {claim: None for claim in self._claims[name] if not self._has_own_id(claim, member)}
-        asked = [*dict.fromkeys([*known, *self._claims[name]])]
+        pinged_claims = [*dict.fromkeys([*member_claims, *self._claims[name]])]
 
         def on_responses(located: list[Address | None]) -> list[str]:
             claims = self._claims.get(name, {})
-            for claim, address in zip(asked, located, strict=True):
-                if claim in known or (address is None and not self._is_living(claim)):
+            for claim, address in zip(pinged_claims, located, strict=True):
+                if claim in member_claims or (address is None and not self._is_living(claim)):
                     claims.pop(claim, None)
             if not claims:
                 self._claims.pop(name, None)
             return sorted(join_address(host_of(addr), port) for addr, port in set(filter(None, located)))
 
-        pings = [self._pool.locate(*claim, PING_SECONDS) for claim in asked]
+        pings = [self._pool.locate(*claim, PING_SECONDS) for claim in pinged_claims]
         return gatherResults(pings, consumeErrors=True).addCallback(on_responses)
 
     def _has_own_id(self, claim: _Claim, member: Member | None) -> bool:

@@ -169,14 +169,14 @@ class Examiner:
         authorizer = await permissions_of(token, self._context, self._server_calls)
         is_own = same_secret(self._tokens.agent, token) or same_secret(self._tokens.recovery, token)
         if authorizer is None or (is_own and not authorizer.may("read", "operator")):
-            limited = await self._diagnoses.get(
+            limited_diagnosis = await self._diagnoses.get(
                 is_own, lambda: Deferred.fromCoroutine(self._diagnose_without_token(is_own))
             )
-            if authorizer is None or limited.findings[0].problem != UNCHECKED_TOKEN:
-                return limited
+            if authorizer is None or limited_diagnosis.findings[0].problem != UNCHECKED_TOKEN:
+                return limited_diagnosis
         authorizer.require("read", "operator")
-        key, self._asked_at = (token, authorizer.decision), self._clock.seconds()
-        return await self._diagnoses.get(key, lambda: Deferred.fromCoroutine(self._examine(token, authorizer)))
+        cache_key, self._asked_at = (token, authorizer.decision), self._clock.seconds()
+        return await self._diagnoses.get(cache_key, lambda: Deferred.fromCoroutine(self._examine(token, authorizer)))
 
     def take_report(self, request: ReportProblemsRequest, token: str) -> ReportProblemsReply:
         """Store a client agent's report of its problems at this server, and return the reply with the server's time."""
@@ -249,33 +249,33 @@ class Examiner:
     ) -> Diagnosis:
         """Collect the reports of this agent and of all servers, and evaluate them."""
         servers, members = _without_replaced(self._reporter.servers()), list(self._pools.lan.core.members)
-        clocks, asked_at = {self._context.own_name: 0}, self._wall_ns()
+        clock_offsets, asked_at = {self._context.own_name: 0}, self._wall_ns()
 
         def compare_clock(report: AgentReport | SilentServer) -> AgentReport | SilentServer:
             if isinstance(report, AgentReport) and not report.partial:
                 now = self._wall_ns()
-                if not asked_at <= report.time < now - CLOCK_MAX // 2:  # otherwise a slow link may have held it up
-                    clocks[report.node] = report.time - now
+                if not asked_at <= report.time < now - CLOCK_MAX // 2:  # otherwise a slow link may have delayed it
+                    clock_offsets[report.node] = report.time - now
             return report
 
         reports = ServerReports(self._routing, self._clock, servers, token)
-        others = [server for server in servers if server.name != self._context.own_name]
-        requests = [reports.request(server).addCallback(compare_clock) for server in others]
-        searched = () if token is None else members
-        searching = Deferred.fromCoroutine(self._ignored_settings.ignoring_agents(token or "", searched))
-        ignoring = within(REPORT_SECONDS, self._clock, searching).addErrback(_to_message)
-        own = await self._reporter.report(authorizer, skipped)
+        other_servers = [server for server in servers if server.name != self._context.own_name]
+        requests = [reports.request(server).addCallback(compare_clock) for server in other_servers]
+        searched_members = () if token is None else members
+        searching = Deferred.fromCoroutine(self._ignored_settings.ignoring_agents(token or "", searched_members))
+        pending_ignoring = within(REPORT_SECONDS, self._clock, searching).addErrback(_to_message)
+        own_report = await self._reporter.report(authorizer, skipped)
         responses = [response for _, response in await DeferredList(requests)]
-        found = await ignoring
-        own = replace(own, links=self._reporter.links.results())  # more may be known by now
+        ignoring_result = await pending_ignoring
+        own_report = replace(own_report, links=self._reporter.links.results())  # more may be known by now
         examination = Examination(
-            reports=(own, *[response for response in responses if isinstance(response, AgentReport)]),
+            reports=(own_report, *[response for response in responses if isinstance(response, AgentReport)]),
             silent=tuple([self._reporter.ports.explain(one) for one in responses if isinstance(one, SilentServer)]),
-            clocks=dict(sorted(clocks.items())),
+            clocks=dict(sorted(clock_offsets.items())),
             waiting_replicas=tuple(sorted(member.name for member in members if is_waiting_replica(member))),
             older_servers=tuple(without_replica_support(servers)),
-            ignoring_agents={} if isinstance(found, str) else found,
-            ignoring_error=found if isinstance(found, str) else "",
+            ignoring_agents={} if isinstance(ignoring_result, str) else ignoring_result,
+            ignoring_error=ignoring_result if isinstance(ignoring_result, str) else "",
             servers=tuple([known_server(server) for server in servers]),
             alive_servers=tuple([server.name for server in servers if server.status is MemberStatus.ALIVE]),
             primary=self._reporter.primary,
@@ -291,7 +291,7 @@ class Examiner:
         """
         reporting = Deferred.fromCoroutine(self._reporter.report_alone() if is_own else self._reporter.report_key())
         server = as_server(self._context)
-        measuring = self._reporter.links.measure() if server is None else succeed(None)
+        pending_links = self._reporter.links.measure() if server is None else succeed(None)
         calls = self._server_calls("Status.Leader", DCSpecificRequest(datacenter=self._datacenter), "")
         replies = await DeferredList([within(CALL_SECONDS, self._clock, call()) for call in calls], consumeErrors=True)
         leaders, own = [reply for succeeded, reply in replies if succeeded], await reporting
@@ -301,7 +301,7 @@ class Examiner:
         if server is not None:
             leaders.append(server.consensus.leader_address)
         if not leaders:
-            await measuring
+            await pending_links
             own = replace(own, links=self._reporter.links.results())
         own = self._reporter.with_public_facts(own)
         diagnosis = diagnose_without_token(leaders, self._datacenter, self._wall_ns(), own)
@@ -310,7 +310,7 @@ class Examiner:
     # ---- other datacenters ----
 
     async def _diagnose_remote(self, datacenter: str, token: str) -> Diagnosis:
-        """A server of that datacenter checks the token and examines. A client agent asks through its own servers."""
+        """Ask another datacenter's servers to check the token and make a diagnosis. A client agent asks its servers."""
         own = as_server(self._context)
         if own is None:
             servers, seconds = self._other_servers(), REMOTE_SECONDS + 2 * HEAD_START_SECONDS
@@ -318,8 +318,8 @@ class Examiner:
             servers, seconds = self._servers_of(datacenter), REMOTE_SECONDS
             if token and not own.status.caught_up:  # it is not known whether the token may leave this datacenter
                 return diagnose_unreachable(datacenter, self._wall_ns())
-            if (stored := own.store.tables.acl.tokens.rows.get(token)) is not None and stored.local:
-                token = ""  # as for other requests: it is valid only here
+            if (stored_token := own.store.tables.acl.tokens.rows.get(token)) is not None and stored_token.local:
+                token = ""  # as for other requests: a local token is valid only in this datacenter
         request = DiagnosisRequest(datacenter=datacenter)
 
         def ask(server: ServerParts) -> Deferred[Diagnosis]:

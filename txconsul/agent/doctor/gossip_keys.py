@@ -78,10 +78,10 @@ class KeyComparison:
         elif isinstance(event, MemberEvent):
             if event.kind is EventKind.JOIN:
                 self._joined_at = self._clock.seconds()
-            ring, before = pool.tags.get(RING_TAG, ""), self._ring
-            self._ring = ring
-            if ring:
-                self._compare_tags([event.member] if ring == before else pool.core.members)
+            keys_digest, previous_digest = pool.tags.get(RING_TAG, ""), self._ring
+            self._ring = keys_digest
+            if keys_digest:
+                self._compare_tags([event.member] if keys_digest == previous_digest else pool.core.members)
 
     def _compare_tags(self, members: Iterable[Member]) -> None:
         now = self._clock.seconds()
@@ -107,13 +107,13 @@ class KeyComparison:
         if self._ring:
             if self._name == "WAN" and self._context.primary:  # only the primary datacenter knows the newest keys
                 return False
-            members = len(self._pool.core.members)
-            limit = self._clock.seconds() - FETCH_SECONDS - FETCH_SECONDS_PER_MEMBER * members
-            result = [name for name, since in self._behind.items() if since < limit], members
+            member_count = len(self._pool.core.members)
+            overdue_before = self._clock.seconds() - FETCH_SECONDS - FETCH_SECONDS_PER_MEMBER * member_count
+            result = [name for name, since in self._behind.items() if since < overdue_before], member_count
         else:
             if self._is_asking or self._is_query_due():
-                asking = within(WAIT_SECONDS, self._clock, self._queries.get(None, self._ask))
-                await asking.addErrback(lambda reason: reason.trap(CallTimedOut))
+                pending_query = within(WAIT_SECONDS, self._clock, self._queries.get(None, self._ask))
+                await pending_query.addErrback(lambda reason: reason.trap(CallTimedOut))
             if self._result is None:
                 return False
             result = self._result
@@ -127,15 +127,15 @@ class KeyComparison:
         return self._clock.seconds() >= self._asked_at + pause
 
     def _ask(self) -> Deferred[None]:
-        """Members that get a change of the keys a moment later than this server do not count as lacking a key."""
+        """Ask all members for their gossip keys. Ignore a lack of keys just after a change, which may arrive late."""
         asked_at = self._asked_at = self._clock.seconds()
         self._is_asking = True
 
         def on_results(results: KeyResults) -> None:
-            lacking = results.lacking_keys()
+            members_lacking_keys = results.lacking_keys()
             self._is_asking = False
-            if self._changed_at < asked_at - (QUERY_SECONDS if lacking else 0):
-                self._result = lacking, results.responses
+            if self._changed_at < asked_at - (QUERY_SECONDS if members_lacking_keys else 0):
+                self._result = members_lacking_keys, results.responses
 
         return self._pool.change_keys("list").addCallback(on_results)
 
@@ -143,11 +143,11 @@ class KeyComparison:
         problem = ClientProblem(
             code=MISSING_GOSSIP_KEY, name=self._name + (FETCHED_KEYS if self._ring else ""), figure=compared
         )
-        offset = self._wall_ns() / SECOND - self._clock.seconds()
+        wall_clock_offset = self._wall_ns() / SECOND - self._clock.seconds()
         for number, name in enumerate(names, 1):
             member = self._pool.core.members.get(name)
             if member is not None and member.status is MemberStatus.ALIVE:
-                since = round(self._behind[name] + offset) if name in self._behind else 0
+                since = round(self._behind[name] + wall_clock_offset) if name in self._behind else 0
                 groups.add(name, problem, since, is_server=server_of(member) is not None)
             if number % _NAMES_PER_STEP == 0:
                 yield

@@ -100,10 +100,10 @@ class IgnoredSettings:
 
         @param users: for each setting, the services that have it.
         """
-        lacking = {member.name: _lacking(member.tags.get("build")) for member in older}
+        unsupported_by_agent = {member.name: _lacking(member.tags.get("build")) for member in older}
         servers = [member.name for member in older if member.tags.get("role") == "consul"]
         # A server counts even without proxies, since any dataplane may use the server.
-        found = {setting: {name for name in servers if setting in lacking[name]} for setting in users}
+        found = {setting: {name for name in servers if setting in unsupported_by_agent[name]} for setting in users}
         for kind in (_SIDECAR, *_GATEWAY_KINDS):
             dump = ServiceDumpBody(
                 datacenter=self._datacenter, use_service_kind=True, service_kind=kind, nodes_only=True, options=_STALE
@@ -111,7 +111,7 @@ class IgnoredSettings:
             for instance in (await call_method(self._context.ask, ui.service_dump, dump, context)).value.nodes or ():
                 node, proxy = instance.node, instance.service
                 if node is not None and proxy is not None:
-                    for setting in lacking.get(node.node, ()):
+                    for setting in unsupported_by_agent.get(node.node, ()):
                         if setting in users and _is_affected(proxy, setting, users[setting]):
                             found[setting].add(node.node)
         return {setting: tuple(sorted(agents)) for setting, agents in found.items() if agents}
@@ -133,7 +133,7 @@ def _is_affected(proxy: NodeService, setting: str, services: frozenset[str]) -> 
 
 
 def _services_with_newer_settings(entries: Sequence[ConfigEntry]) -> set[str]:
-    """The services and gateways whose proxies are configured by such entries."""
+    """Return the names of the services and gateways whose config entries have settings that older agents ignore."""
     names: set[str] = set()
     for entry in entries:
         if any(newer_settings(entry)):
@@ -153,22 +153,22 @@ def _limited_services(entries: Sequence[ConfigEntry]) -> set[str]:
 
 
 def _services_routed_by_locality(entries: Sequence[ConfigEntry]) -> set[str]:
-    """The services with such a setting, and those that are routed to them."""
+    """Return the services whose instances are chosen by locality, and the services that are routed to them."""
     defaults = next((entry for entry in entries if isinstance(entry, ProxyConfigEntry)), ProxyConfigEntry())
     if _prioritizes(defaults):
         return {_ALL}
-    found: list[str] = []
+    services: list[str] = []
     callers: dict[str, list[str]] = {}
     for entry in (entry for entry in entries if entry.KIND in _ROUTING_KINDS):
-        for other in entry.related_services:
-            callers.setdefault(other.lower(), []).append(entry.entry_name.lower())
+        for target in entry.related_services:
+            callers.setdefault(target.lower(), []).append(entry.entry_name.lower())
         if isinstance(entry, ServiceResolverConfigEntry):
             policies = [rule.policy or defaults.failover_policy for rule in (entry.failover or {}).values()]
             if _prioritizes(entry) or any(policy and policy.mode == ORDER_BY_LOCALITY for policy in policies):
-                found.append(entry.name.lower())
-    for name in found:
-        found += callers.pop(name, ())
-    return {*found}
+                services.append(entry.name.lower())
+    for name in services:
+        services += callers.pop(name, ())
+    return {*services}
 
 
 def _prioritizes(entry: ProxyConfigEntry | ServiceResolverConfigEntry) -> bool:

@@ -183,31 +183,31 @@ class MemberHistory:
 
     def _needed(self, server: LostServer, expected: int) -> int:
         """
-        See L{_Lost}. Four voters survive no more failures than three, so the fourth is taken for the successor of this
-        server, which was started first. With redundancy zones, each server adds a reserve.
+        Return L{_Lost.needed} for a failed server. Four voters survive no more failures than three, so a fourth is
+        taken for a successor that was started first. With redundancy zones, each server adds a reserve.
 
-        @param expected: its C{bootstrap_expect}.
+        @param expected: the server's C{bootstrap_expect}.
         """
-        size = self._count_others(server) + 1
+        group_size = self._count_others(server) + 1
         if server.read_replica:
-            return size
-        earlier = [lost.needed for lost in self._lost.values() if lost.is_missed and not lost.server.read_replica]
-        has_successor = size % 2 == 0 and size > max(expected, 2) and not self._zone_tag()
-        return max([size - 1 if has_successor else size, *earlier])
+            return group_size
+        earlier_sizes = [lost.needed for lost in self._lost.values() if lost.is_missed and not lost.server.read_replica]
+        has_successor = group_size % 2 == 0 and group_size > max(expected, 2) and not self._zone_tag()
+        return max([group_size - 1 if has_successor else group_size, *earlier_sizes])
 
     def _count_others(self, server: LostServer) -> int:
-        """The other voters and standbys, or the other read replicas. A new voter has no vote at first, either."""
+        """Count the other voters and standbys, or the other read replicas. A new voter has no vote at first."""
         others = [member for member in self._group() if member.id != server.id]
         if not server.read_replica and not self._zone_tag():
             return sum(member.suffrage == Suffrage.VOTER for member in others)
         servers = map(server_of, self._pool.core.members.servers())
-        replicas = {one.id for one in servers if one is not None and one.read_replica}
-        return sum((member.id in replicas) == server.read_replica for member in others)
+        replica_ids = {one.id for one in servers if one is not None and one.read_replica}
+        return sum((member.id in replica_ids) == server.read_replica for member in others)
 
     def _on_left(self, server: ServerParts) -> None:
         member = self._pool.core.swim.members.get(server.name)
         lost = self._lost.get(server.name)
-        if member is not None and member.state is MemberState.LEFT:  # it has said so itself
+        if member is not None and member.state is MemberState.LEFT:  # the server itself has announced its leave
             self._on_failed(server)
             self.dismiss(server.name)
         elif lost is not None and lost.needed:

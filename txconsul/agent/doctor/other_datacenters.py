@@ -78,14 +78,14 @@ class OtherDatacenters:
         """
         Return the clusters in the WAN pool that share their datacenter's name with another one.
 
-        Their servers must confirm their IDs: after a datacenter was rebuilt, gossip shows its former ones for a while.
+        Their servers must confirm their IDs: after a datacenter was rebuilt, gossip shows the former IDs for a while.
         """
         wan = self._pools.wan
         members = () if wan is None or wan.node is None else wan.node.members.servers()
         announced = _with_shared_name([(server, group_of(one)) for one in members if (server := server_of(one))])
         calls = [self._forwarder.ask(server, status.raft_stats.name, DCSpecificRequest()) for server, _ in announced]
-        limited = [within(ASK_SECONDS, self._context.clock, call) for call in calls]
-        replies = zip(announced, await DeferredList(limited, consumeErrors=True), strict=True)
+        timed_calls = [within(ASK_SECONDS, self._context.clock, call) for call in calls]
+        replies = zip(announced, await DeferredList(timed_calls, consumeErrors=True), strict=True)
         confirmed = [(server, id) for (server, id), (ok, stats) in replies if ok and stats.group_id.startswith(id)]
         clusters: dict[tuple[str, str], list[str]] = {}
         for server, id in _with_shared_name(confirmed):
@@ -117,14 +117,14 @@ class OtherDatacenters:
     async def _link(self, name: str, servers: Sequence[ServerParts], primary: str, is_skipped: bool) -> DatacenterLink:
         alive = [server for server in servers if server.status is MemberStatus.ALIVE]
         is_primary = name == (primary or self._context.primary)
-        unasked = ReplicationState(state=NOTHING_TO_COPY if is_primary else COPYING_UNKNOWN)
+        assumed_state = ReplicationState(state=NOTHING_TO_COPY if is_primary else COPYING_UNKNOWN)
         return DatacenterLink(
             name=name,
             primary=primary,
             is_primary=is_primary,
             servers=len(servers),
             alive_servers=len(alive),
-            replication=unasked if is_primary or is_skipped else await self._replication(name, alive),
+            replication=assumed_state if is_primary or is_skipped else await self._replication(name, alive),
         )
 
     async def _replication(self, name: str, alive: Sequence[ServerParts]) -> ReplicationState:

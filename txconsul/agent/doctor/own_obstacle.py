@@ -62,7 +62,7 @@ async def find_obstacle(pools: Pools) -> str:
 async def _has_wrong_address(pool: GossipPool) -> bool:
     """
     Return whether other members respond over a stream, but none by a packet, and this agent is not at its advertised
-    address. Packets are answered to that address. The last alone shows nothing: a NAT may not lead back to its sender.
+    address. Replies to packets go there. Not finding itself there proves nothing alone: a NAT may not loop back.
     """
     core = pool.core
     if not core.swim.unanswered or core.is_leaving:

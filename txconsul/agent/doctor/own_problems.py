@@ -88,12 +88,12 @@ class OwnProblems:
             ClientProblem(code=FAILING_REQUESTS, name=failure.kind, figure=failure.percentage, age=failure.age)
             for failure in self._entrances.failures()
         ]
-        keys = self.warnings.unapplied_settings[:SETTINGS_MAX]
-        problems += [ClientProblem(code=UNAPPLIED_SETTINGS, name=key) for key in keys if is_plain_name(key)]
-        first = {(problem.code, problem.name): problem for problem in reversed(problems)}
+        unapplied_keys = self.warnings.unapplied_settings[:SETTINGS_MAX]
+        problems += [ClientProblem(code=UNAPPLIED_SETTINGS, name=key) for key in unapplied_keys if is_plain_name(key)]
+        first_by_kind = {(problem.code, problem.name): problem for problem in reversed(problems)}
         # If writes to the catalog fail, this agent's reports to the servers may fail too.
         failed_at = max([job.last_error_time for job in jobs if job.area == CATALOG], default=0)
-        return [*reversed(first.values())], failed_at
+        return [*reversed(first_by_kind.values())], failed_at
 
     def _of_disk(self) -> Iterator[ClientProblem]:
         space, waited = self.disk_usage.latest, self.disk_usage.seconds_waiting()
@@ -111,13 +111,13 @@ class OwnProblems:
                 yield ClientProblem(code=code, name=_CERTIFICATES.get(life.name, ""), figure=max(life.ends, 0))
 
     def _of_tokens(self) -> list[ClientProblem]:
-        found: dict[ClientProblem, None] = {}
+        problems: dict[ClientProblem, None] = {}
         for about, error in self._refused.items():
             name, code = self._service_of(about), UNKNOWN_TOKEN if is_acl_not_found(error) else MISSING_PERMISSION
-            found[ClientProblem(code=code, name=name if is_plain_name(name) else "")] = None
-            if len(found) == SERVICES_MAX:
+            problems[ClientProblem(code=code, name=name if is_plain_name(name) else "")] = None
+            if len(problems) == SERVICES_MAX:
                 break
-        return [*found]
+        return [*problems]
 
     def _service_of(self, about: str) -> str:
         """

@@ -129,13 +129,13 @@ class PrimaryComparison(PeriodicService):
     def _ask_datacenters(self) -> None:
         servers = self._living_servers()
         announcing = {server.datacenter for server in servers if server.primary_datacenter}
-        others = {server.datacenter: server for server in servers if server.datacenter not in announcing}
-        self._replies = {name: self._replies.get(name, _PrimaryReply()) for name in others}
-        self._asking = {name: asking for name, asking in self._asking.items() if name in others}
-        for name, server in others.items():
+        servers_to_ask = {server.datacenter: server for server in servers if server.datacenter not in announcing}
+        self._replies = {name: self._replies.get(name, _PrimaryReply()) for name in servers_to_ask}
+        self._asking = {name: asking for name, asking in self._asking.items() if name in servers_to_ask}
+        for name, server in servers_to_ask.items():
             if self._replies[name].ask_at <= self._clock.seconds():
-                failure = "Cannot ask datacenter={name} for its primary"
-                self._asking[name] = in_background(self._ask(server), self._log, failure, name=name)
+                log_format = "Cannot ask datacenter={name} for its primary"
+                self._asking[name] = in_background(self._ask(server), self._log, log_format, name=name)
 
     async def _ask(self, server: ServerParts) -> None:
         try:

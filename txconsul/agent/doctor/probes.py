@@ -203,17 +203,17 @@ class Probes:
             return ()
         ages = self._consensus.unfinished_writes()
         has_hung = max(self._consensus.recent_syncs(HANGING_SECONDS), default=0.0) >= HANGING_SECONDS
-        least = SLOW_SYNC / SECOND if has_hung else HANGING_SECONDS
-        return tuple([UnfinishedWork(work=work, age=int(age * SECOND)) for work, age in ages.items() if age >= least])
+        age_min = SLOW_SYNC / SECOND if has_hung else HANGING_SECONDS
+        return tuple([UnfinishedWork(work=work, age=int(age * SECOND)) for work, age in ages.items() if age >= age_min])
 
     # ---- one round ----
 
     async def _run(self, skipped: frozenset[str]) -> tuple[ProbeResult, ...]:
         outcomes = await DeferredList([Deferred.fromCoroutine(probe) for probe in self._start(skipped)])
-        results = [self._with_start(result) for _, some in outcomes for result in some]
+        results = [self._with_start(result) for _, probe_results in outcomes for result in probe_results]
         now = self._clock.seconds()
-        kept = {key: latest for key, latest in self._latest.items() if latest.result.subject in skipped}
-        self._latest = kept | {(result.name, result.subject): _Latest(result, now) for result in results}
+        skipped_results = {key: latest for key, latest in self._latest.items() if latest.result.subject in skipped}
+        self._latest = skipped_results | {(result.name, result.subject): _Latest(result, now) for result in results}
         return (*results, *[ProbeResult(name=DATACENTER, subject=one, state=PROBE_UNKNOWN) for one in sorted(skipped)])
 
     def _start(self, skipped: frozenset[str]) -> Iterator[Coroutine[Any, Any, list[ProbeResult]]]:
@@ -270,12 +270,12 @@ class Probes:
         return await attempt()
 
     def _with_start(self, result: ProbeResult) -> ProbeResult:
-        """Add since when a probe fails."""
+        """Return a probe's result, for a failure with the time at which the probe began to fail."""
         if result.state != PROBE_FAILED:
             return result
-        last = self._latest.get((result.name, result.subject))
-        if last is not None and last.result.since and self._clock.seconds() - last.at <= _SERIES_SECONDS:
-            return replace(result, since=last.result.since)
+        previous = self._latest.get((result.name, result.subject))
+        if previous is not None and previous.result.since and self._clock.seconds() - previous.at <= _SERIES_SECONDS:
+            return replace(result, since=previous.result.since)
         return replace(result, since=pack_time(self._wall_ns() - result.duration))
 
     # ---- the probes ----
@@ -329,14 +329,14 @@ class Probes:
     async def _read(self, datacenter: str = "") -> None:
         """
         Read as a user does. The door would hold the request while there is no leader, and repeat one that a rate limit
-        refuses. So it gets only those that this server can serve.
+        refuses. So the door gets only the requests that this server can serve.
         """
-        own = self._context.status
-        request = replace(_READ, datacenter=datacenter or own.datacenter)
-        if datacenter or not own.is_server:
-            where = NextHop.DATACENTER if datacenter else NextHop.SERVER
-            await self._routing.forwarder.send(where, node_services.name, request, Context())
-        elif own.leader_known:
+        own_status = self._context.status
+        request = replace(_READ, datacenter=datacenter or own_status.datacenter)
+        if datacenter or not own_status.is_server:
+            next_hop = NextHop.DATACENTER if datacenter else NextHop.SERVER
+            await self._routing.forwarder.send(next_hop, node_services.name, request, Context())
+        elif own_status.leader_known:
             await call_method(self._context.ask, node_services, request, ITSELF)
         else:
             raise NoLeader()
@@ -372,9 +372,9 @@ class Probes:
             raise Unavailable("; ".join(parts))
 
     async def _servers_by_leader(self) -> dict[str, list[str]]:
-        """The names of the servers, by that of their leader."""
+        """Ask the living servers for their leader, and return their names grouped by the leader's name."""
         servers, request = self._servers(), DCSpecificRequest(datacenter=self._context.status.datacenter)
-        names = {server.address: server.name for server in servers}
+        names_by_address = {server.address: server.name for server in servers}
         others = [one for one in servers if one.status is MemberStatus.ALIVE and one.name != self._context.own_name]
         ask = self._routing.forwarder.ask
         calls = [within(_LEADER_SECONDS, self._clock, ask(server, status.leader.name, request)) for server in others]
@@ -384,7 +384,7 @@ class Probes:
             leaders[self._context.own_name] = self._consensus.leader_address
         groups: dict[str, list[str]] = {}
         for name, leader in sorted(leaders.items()):
-            groups.setdefault(names.get(leader, leader), []).append(name)
+            groups.setdefault(names_by_address.get(leader, leader), []).append(name)
         return groups
 
     async def _compare_primaries(self, datacenter: str, choices: tuple[PrimaryChoice, ...]) -> None:

@@ -65,8 +65,8 @@ class ProblemGroups:
         @param addresses: the member's addresses. They are shown only if its name is shown.
         """
         may, of_service = self._authorizer.may, problem.code in OF_SERVICES
-        of_setting = problem.code == UNAPPLIED_SETTINGS
-        kind = problem.code, "" if of_service or of_setting else problem.name
+        is_about_setting = problem.code == UNAPPLIED_SETTINGS
+        kind = problem.code, "" if of_service or is_about_setting else problem.name
         group = self._groups.get(kind) or self._groups.setdefault(kind, _Group(problem.figure, since))
         group.figure = worst_figure(problem.code, group.figure, problem.figure)
         group.since = min(group.since or since, since or group.since)
@@ -76,7 +76,7 @@ class ProblemGroups:
                 group.nodes.append(node)
                 group.addresses.update(addresses)
         is_named = problem.name and group.nodes[-1:] == [node]
-        if is_named and of_setting and len(group.settings) < GROUP_NAMES_MAX:
+        if is_named and is_about_setting and len(group.settings) < GROUP_NAMES_MAX:
             group.settings.add(problem.name)
         if is_named and of_service and len(group.services) < GROUP_NAMES_MAX and may("read", "service", problem.name):
             group.services.add(problem.name)

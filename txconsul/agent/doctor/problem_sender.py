@@ -194,22 +194,22 @@ class ProblemSender(Service):
         problems, failed_at = self._own.find(self._ahead / SECOND)
         if abs(self._ahead) > CLOCK_MAX:
             problems.insert(0, ClientProblem(code=CLOCK_SKEW, figure=self._ahead * 1000 // SECOND))
-        now, seen = self._clock.seconds(), self._first_seen
+        now, first_seen = self._clock.seconds(), self._first_seen
         by_kind = {(problem.code, problem.name): problem for problem in problems[:PROBLEMS_MAX]}
-        self._first_seen = {kind: seen.get(kind, now - problem.age) for kind, problem in by_kind.items()}
-        aged = [replace(problem, age=int(now - self._first_seen[kind])) for kind, problem in by_kind.items()]
-        names = frozenset(server.name for server in servers if aged)
-        return aged, _Report(frozenset(by_kind), failed_at, names, self._policies.is_needed)
+        self._first_seen = {kind: first_seen.get(kind, now - problem.age) for kind, problem in by_kind.items()}
+        aged_problems = [replace(problem, age=int(now - self._first_seen[kind])) for kind, problem in by_kind.items()]
+        server_names = frozenset(server.name for server in servers if aged_problems)
+        return aged_problems, _Report(frozenset(by_kind), failed_at, server_names, self._policies.is_needed)
 
     def _is_due(self, report: _Report) -> bool:
         if self._clock.seconds() >= self._due_at:
             return True
         if self._obstacle is not None:
             return self._token() != self._failed_token
-        sent = self._sent
-        if sent is None or abs(self._present_offset() - self._offset) > _JUMP:
+        last_report = self._sent
+        if last_report is None or abs(self._present_offset() - self._offset) > _JUMP:
             return True
-        return report != (sent if report.failed_at else sent._replace(failed_at=0))
+        return report != (last_report if report.failed_at else last_report._replace(failed_at=0))
 
     def _present_offset(self) -> int:
         return self._wall_ns() - round(self._clock.seconds() * SECOND)
@@ -231,27 +231,27 @@ class ProblemSender(Service):
             datacenter=router.datacenter, node=self._pools.lan.core.name, problems=tuple(problems)
         )
         errors: list[BaseException] = []
-        differences: list[int] = []
+        clock_differences: list[int] = []
         policy = ""
         if report.needs_policy:
             servers = sorted(servers, key=lambda server: server.release < _FIRST_TO_TELL_POLICY)
         for server in servers:
             try:
-                difference, told = await self._send_to(server, request, token)
-                differences.append(difference)
-                policy = policy or told
+                clock_difference, server_policy = await self._send_to(server, request, token)
+                clock_differences.append(clock_difference)
+                policy = policy or server_policy
             except TxconsulError as error:
                 drop_frames(error)
                 refusal = self._routing.refusal(server.address)
                 errors.append(ServerUnreachable(refusal) if refusal and isinstance(error, Unavailable) else error)
             if not self.running:
                 return
-            if differences and abs(differences[-1]) <= CLOCK_MAX:
+            if clock_differences and abs(clock_differences[-1]) <= CLOCK_MAX:
                 break
-        if not differences:
+        if not clock_differences:
             self._on_failure(obstacle_of(errors), token)
             return
-        self._ahead, self._offset = min(differences, key=abs), offset
+        self._ahead, self._offset = min(clock_differences, key=abs), offset
         self._sent, self._obstacle = report, None
         healthy_seconds = POLICY_FACTOR * self._repeat_seconds() if report.needs_policy else DRIFT_SECONDS
         self._due_at = self._clock.seconds() + (self._repeat_seconds() if problems else healthy_seconds)

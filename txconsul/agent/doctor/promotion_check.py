@@ -150,31 +150,31 @@ class PromotionChecker:
             return assess_without_token(
                 self._datacenter, primary, server.acl.replicates_tokens, has_remaining_tokens(server), copies_keys
             )
-        responds = await self._primary_responds(server)
+        primary_responds = await self._primary_responds(server)
         jobs = self._jobs()
         paused = any((job.name, job.subject) == ("replication_source", primary) and job.failing_since for job in jobs)
-        acls = await self._acls(server, responds and not paused) if configuration.acl.enabled else None
+        acls = await self._acls(server, primary_responds and not paused) if configuration.acl.enabled else None
         tables, federation = server.store.tables, self._federation()
-        authority = tables.ca_config.rows.get("") if configuration.connect.enabled else None
-        known = by_id(self._servers())
-        voters = possible_voters(server.store, server.consensus, known)
+        ca_config = tables.ca_config.rows.get("") if configuration.connect.enabled else None
+        servers_by_id = by_id(self._servers())
+        voters = possible_voters(server.store, server.consensus, servers_by_id)
         return assess_promotion(
             PromotionFacts(
                 datacenter=self._datacenter,
                 primary=primary,
                 now=server.leader.wall() // SECOND,
-                primary_responds=responds,
+                primary_responds=primary_responds,
                 servers={name: [one.short_name for one in servers] for name, servers in federation.items()},
                 has_leader=server.status.leader_known,
                 older_voters=[
                     f"{one.name} ({known_server(one).version})"
                     for voter in voters
-                    if (one := known.get(voter.id)) is not None and not _can_promote(one)
+                    if (one := servers_by_id.get(voter.id)) is not None and not _can_promote(one)
                 ],
                 failed_voters=[
                     voter.address if one is None else one.name
                     for voter in voters
-                    if (one := known.get(voter.id)) is None or one.status is not MemberStatus.ALIVE
+                    if (one := servers_by_id.get(voter.id)) is None or one.status is not MemberStatus.ALIVE
                 ],
                 older_datacenters=[
                     name
@@ -186,8 +186,8 @@ class PromotionChecker:
                 acls=acls,
                 has_mesh=configuration.connect.enabled,
                 lacks_root=configuration.connect.enabled and not tables.ca_roots.rows,
-                provider="" if authority is None else authority.provider,
-                provider_error="" if authority is None else await self._provider_error(authority),
+                provider="" if ca_config is None else ca_config.provider,
+                provider_error="" if ca_config is None else await self._provider_error(ca_config),
                 uses_gateways=bool(configuration.primary_gateways),
                 copies_keys=copies_keys,
                 is_secured=configuration.is_secured,
@@ -266,7 +266,7 @@ def _has_management_token(server: ServerContext) -> bool:
 
 
 async def _only_in_primary(server: ServerContext) -> PrimaryACLs:
-    """Compare with the primary's lists. The token of the request may be a local one, so the replication token asks."""
+    """Compare ACLs with the primary datacenter's. Use the replication token, since the caller's token may be local."""
     context = Context(token=server.acl.replication_token())
 
     async def listed(method: str, request: Any) -> Any:
@@ -275,35 +275,35 @@ async def _only_in_primary(server: ServerContext) -> PrimaryACLs:
     methods = await listed("ACL.AuthMethodList", ACLAuthMethodListRequest())
     here = server.store.tables.acl.auth_methods.rows
     names = [method.name for method in methods if method.token_locality == "global" or method.name.lower() not in here]
-    lost = {name.lower() for name in names}
+    lost_methods = {name.lower() for name in names}
     rules = await listed("ACL.BindingRuleList", ACLBindingRuleListRequest()) if names else ()
     tokens = await listed("ACL.TokenList", ACLTokenListRequest(include_global=True))
     return PrimaryACLs(
         missing_tokens=await server.slices.run(_count_missing(server, tokens)),
         auth_methods=names,
-        binding_rules=sum(rule.auth_method.lower() in lost for rule in rules),
+        binding_rules=sum(rule.auth_method.lower() in lost_methods for rule in rules),
         extra_tokens=await server.slices.run(_extra_tokens(server, tokens)),
     )
 
 
 def _extra_tokens(server: ServerContext, tokens: Sequence[ACLToken]) -> Steps[list[str]]:
-    """Return the accessor IDs of the global tokens here that are not listed, by their secrets if those are shown."""
-    listed: set[str] = set()
-    for some in in_steps(tokens):
-        listed.update(token.accessor_id if token.secret_id == HIDDEN else token.secret_id for token in some)
+    """Return the accessor IDs of this server's global tokens that C{tokens} lacks. Compare by secret unless hidden."""
+    listed_ids: set[str] = set()
+    for batch in in_steps(tokens):
+        listed_ids.update(token.accessor_id if token.secret_id == HIDDEN else token.secret_id for token in batch)
         yield
-    extra: list[str] = []
-    for some in in_steps(server.store.tables.acl.global_tokens()):
-        unlisted = [token for token in some if listed.isdisjoint((token.secret_id, token.accessor_id))]
-        extra += [token.accessor_id for token in unlisted if not has_expired(token, server.leader)]
+    extra_ids: list[str] = []
+    for batch in in_steps(server.store.tables.acl.global_tokens()):
+        unlisted = [token for token in batch if listed_ids.isdisjoint((token.secret_id, token.accessor_id))]
+        extra_ids += [token.accessor_id for token in unlisted if not has_expired(token, server.leader)]
         yield
-    return extra
+    return extra_ids
 
 
 def _count_missing(server: ServerContext, tokens: Sequence[ACLToken]) -> Steps[int]:
     count = 0
-    for some in in_steps(tokens):
+    for batch in in_steps(tokens):
         stored = server.store.tables.acl.tokens_by_accessor
-        count += sum(not stored.unsorted_keys(digits(token.accessor_id)) for token in some)
+        count += sum(not stored.unsorted_keys(digits(token.accessor_id)) for token in batch)
         yield
     return count

@@ -207,7 +207,7 @@ class Reporter:
         self._load.watch_cpu()
         cpu_deadline = self._clock.seconds() + _CPU_SECONDS
         pending_entrances = Deferred.fromCoroutine(self._entrances(authorizer))
-        self._compare_files()  # in the same thread as the measurement, so it ends before that
+        self._compare_files()  # runs in the same thread as the disk's measurement, and so ends first
         pending_disk_space = self._disk_usage.measure()
         pending_pings = Deferred.fromCoroutine(self._ping_again())
         pending_links = self.links.measure(skipped)
@@ -218,11 +218,11 @@ class Reporter:
         pending_datacenters = self._datacenters.links(skipped)
         pending_same_named = Deferred.fromCoroutine(self._datacenters.same_named())
         pending_object_warnings = Deferred.fromCoroutine(self._object_warnings(authorizer))
-        closed = await self.ports.closed_ports(
+        closed_ports = await self.ports.closed_ports(
             [server for server in servers if server.name != name and server.status is MemberStatus.ALIVE],
             "" if self._server is None else self._server.consensus.leader_address,
         )
-        space = await pending_disk_space
+        disk_space = await pending_disk_space
         flapping = await self._flapping(authorizer)
         not_run = await self._not_run(authorizer)
         unseen = await self._unseen(authorizer)
@@ -231,7 +231,7 @@ class Reporter:
         await pending_pings
         await pending_links
         datacenters, same_named = await pending_datacenters, await pending_same_named
-        outcomes = await pending_probes
+        probe_results = await pending_probes
         entrances = await pending_entrances
         await self._load.wait_for_shortage(cpu_deadline)
         unanswered = self._silent_members(authorizer, {server.name for server in servers})
@@ -239,12 +239,12 @@ class Reporter:
         members = None if pending_members is None else await pending_members
         report = replace(
             self._current_state(authorizer, servers, unanswered),
-            disk_free=space["free"] if space else 0,
-            disk_total=space["total"] if space else 0,
-            closed=tuple(closed),
+            disk_free=disk_space["free"] if disk_space else 0,
+            disk_total=disk_space["total"] if disk_space else 0,
+            closed=tuple(closed_ports),
             same_named=same_named,
             datacenters=tuple(datacenters),
-            probes=outcomes,
+            probes=probe_results,
             entrances=entrances,
             flapping=_flapping_rows(flapping),
             flapping_count=flapping.total,
@@ -419,8 +419,8 @@ class Reporter:
         if server is None or not server.status.is_leader:
             return None
         steps = checks_not_run(server, FailingRequest(limit=ROWS_MAX), authorizer, only_faults=True)
-        found = await server.slices.run(steps)
-        return found if found.total else None
+        checks = await server.slices.run(steps)
+        return checks if checks.total else None
 
     def signs_of_trouble(self) -> list[tuple[str, ...]]:
         """
@@ -471,14 +471,14 @@ class Reporter:
         return "" if config is None else config.zone_tag
 
     def _with_raft(self, report: AgentReport) -> AgentReport:
-        """Add what only a server has."""
+        """Return the report with this server's Raft state added. A client agent's report is returned unchanged."""
         server = self._server
         if server is None:
             return report
         consensus, syncs = server.consensus, self._syncs(_SYNC_AGE_SECONDS)
         if max(syncs[-_QUICK_SYNCS:], default=0.0) * SECOND <= SLOW_SYNC:
             syncs = [seconds for seconds in syncs if seconds * SECOND <= SLOW_SYNC]
-        unhealthy = {
+        unhealthy_ids = {
             health.id
             for health in (server.autopilot.reply().servers if server.status.is_leader else None) or ()
             if not health.healthy and report.time - unpack_time(health.stable_since) > _UNHEALTHY_SECONDS * SECOND
@@ -488,20 +488,20 @@ class Reporter:
                 id=member.id,
                 address=member.address,
                 voter=member.suffrage == Suffrage.VOTER,
-                unhealthy=member.id in unhealthy,
+                unhealthy=member.id in unhealthy_ids,
                 zone=server.autopilot.zone_of(member.id),
             )
             for member in self._group()
         ]
         contact, zone_tag = consensus.last_contact(), self._zone_tag()
-        older = without_feature(self.servers(), REDUNDANCY_ZONES) if zone_tag else []
+        older_servers = without_feature(self.servers(), REDUNDANCY_ZONES) if zone_tag else []
         return replace(
             report,
             leader=consensus.leader_address,
             voters=tuple([member.address for member in group if member.voter]),
             group=tuple(group),
             zone_tag=zone_tag,
-            without_zone_support=tuple([one.short_name for one in older]),
+            without_zone_support=tuple([one.short_name for one in older_servers]),
             server_id=next((own.id for own in self.servers() if own.short_name == report.node), ""),
             failed_datacenters=self._failed_datacenters(),
             primaries=self._primaries(),
@@ -556,15 +556,15 @@ class Reporter:
         return {name: pack_time(round(self._wall_ns() / SECOND - age) * SECOND) for name, age in ages.items()}
 
     def _silent_members(self, authorizer: Authorizer, servers: set[str]) -> dict[str, int]:
-        """The number of unanswered direct pings of each member that is alive."""
+        """Return the number of unanswered direct pings of each living member, with unreadable names hidden."""
         pool = self._pools.lan.core.swim
-        silent: dict[str, int] = {}
+        unanswered_by_name: dict[str, int] = {}
         for name, pings in islice(pool.unanswered.items(), ROWS_MAX):
             member = pool.members.get(name)
             if member is not None and member.state is MemberState.ALIVE:
-                shown = name if name in servers or authorizer.may("read", "node", name) else _HIDDEN_NAME
-                silent[shown] = max(pings, silent.get(shown, 0))
-        return silent
+                shown_name = name if name in servers or authorizer.may("read", "node", name) else _HIDDEN_NAME
+                unanswered_by_name[shown_name] = max(pings, unanswered_by_name.get(shown_name, 0))
+        return unanswered_by_name
 
     def _refused_writes(self, authorizer: Authorizer) -> dict[str, str]:
         """
@@ -577,18 +577,18 @@ class Reporter:
         return {"a service or check": _HIDDEN_ERROR.format("service:read for all services")}
 
     def _readable_job(self, job: JobStatus, authorizer: Authorizer) -> JobStatus:
-        """A job, without the subject and the error if these may have names that the token may not read."""
+        """Return a job's status, without its subject and error if these may have names that the token may not read."""
         if job.area == PEERS and job.subject and not authorizer.may("read", "peering"):
-            missing = "peering:read"
+            missing_permission = "peering:read"
         elif job.name == "watch" and not authorizer.may("read", "agent", self._configuration.node_name):
-            missing = "agent:read"
+            missing_permission = "agent:read"
         elif job.name == "leaf_certificates" and not authorizer.reads_every("service"):
-            missing = "service:read for all services"
+            missing_permission = "service:read for all services"
         elif job.area == CATALOG and not authorizer.reads_catalog:
-            missing = "node:read and service:read for all names"
+            missing_permission = "node:read and service:read for all names"
         else:
             return job
-        return replace(job, subject="", last_error=_HIDDEN_ERROR.format(missing) if job.last_error else "")
+        return replace(job, subject="", last_error=_HIDDEN_ERROR.format(missing_permission) if job.last_error else "")
 
 
 def servers_in(members: Iterable[Member], datacenter: str) -> list[ServerParts]:
@@ -598,9 +598,9 @@ def servers_in(members: Iterable[Member], datacenter: str) -> list[ServerParts]:
     """
     parsed = [server_of(member) for member in members if member.status is not MemberStatus.LEFT]
     servers = [server for server in parsed if server is not None and server.datacenter == datacenter]
-    living = {server.id for server in servers if server.id and server.status is MemberStatus.ALIVE}
+    living_ids = {server.id for server in servers if server.id and server.status is MemberStatus.ALIVE}
     return sorted(
-        [server for server in servers if server.status is not MemberStatus.FAILED or server.id not in living],
+        [server for server in servers if server.status is not MemberStatus.FAILED or server.id not in living_ids],
         key=lambda server: server.name,
     )
 

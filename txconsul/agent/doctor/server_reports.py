@@ -79,21 +79,21 @@ class ServerReports:
     def _with_shortage(
         self, server: ServerParts, reporting: Deferred[AgentReport | SilentServer]
     ) -> Deferred[AgentReport | SilentServer]:
-        """Ask a server whose report is late whether it lacks CPU time. That reply takes much less work."""
-        replies: list[CPUShortage] = []
+        """While a server's report is late, ask it whether it lacks CPU time, which takes less work than a report."""
+        shortages: list[CPUShortage] = []
 
         def add(report: AgentReport | SilentServer) -> AgentReport | SilentServer:
-            asking.cancel()
-            return replace(report, shortage=replies[0]) if replies and report.error else report
+            polling.cancel()
+            return replace(report, shortage=shortages[0]) if shortages and report.error else report
 
         async def ask() -> None:
-            while not replies:  # the server needs some time for its measurement
+            while not shortages:  # the server needs some time for its measurement
                 await deferLater(self._clock, _PARTIAL_AFTER_SECONDS)
                 reply = await self._routing.forwarder.ask(server, status.load.name, LoadRequest())
                 if reply.shortage:
-                    replies.append(reply.shortage)
+                    shortages.append(reply.shortage)
 
-        asking = Deferred.fromCoroutine(ask()).addErrback(drop_frames)
+        polling = Deferred.fromCoroutine(ask()).addErrback(drop_frames)
         return reporting.addCallback(add)
 
     async def _full_report(self, server: ServerParts, seconds: float) -> AgentReport:
@@ -104,16 +104,16 @@ class ServerReports:
         request = DCSpecificRequest(datacenter=server.datacenter)
         full: Deferred[AgentReport] = self._routing.forwarder.ask(server, "Operator.AgentReport", request, self._token)
         later = after(_PARTIAL_AFTER_SECONDS, self._clock, lambda: Deferred.fromCoroutine(self._partial_report(server)))
-        partial: Deferred[AgentReport | None] = within(seconds, self._clock, later).addErrback(lambda _: None)
+        partial_report: Deferred[AgentReport | None] = within(seconds, self._clock, later).addErrback(lambda _: None)
         try:
             return await within(seconds, self._clock, full)
         except TxconsulError as error:
-            report = None if isinstance(error, ServerUnreachable) else await partial
+            report = None if isinstance(error, ServerUnreachable) else await partial_report
             if report is None:
                 raise
             return replace(report, error=error_message(Failure(error), server.address))
         finally:
-            partial.cancel()
+            partial_report.cancel()
 
     async def _partial_report(self, server: ServerParts) -> AgentReport:
         """Return a report with the facts that Consul's own servers tell, too."""

@@ -55,20 +55,20 @@ class StartTimes:
 
         @param now: the present time, by the reactor's clock.
         """
-        earlier, time = self._seen, unpack_time(diagnosis.time)
-        self._seen = {key: seen for key, seen in earlier.items() if now - seen.last < ABSENT_SECONDS}
+        previously_seen, diagnosis_time = self._seen, unpack_time(diagnosis.time)
+        self._seen = {key: seen for key, seen in previously_seen.items() if now - seen.last < ABSENT_SECONDS}
 
         def has_lasted(seen: _Seen, own: int | None) -> bool:
             """Return whether it is the same finding, and not one that has begun again since it was last seen."""
             if own is None:
                 return now - seen.last < UNSEEN_SECONDS
-            began = now - (time - own) / SECOND
+            began = now - (diagnosis_time - own) / SECOND
             return own == seen.own or began <= seen.last + (DETECTION_SECONDS if seen.own is None else 0)
 
         def with_time(finding: Finding) -> Finding:
             key, own = _key(finding), unpack_time(finding.since) if finding.since else None
-            start = (time // SECOND * SECOND, True) if own is None else (own, False)
-            if (seen := earlier.get(key)) and has_lasted(seen, own):
+            start = (diagnosis_time // SECOND * SECOND, True) if own is None else (own, False)
+            if (seen := previously_seen.get(key)) and has_lasted(seen, own):
                 start = min(start, (seen.since, seen.began_earlier))
                 own = seen.own if own is None else own
             self._seen[key] = _Seen(*start, now, own)

@@ -55,34 +55,34 @@ def find_object_warnings(store: Store, authorizer: Authorizer, has_acls: bool) -
 
 
 def _config_entries(store: Store, authorizer: Authorizer) -> Steps[WarnedObjects]:
-    found = _Collector()
+    collector = _Collector()
     defaults = store.config_entries.get(*PROXY_DEFAULTS)
     protocol = defaults.protocol if isinstance(defaults, ProxyConfigEntry) else ""
     for entry in [*store.tables.config_entries.rows.values()]:
         if warnings := (yield from entry_warnings(entry, protocol)):
             text = f"{entry.KIND} {quote(entry.entry_name)}: {' '.join(warnings)}"
-            found.add(text, may_read_entry(authorizer, entry))
+            collector.add(text, may_read_entry(authorizer, entry))
         yield
-    return found.result()
+    return collector.result()
 
 
 def _binding_rules(store: Store, is_readable: bool) -> Steps[WarnedObjects]:
-    found = _Collector()
+    collector = _Collector()
     for rule in [*store.tables.acl.binding_rules.rows.values()]:
         method = store.acl_logins.method(rule.auth_method)[1]
         if method is not None and (warnings := binding_rule_warnings(rule, method)):
-            found.add(f"Rule {rule.id}: {' '.join(warnings)}", is_readable)
+            collector.add(f"Rule {rule.id}: {' '.join(warnings)}", is_readable)
         yield
-    return found.result()
+    return collector.result()
 
 
 def _tokens(store: Store, is_readable: bool) -> Steps[tuple[WarnedObjects, bool]]:
-    """Return the tokens whose secrets contain a reference, and whether one of these secrets has nothing else."""
-    found, is_guessable = _Collector(), False
+    """Return the tokens whose secrets contain a reference, and whether any secret is only a reference."""
+    collector, is_guessable = _Collector(), False
     for tokens in in_steps([*store.tables.acl.tokens.rows.values()]):
         for token in tokens:
             if has_reference(token.secret_id):
-                found.add(token.accessor_id, is_readable)
+                collector.add(token.accessor_id, is_readable)
                 is_guessable |= is_one_reference(token.secret_id)
         yield
-    return found.result(), is_guessable
+    return collector.result(), is_guessable

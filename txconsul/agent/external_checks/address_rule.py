@@ -73,10 +73,10 @@ class AddressRule:
         if address is None or any(address in network for network in _NO_HOSTS):
             return f"{text} is not the address of a host"
         listed = [network for network in self._allowed if address in network]
-        for target, start in ((address, 0), *(_embedded(address) if isinstance(address, IPv6Address) else ())):
+        for target, bit_offset in ((address, 0), *(_embedded(address) if isinstance(address, IPv6Address) else ())):
             local = next((network for network in _LOCAL if target in network), None)
-            if local is not None and not any(network.prefixlen >= start + local.prefixlen for network in listed):
-                subject = f"{address} leads to {target}, which" if start else address
+            if local is not None and not any(network.prefixlen >= bit_offset + local.prefixlen for network in listed):
+                subject = f"{address} leads to {target}, which" if bit_offset else address
                 return f"{subject} is {_LOCAL[local]}, and {_SETTING} does not list it"
         return "" if listed or not self._allowed else f"{address} is not in {_SETTING}"
 
@@ -93,9 +93,9 @@ def _embedded(address: IPv6Address) -> Iterator[tuple[IPv4Address, int]]:
     # NAT64 may have any prefix, of six lengths, and skips the ninth byte (RFC 6052). An ordinary address can look like
     # that by chance, so only the exact addresses of metadata services count.
     data = data[:8] + data[9:]
-    for start in (4, 5, 6, 7, 8, 11):
-        if (target := IPv4Address(data[start : start + 4])) in _METADATA_IPV4:
-            yield target, 8 * (start + (start > 4))
+    for byte_offset in (4, 5, 6, 7, 8, 11):
+        if (target := IPv4Address(data[byte_offset : byte_offset + 4])) in _METADATA_IPV4:
+            yield target, 8 * (byte_offset + (byte_offset > 4))
 
 
 @implementer(INetwork)

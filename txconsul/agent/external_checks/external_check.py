@@ -112,13 +112,13 @@ class ExternalCheck:
         self._context.write(self._key, None)
 
     def update(self, assigned: AssignedCheck) -> None:
-        """Use a newer version. If another writer has changed the target or the status, the check soon runs again."""
-        before, check = self._assigned, assigned.check
+        """Use a newer version of the check. If another writer has changed its target or status, it soon runs again."""
+        previous, check = self._assigned, assigned.check
         self._take(assigned)
         if check.status != CRITICAL:
             self._seen_critical_since = inf
-        is_changed = (assigned.node, check) != (before.node, before.check)
-        if _target_of(assigned) != _target_of(before) or (is_changed and self._status not in ("", check.status)):
+        is_changed = (assigned.node, check) != (previous.node, previous.check)
+        if _target_of(assigned) != _target_of(previous) or (is_changed and self._status not in ("", check.status)):
             self.stop()
             self._start()
         elif self._refusal is not None:
@@ -141,17 +141,17 @@ class ExternalCheck:
             self._status, self._status_due = status, now
             self._context.write(self._key, None)
         output = "" if configuration.discard_check_output else truncate_output(output, self._check.output_size_max)
-        due = self._status_due if status != stored.status else self._output_due
+        write_due_at = self._status_due if status != stored.status else self._output_due
         if removal := self._removal(now):
             self._context.write(self._key, removal)
-        elif (status, output) != (stored.status, stored.output) and now >= due:
+        elif (status, output) != (stored.status, stored.output) and now >= write_due_at:
             self._status_due, self._output_due = now + _REPEAT_SECONDS, now + configuration.check_update_interval
             self._context.write(self._key, self._change(replace(stored, status=status, output=output)))
 
     def _reaches_threshold(self, status: str) -> bool:
-        """Count a result: one with another status counts up, and one with the same counts down."""
-        present = self._status or self._assigned.check.status
-        if present in ("", status):
+        """Count a result, and return whether its status applies. Another status counts up, and the same counts down."""
+        current_status = self._status or self._assigned.check.status
+        if current_status in ("", status):
             self._count = max(self._count - 1, 0)
             return True
         self._count += 1
@@ -197,21 +197,21 @@ class ExternalCheck:
         return CatalogChange((*ops, TxnOp(check=TxnCheckOp(verb="cas", check=check))))
 
     def _removal(self, now: float) -> CatalogChange | None:
-        """Remove the service, or the node of a probe, if the check has been critical for too long."""
+        """Return a change that removes the service, or a probe's node, if the check was critical for too long."""
         node, check = self._assigned.node, self._assigned.check
         if self._failing_since is None or check.status != CRITICAL:
             return None
         if self._is_probe:
-            seconds, what = self._settings.node_reconnect_timeout, f"node={node.node}"
+            timeout, description = self._settings.node_reconnect_timeout, f"node={node.node}"
             deletion = TxnOp(node=TxnNodeOp(verb="delete-cas", node=node))
         else:
-            seconds = check.definition.deregister_critical_service_after / SECOND if check.service_id else 0
-            what = f"node={node.node} service={check.service_id}"
-            index = self._assigned.service_index
-            service = NodeService(id=check.service_id, service=check.service_name, modify_index=index)
+            timeout = check.definition.deregister_critical_service_after / SECOND if check.service_id else 0
+            description = f"node={node.node} service={check.service_id}"
+            service_index = self._assigned.service_index
+            service = NodeService(id=check.service_id, service=check.service_name, modify_index=service_index)
             deletion = TxnOp(service=TxnServiceOp(verb="delete-cas", node=node.node, service=service))
         self._seen_critical_since = since = min(self._seen_critical_since, now)
-        is_due = now - min(since, self._critical_since) >= seconds > 0
-        if not is_due or now - self._failing_since < min(seconds, _OWN_FAILURE_SECONDS):
+        is_due = now - min(since, self._critical_since) >= timeout > 0
+        if not is_due or now - self._failing_since < min(timeout, _OWN_FAILURE_SECONDS):
             return None
-        return CatalogChange((TxnOp(check=TxnCheckOp(verb="cas", check=check)), deletion), what)
+        return CatalogChange((TxnOp(check=TxnCheckOp(verb="cas", check=check)), deletion), description)

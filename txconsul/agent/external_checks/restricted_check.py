@@ -76,8 +76,8 @@ class RestrictedCheck:
         if kind == PROBE:
             self._check = _NodeProbe(network, node.address, environment.ping)
         elif not self._unsupported:
-            restricted = CheckEnvironment(network, environment.tls, _refuse, {}, _refuse)
-            self._check = make_check(definition, restricted, self.output_size_max)
+            check_environment = CheckEnvironment(network, environment.tls, _refuse, {}, _refuse)
+            self._check = make_check(definition, check_environment, self.output_size_max)
 
     @property
     def refusal(self) -> str:

@@ -84,20 +84,20 @@ class ResultWriter:
             self._writing = None
 
     def _batch(self) -> dict[tuple[str, str], CatalogChange]:
-        batch, count, size = {}, 0, 0
+        batch, op_count, byte_count = {}, 0, 0
         for key, change in self._waiting.items():
             batch[key] = change
-            count, size = count + len(change.ops), size + len(msgpack.encode(change.ops))
-            if count >= _OPS_MAX or size >= _BYTES_MAX:
+            op_count, byte_count = op_count + len(change.ops), byte_count + len(msgpack.encode(change.ops))
+            if op_count >= _OPS_MAX or byte_count >= _BYTES_MAX:
                 break
         return batch
 
     async def _write(self, batch: dict[tuple[str, str], CatalogChange]) -> None:
-        """If operations fail, their changes are dropped. The others were not applied, and go on waiting."""
-        keys = [key for key, change in batch.items() for _ in change.ops]
+        """Write a batch in one transaction. If operations fail, drop their changes; the others stay waiting."""
+        key_of_each_op = [key for key, change in batch.items() for _ in change.ops]
         applying = self._apply(tuple([op for change in batch.values() for op in change.ops]))
         errors = (await applying.addTimeout(_WRITE_SECONDS, self._clock)).errors or ()
-        for key in [keys[error.op_index] for error in errors] or batch:
+        for key in [key_of_each_op[error.op_index] for error in errors] or batch:
             if self._waiting.get(key) is batch[key]:
                 del self._waiting[key]
             if batch[key].removes and not errors:

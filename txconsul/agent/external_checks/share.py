@@ -129,7 +129,7 @@ class ExternalCheckShare(Service):
         )
         lease_end = self._clock.seconds() + LEASE_SECONDS
         reply = await self._ask(request)
-        if not self._has_lease and reply.sequence > 1:  # it has ended meanwhile, so these changes are not enough
+        if not self._has_lease and reply.sequence > 1:  # the lease ended, so changes are not enough
             return reply.sequence
         cancel(self._lease)
         self._lease = self._clock.callLater(max(lease_end - self._clock.seconds(), 0), self._end_lease)

@@ -82,7 +82,7 @@ def unary(message: type[Message], respond: Callable[[Request, Context], Awaitabl
 
 async def resolve_token(agent: DoorContext, token: str) -> Authorizer:
     """
-    The permissions of a token. This waits for a token that other servers must be asked about.
+    Return the permissions of a token. Wait if other servers must be asked about the token.
 
     @raise PermissionDenied: there is no such token.
     """
@@ -90,8 +90,8 @@ async def resolve_token(agent: DoorContext, token: str) -> Authorizer:
         try:
             return agent.authorizer(token)
         except TokenUnresolved as unresolved:
-            known = unresolved.known
-        await known
+            token_resolved = unresolved.known
+        await token_resolved
 
 
 async def require_token(agent: DoorContext, token: str) -> None:

@@ -67,10 +67,10 @@ class CatalogRegistration:
 
     def get(self, queries: Queries) -> RegisteredProxy | None:
         """
-        See L{txconsul.agent.mesh.proxy_registration.RegistrationSource}.
+        Return the proxy's registration, or None while it is missing or this server has not admitted its stream.
 
         @raise ServerFull: the proxy must use another server.
-        @raise ServerOutdated: likewise.
+        @raise ServerOutdated: this server has no recent contact with a leader.
         """
         self._contact.require()
         service = None if self._registration is None else self._registration.service

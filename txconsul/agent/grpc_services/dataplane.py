@@ -56,7 +56,7 @@ _log = Logger("txconsul.agent")
 
 
 def _access_logs(settings: AccessLogsConfig) -> list[str]:
-    """The loggers of Envoy's admin interface, each as JSON. Invalid settings do not keep Envoy from starting."""
+    """Return the access loggers of Envoy's admin interface as JSON. Invalid settings only cause a warning."""
     try:
         return [json.dumps(logger) for logger in admin_access_logs(to_json(AccessLogsConfig)(settings))]
     except BadSetting as error:
@@ -93,11 +93,11 @@ class DataplaneService:
         node, service = await self._wait_for_proxy(request)
         authorizer.require("read", "service", service.service)
         proxy = merge_service(service, server.store.config_entries.get).proxy
-        name = proxy.destination_service_name if service.kind == "connect-proxy" else service.service
+        service_name = proxy.destination_service_name if service.kind == "connect-proxy" else service.service
         return build_message(
             _MESSAGES["BootstrapResponse"],
-            service=name,
-            identity=name,
+            service=service_name,
+            identity=service_name,
             namespace="default",
             partition="default",
             datacenter=server.status.datacenter,

@@ -44,21 +44,21 @@ class ReadyServer(NamedTuple):
 
 def ready_servers(server: ServerContext) -> list[ReadyServer]:
     """
-    The servers that autopilot finds healthy, sorted by their IDs. Voters that are alive count too: a voter that falls
-    behind for a moment must not cause a message to every dataplane.
+    Return the servers that autopilot finds healthy, sorted by their IDs. Voters that are alive count too: a voter that
+    falls behind for a moment must not cause a message to every dataplane.
 
     A server that reaches no majority may be cut off itself. It names all servers, so that its dataplanes can leave it.
     """
     servers = server.autopilot.reply().servers or ()
-    alive = {health.id for health in servers if health.voter and health.serf_status == MemberStatus.ALIVE.value}
-    is_minority = 2 * len(alive) <= sum(health.voter for health in servers)
+    alive_voters = {health.id for health in servers if health.voter and health.serf_status == MemberStatus.ALIVE.value}
+    is_minority = 2 * len(alive_voters) <= sum(health.voter for health in servers)
     ready = []
     for health in servers:
-        if health.healthy or health.id in alive or is_minority:
+        if health.healthy or health.id in alive_voters or is_minority:
             host = split_address(health.address)[0]
             node = server.store.tables.node_by_id(health.id)
-            tagged = {} if node is None else node.tagged_addresses or {}
-            ready.append(ReadyServer(health.id, host, tagged.get("wan") or host, health.version))
+            tagged_addresses = {} if node is None else node.tagged_addresses or {}
+            ready.append(ReadyServer(health.id, host, tagged_addresses.get("wan") or host, health.version))
     return sorted(ready)
 
 

@@ -112,13 +112,13 @@ class XDSCapacity:
         return sum(counts[kind] for kind in _PROXY_KINDS)
 
     def _other_servers(self) -> list[ServerParts]:
-        """Those that can take streams. A dataplane uses the same port number at all servers."""
+        """Return the other servers that can take streams. A dataplane uses the same port at all servers."""
         if not self._enabled:
             return []
-        known = by_id(server for server in self._routing.router.locals() if isinstance(server, ServerParts))
-        own = known.pop(self._node_id, None)
-        ready = [known[server.id] for server in ready_servers(self._server) if server.id in known]
-        return [server for server in ready if own is not None and _ports(server) == _ports(own)]
+        servers_by_id = by_id(server for server in self._routing.router.locals() if isinstance(server, ServerParts))
+        this_server = servers_by_id.pop(self._node_id, None)
+        ready = [servers_by_id[server.id] for server in ready_servers(self._server) if server.id in servers_by_id]
+        return [server for server in ready if this_server is not None and _ports(server) == _ports(this_server)]
 
     def _room(self, others: int) -> int:
         """How many more streams this server accepts beside a number of other servers; negative if it has too many."""
@@ -137,18 +137,18 @@ class XDSCapacity:
             self._ask_servers()
 
     def _ask_servers(self) -> None:
-        """Count the servers that respond, and have a leader. This applies only to streams that came before."""
+        """Count the servers that respond and have a leader, then admit or reject the streams that wait now."""
         if self._is_asking:
             return
         self._is_asking = True
-        sessions, clock = [*self._waiting], self._server.clock
+        waiting_streams, clock = [*self._waiting], self._server.clock
         requests = [
             maybeDeferred(self._routing.stats, server).addTimeout(RESPONSE_SECONDS, clock)
             for server in self._other_servers()
         ]
         DeferredList(requests, consumeErrors=True).addCallback(
             lambda results: self._decide(
-                sessions,
+                waiting_streams,
                 sum(
                     responded and is_recent(stats.last_contact) and not stats.is_frozen for responded, stats in results
                 ),

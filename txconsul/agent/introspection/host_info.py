@@ -82,13 +82,13 @@ class DiskUsage:
 
 
 def host_gauges(times: CPUTimes, disk_usage: DiskUsage) -> Iterator[Gauge]:
-    """The gauges of C{telemetry.enable_host_metrics}. Those of the disk were measured after the previous call."""
+    """Yield the gauges of C{telemetry.enable_host_metrics}. The disk was measured after the previous call."""
     disk_usage.refresh()
     try:
-        kinds = memory()
+        memory_usage = memory()
         for name in ("total", "available", "used", "free"):
-            yield Gauge(f"host.memory.{name}", kinds[name])
-        yield Gauge("host.memory.used_percent", kinds["usedPercent"])
+            yield Gauge(f"host.memory.{name}", memory_usage[name])
+        yield Gauge("host.memory.used_percent", memory_usage["usedPercent"])
         for cpu, shares in times.look().items():
             for name, share in shares.items():
                 yield Gauge(f"host.cpu.{name}", share, (("cpu", cpu),))

@@ -109,12 +109,12 @@ class _CPUTimes:
                 cpu_ns = time.clock_gettime_ns(_cpu_clock(thread.native_id))
             except OSError:  # the thread has just ended
                 continue
-            spent = cpu_ns - self._cpu_ns.get(thread.native_id, 0)
+            spent_ns = cpu_ns - self._cpu_ns.get(thread.native_id, 0)
             self._cpu_ns[thread.native_id] = cpu_ns
-            if spent > 0 and stack:
+            if spent_ns > 0 and stack:
                 totals = self.samples[stack]
                 totals[0] += 1
-                totals[1] += spent
+                totals[1] += spent_ns
 
 
 def _cpu_clock(native_id: int) -> int:
@@ -264,8 +264,8 @@ class Profiles:
         for call in self._waiting():
             function = getattr(call.func, "f", call.func)  # the function of a LoopingCall
             code = getattr(getattr(function, "__func__", function), "__code__", None)
-            what = Frame(type(function).__qualname__) if code is None else _frame(code, code.co_firstlineno)
-            samples[(what, Frame("waits for its time"))][0] += 1
+            callback_frame = Frame(type(function).__qualname__) if code is None else _frame(code, code.co_firstlineno)
+            samples[(callback_frame, Frame("waits for its time"))][0] += 1
         return _encode("goroutine", _THREADS, samples, as_text, began_ns=self._now_ns())
 
 

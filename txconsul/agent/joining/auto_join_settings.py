@@ -34,16 +34,16 @@ def parse(text: str) -> dict[str, str]:
     """
     settings: dict[str, str] = {}
     text = text.strip()
-    at = 0
-    while at < len(text):
-        at, key = _parse_token(text, at, "")
+    position = 0
+    while position < len(text):
+        position, key = _parse_token(text, position, "")
         if key in settings:
             raise BadAutoJoinSettings(f"{key}: duplicate key")
-        at = _skip_spaces(text, at)
-        if text[at : at + 1] != "=":
+        position = _skip_spaces(text, position)
+        if text[position : position + 1] != "=":
             raise BadAutoJoinSettings(f"{key}: missing '='")
-        at, settings[key] = _parse_token(text, at + 1, key)
-        at = _skip_spaces(text, at)
+        position, settings[key] = _parse_token(text, position + 1, key)
+        position = _skip_spaces(text, position)
     return settings
 
 
@@ -73,7 +73,7 @@ def _parse_token(text: str, at: int, key: str) -> tuple[int, str]:
     Parse a key or a value.
 
     @param key: the key of the value; empty if a key is parsed.
-    @return: its end, and its text.
+    @return: the position after the key or value, and its text.
     """
     at = _skip_spaces(text, at)
     prefix = f"{key}: " if key else ""

@@ -65,7 +65,7 @@ class AwsProvider:
 
 
 def _read_choice(settings: Mapping[str, str], key: str, choices: Sequence[str]) -> str:
-    """The value of a key. The first choice is the default and, as in Consul, also replaces an unknown value."""
+    """Return a setting's value. As in Consul, the first choice replaces a missing or unknown value."""
     value = settings.get(key) or choices[0]
     if value in choices:
         return value
@@ -138,7 +138,7 @@ def _client(session: Session, service: str, settings: Mapping[str, str]) -> Base
 
 
 def _own_region(session: Session) -> str:
-    """The region of this task of ECS or instance of EC2, from its metadata; empty if it has none."""
+    """Return the region of this ECS task or EC2 instance from its metadata; empty if that has none."""
     from botocore.awsrequest import AWSRequest
     from botocore.httpsession import URLLib3Session
     from botocore.utils import IMDSRegionProvider
@@ -164,7 +164,7 @@ def _uses_instance_role(settings: Mapping[str, str]) -> bool:
 
 
 def _instance_addresses(client: BaseClient, address_type: str, settings: Mapping[str, str]) -> Iterator[str]:
-    """The addresses of running instances of EC2 that have the tag."""
+    """Yield the addresses of the running EC2 instances that have the configured tag."""
     filters = [
         {"Name": f"tag:{settings['tag_key']}", "Values": [settings.get("tag_value", "")]},
         {"Name": "instance-state-name", "Values": ["running"]},
@@ -179,12 +179,12 @@ def _instance_addresses(client: BaseClient, address_type: str, settings: Mapping
 
 
 def _task_addresses(client: BaseClient, settings: Mapping[str, str]) -> Iterator[str]:
-    """The private addresses of running tasks of ECS that have the tag."""
+    """Yield the private address of each running ECS task that has the configured tag."""
     tag = {"key": settings["tag_key"], "value": settings.get("tag_value", "")}
-    family = {"family": settings["ecs_family"]} if settings.get("ecs_family") else {}
+    family_filter = {"family": settings["ecs_family"]} if settings.get("ecs_family") else {}
     clusters = [settings["ecs_cluster"]] if settings.get("ecs_cluster") else _list_all(client, "list_clusters")
     for cluster in clusters:
-        tasks = _list_all(client, "list_tasks", cluster=cluster, desiredStatus="RUNNING", **family)
+        tasks = _list_all(client, "list_tasks", cluster=cluster, desiredStatus="RUNNING", **family_filter)
         for start in range(0, len(tasks), _TASKS_MAX):
             batch = tasks[start : start + _TASKS_MAX]
             for task in client.describe_tasks(cluster=cluster, tasks=batch, include=["TAGS"])["tasks"]:

@@ -77,7 +77,7 @@ def _request_pods(connection: ApiClient, settings: Mapping[str, str]) -> bytes:
     """Return the body of the list of pods. The request is repeated when a busy API server asks for that."""
     from kubernetes import client
 
-    end, repeats = time.monotonic() + _REPEAT_SECONDS, 0
+    deadline, repeats = time.monotonic() + _REPEAT_SECONDS, 0
     while True:
         try:
             response: Any = client.CoreV1Api(connection).list_namespaced_pod(
@@ -90,8 +90,8 @@ def _request_pods(connection: ApiClient, settings: Mapping[str, str]) -> bytes:
             return bytes(response.data)
         except client.ApiException as error:
             headers = {name.lower(): value for name, value in (error.headers or {}).items()}
-            left = end - time.monotonic()
-            pause = pause_before_repeat(error.status or 0, headers.get("retry-after", ""), repeats, left)
+            seconds_left = deadline - time.monotonic()
+            pause = pause_before_repeat(error.status or 0, headers.get("retry-after", ""), repeats, seconds_left)
             if pause is None:
                 raise
         time.sleep(pause)
@@ -100,7 +100,7 @@ def _request_pods(connection: ApiClient, settings: Mapping[str, str]) -> bytes:
 
 def _tls_context(configuration: Configuration) -> ssl.SSLContext:
     """
-    The context that the library would create, without the strict checks that it adds from Python 3.13 on. These refuse
+    Return the library's usual TLS context, without the strict checks that it adds from Python 3.13 on. These refuse
     certificates without a key identifier, which many clusters have and kubectl accepts. The library adds its files.
     """
     from urllib3.util.ssl_ import create_urllib3_context

@@ -176,13 +176,13 @@ def _read_text(path: str) -> str:
 
 
 def _with_credentials(access: ClusterAccess) -> ClusterAccess:
-    """Replace the user's token file or plugin by what it provides."""
+    """Return C{access} with the user's token file or plugin replaced by the credentials that it provides."""
     user = dict(access.user)
-    path, plugin = user.pop("tokenFile", ""), _section(user, "exec")
+    token_path, plugin = user.pop("tokenFile", ""), _section(user, "exec")
     user.pop("exec", None)
-    if path:
+    if token_path:
         try:
-            user["token"] = _read_token(path)
+            user["token"] = _read_token(token_path)
         except ValueError:
             if "token" not in user:
                 raise

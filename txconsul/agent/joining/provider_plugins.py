@@ -32,13 +32,13 @@ def in_thread(network: INetwork, settings: Mapping[str, str], work: Callable[[],
     A cancelled lookup keeps its thread until it returns. Until then, lookups with the same settings wait for its
     result, so that a provider that hangs holds only one thread.
     """
-    lookup = network, frozenset(settings.items())
-    is_new, waiting = lookup not in _running, _running.setdefault(lookup, [])
+    lookup_key = network, frozenset(settings.items())
+    is_new, waiting = lookup_key not in _running, _running.setdefault(lookup_key, [])
     addresses: Deferred[list[str]] = Deferred(waiting.remove)
     waiting.append(addresses)
 
     def on_end(outcome: list[str] | Failure) -> None:
-        del _running[lookup]
+        del _running[lookup_key]
         while waiting:
             waiting.pop(0).callback(outcome)  # type: ignore[arg-type]  # it takes a Failure too
 

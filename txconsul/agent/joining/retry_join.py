@@ -173,44 +173,44 @@ class RetryJoin(Service):
             self._job.started()
             pause = backoff.pause(retries + 1)
             try:
-                count = await self._join_once()
+                joined_count = await self._join_once()
             except Exception as error:
                 if not (self.running and self._is_searching):  # cancelled, or found meanwhile
                     return
                 self._job.failed(error)
-                text = " ".join(str(error).split())
+                error_text = " ".join(str(error).split())
                 if settings.retries_max and retries == settings.retries_max and not self.joined:
-                    self._log.error("The {pool} cannot be joined: {error}", pool=settings.pool, error=text)
+                    self._log.error("The {pool} cannot be joined: {error}", pool=settings.pool, error=error_text)
                     raise RetriesExhausted(f"agent: max join {settings.pool} retry exhausted, exiting") from error
                 self._log.warn(
                     "The {pool} cannot be joined, which is tried again in {interval}: {error}",
                     pool=settings.pool,
                     interval=format_duration(int(pause * SECOND)),
-                    error=text,
+                    error=error_text,
                 )
                 self.pool_changed()  # an election is no event of the pool
             else:
                 self.joined = True
                 missing = "" if self._missing is None else self._missing()
                 if not missing:
-                    self._log.info("Joined the {pool} by {count} agents", pool=settings.pool, count=count)
+                    self._log.info("Joined the {pool} by {count} agents", pool=settings.pool, count=joined_count)
                     self._succeeded()
                     return
                 self._report_missing(missing, pause)
             retries += 1
-            ended: Deferred[None] = Deferred(lambda _: cancel(self._pause))
-            self._pause = self._clock.callLater(pause, ended.callback, None)
-            await ended
+            pause_ended: Deferred[None] = Deferred(lambda _: cancel(self._pause))
+            self._pause = self._clock.callLater(pause, pause_ended.callback, None)
+            await pause_ended
 
     def _report_missing(self, missing: str, pause: float) -> None:
-        """Report a join that has not found all servers. The doctor has another finding for those that were lost."""
+        """Report a join that has not found all servers. The doctor has another finding for lost servers."""
         if self.was_complete:
             self._job.idle()
         else:
             self._job.failed(f"the agents that responded know no {missing}", lasting=True)
-        is_usual = pause < self._settings.interval  # datacenters do not start at the same moment
+        is_early_attempt = pause < self._settings.interval  # datacenters do not start at the same moment
         self._log.emit(
-            LogLevel.info if is_usual else LogLevel.warn,
+            LogLevel.info if is_early_attempt else LogLevel.warn,
             "The {pool} pool has no {missing}, so joining is tried again in {interval}",
             pool=self._settings.pool,
             missing=missing,

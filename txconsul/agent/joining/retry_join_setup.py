@@ -180,13 +180,13 @@ def _missing_in_wan(wan: GossipPool | None, configuration: AgentConfiguration) -
     """
     if wan is None or wan.core.is_leaving:
         return ""
-    own = configuration.datacenter
-    primary = configuration.primary_datacenter or own
+    own_datacenter = configuration.datacenter
+    primary = configuration.primary_datacenter or own_datacenter
     servers = (server_of(member) for member in wan.core.members if member.status is MemberStatus.ALIVE)
-    found = {server.datacenter for server in servers if server is not None}
-    if primary != own:
-        return "" if primary in found else f"server of the primary datacenter {primary}"
-    return "" if found - {own} else "server of another datacenter"
+    datacenters = {server.datacenter for server in servers if server is not None}
+    if primary != own_datacenter:
+        return "" if primary in datacenters else f"server of the primary datacenter {primary}"
+    return "" if datacenters - {own_datacenter} else "server of another datacenter"
 
 
 async def resolve_entries(

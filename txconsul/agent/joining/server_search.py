@@ -160,16 +160,16 @@ class ServerSearch(Service):
 
     def _search(self) -> None:
         lan, is_alone = self._pools.lan, self._pools.is_lost()
-        gone = [one for name in lan.core.members.failed if (one := lan.core.members.get(name)) is not None]
-        failed = [one.address for one in gone if server_of(one) is not None]
-        awaited = [other.address for other in self._awaited()]
+        failed_members = [one for name in lan.core.members.failed if (one := lan.core.members.get(name)) is not None]
+        failed_servers = [one.address for one in failed_members if server_of(one) is not None]
+        awaited_servers = [other.address for other in self._awaited()]
         is_lost = is_alone or self._has_no_leader()
-        self._is_scheduled, self._was_waiting = False, bool(awaited)
+        self._is_scheduled, self._was_waiting = False, bool(awaited_servers)
         self._update_warning()
         if lan.core.is_leaving:
             return
         has_left = self._has_cluster() and any(one.status is MemberStatus.LEFT for one in lan.core.members.servers())
-        if is_lost or failed or has_left:  # the leader may be lost only after its event
+        if is_lost or failed_servers or has_left:  # the leader may be lost only after its event
             self._schedule()
         if is_lost and self._leads():
             return
@@ -180,12 +180,12 @@ class ServerSearch(Service):
         if not is_lost:
             lan.forget_missing_members()
         else:
-            self._join(_host_ports(failed))
+            self._join(_host_ports(failed_servers))
             self._join(_host_ports(lan.missing_members().values()))
-        if awaited:
-            self._join(_host_ports(one for one in self._pools.own_cluster.last_servers() if one not in failed))
-            self._join(_host_ports(one.address for one in gone if server_of(one) is None))
-            self._join(_host_ports(awaited), is_configured=True)
+        if awaited_servers:
+            self._join(_host_ports(one for one in self._pools.own_cluster.last_servers() if one not in failed_servers))
+            self._join(_host_ports(one.address for one in failed_members if server_of(one) is None))
+            self._join(_host_ports(awaited_servers), is_configured=True)
         for source in self._sources() if (self._has_no_leader() if self._has_cluster() else is_alone) else ():
             if source not in self._asking:
                 asking = self._asking[source] = in_background(self._ask(source), _log, "A search for servers failed")
@@ -216,8 +216,8 @@ class ServerSearch(Service):
             addresses = await source()
             await self._pools.lan.wait_for_turn()
             if self._has_cluster() and not self._pools.own_cluster.id:
-                known = {member.address for member in self._pools.lan.core.members.servers()}
-                addresses = [(host, port) for host, port in addresses if (addr_of(host), port) in known]
+                server_addresses = {member.address for member in self._pools.lan.core.members.servers()}
+                addresses = [(host, port) for host, port in addresses if (addr_of(host), port) in server_addresses]
             if self.running:
                 self._join(addresses, is_configured=True)
 
@@ -226,9 +226,9 @@ class ServerSearch(Service):
         lan = self._pools.lan
         if not addresses or lan.core.is_leaving:
             return
-        alive = {member.address for member in lan.core.members if member.status is MemberStatus.ALIVE}
-        others = [(host, port) for host, port in addresses if (addr_of(host), port) not in alive]
-        for host, port in self._rng.sample(others, min(len(others), ADDRESSES_MAX)):
+        alive_addresses = {member.address for member in lan.core.members if member.status is MemberStatus.ALIVE}
+        candidates = [(host, port) for host, port in addresses if (addr_of(host), port) not in alive_addresses]
+        for host, port in self._rng.sample(candidates, min(len(candidates), ADDRESSES_MAX)):
             joining = lan.join(host, port, ignore_old=is_configured, is_automatic=True)
             if is_configured:
                 joining.addCallback(lambda _: self._joined())
@@ -253,7 +253,7 @@ def _describe_wait(other: OtherCluster) -> str:
 
 
 def entry_source(entry: str, default_port: int, network: INetwork, find: Find) -> AddressSource:
-    """Return the source for an entry of C{retry_join}."""
+    """Return a function that finds the addresses for an entry of C{retry_join}, with a pause between searches."""
     if not is_discovered(entry):
         return partial(resolve, network, entry, default_port)
     next_at = 0.0
@@ -263,10 +263,10 @@ def entry_source(entry: str, default_port: int, network: INetwork, find: Find) -
         if network.clock.seconds() < next_at:
             return []
         next_at = network.clock.seconds() + DISCOVERY_FAILED_SECONDS  # the provider may limit the rate of requests
-        texts = await find(entry)
+        address_texts = await find(entry)
         next_at = network.clock.seconds() + DISCOVERY_SECONDS
         addresses: list[HostPort] = []
-        for text in texts:
+        for text in address_texts:
             with suppress(TxconsulError):
                 addresses += await resolve(network, text, default_port)
         return addresses

@@ -58,7 +58,7 @@ class AutoConfigStart:
         await self.received.flush()
 
     async def _stored_configuration(self, read: _Read) -> AgentConfiguration | None:
-        """The configuration with the stored response; None if there is none for this node."""
+        """Return the configuration with the servers' stored response; None if none is stored for this node."""
         received = self.received
         await received.read()
         if received.response is None:

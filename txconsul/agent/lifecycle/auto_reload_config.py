@@ -53,13 +53,13 @@ def _unread_files(configuration: AgentConfiguration) -> Iterator[str]:
 
 
 def _stamp(path: str) -> tuple[int, ...] | None:
-    """A value that changes when a file or directory is written or replaced; None if it does not exist."""
+    """Return a value that changes when a file or directory is written or replaced; None if it does not exist."""
     try:
         if os.path.isdir(path):  # it may also be the data directory, whose files the agent replaces
             with os.scandir(path) as entries:
                 inodes = {entry.name: entry.inode() for entry in entries}
-            own = DATA_FILES if "node-id" in inodes else frozenset()
-            return tuple(sorted(hash(item) for item in inodes.items() if item[0] not in own))
+            agent_files = DATA_FILES if "node-id" in inodes else frozenset()
+            return tuple(sorted(hash(item) for item in inodes.items() if item[0] not in agent_files))
         status = os.stat(path)
     except OSError:
         return None
@@ -101,11 +101,11 @@ class ChangedFiles(PeriodicService):
         return Deferred.fromCoroutine(self._poll_files())
 
     async def _poll_files(self) -> None:
-        before = await self._worker.run(self._read_stamps)
-        if before == self._last_stamps or not self.running:
+        stamps_before = await self._worker.run(self._read_stamps)
+        if stamps_before == self._last_stamps or not self.running:
             return
         await maybeDeferred(self._changed)
         if self.running:
-            after = await self._worker.run(self._read_stamps)
+            stamps_after = await self._worker.run(self._read_stamps)
             # A file that changes during the reload keeps its old stamp, so that the next poll reloads it.
-            self._last_stamps = {path: before.get(path, stamp) for path, stamp in after.items()}
+            self._last_stamps = {path: stamps_before.get(path, stamp) for path, stamp in stamps_after.items()}

@@ -80,13 +80,13 @@ class GracefulLeave:
         @return: a Deferred that fires with why the leave is incomplete, or with an empty string. Cancelling it does
             not stop the leave.
         """
-        left: Deferred[str] = Deferred()
+        leave_done: Deferred[str] = Deferred()
         if self._waiting is None:
-            self._waiting = [left]
+            self._waiting = [leave_done]
             in_background(self._leave(), self._log, "Graceful leave failed").addCallback(self._on_left)
         else:
-            self._waiting.append(left)
-        return left
+            self._waiting.append(leave_done)
+        return leave_done
 
     def leave_at(self, signal_number: int) -> Deferred[None] | None:
         """
@@ -99,26 +99,26 @@ class GracefulLeave:
         leaves_on = {signal.SIGINT: not config.skip_leave_on_interrupt, signal.SIGTERM: config.leave_on_terminate}
         if not leaves_on.get(signal.Signals(signal_number), False):
             return None
-        left = self.leave().addCallback(lambda _: None)
-        left.addTimeout(LEAVE_SECONDS + config.performance.leave_drain_time, self._clock)
-        left.addErrback(self._log_timeout)
-        return left
+        leave_done = self.leave().addCallback(lambda _: None)
+        leave_done.addTimeout(LEAVE_SECONDS + config.performance.leave_drain_time, self._clock)
+        leave_done.addErrback(self._log_timeout)
+        return leave_done
 
     async def _leave(self) -> None:
-        drain, departing = self._configuration.performance.leave_drain_time, self._departing
+        drain_seconds, server_leave = self._configuration.performance.leave_drain_time, self._departing
         self._log.info("Leaving")
         self._started()
-        if departing is not None:
-            await departing.hand_over()
+        if server_leave is not None:
+            await server_leave.hand_over()
         if self.report is not None:
             await self.report()
         await self._pools.leave()
-        if departing is not None:
+        if server_leave is not None:
             # Not earlier: other agents turn away only once they see the leave, and until then they still send requests.
-            self._log.info("Waiting for requests to end: seconds={seconds}", seconds=drain)
-            await deferLater(self._clock, drain)
-            await departing.wait_for_removal()
-        self._problem = _NOT_REMOVED if departing is not None and departing.may_still_count else ""
+            self._log.info("Waiting for requests to end: seconds={seconds}", seconds=drain_seconds)
+            await deferLater(self._clock, drain_seconds)
+            await server_leave.wait_for_removal()
+        self._problem = _NOT_REMOVED if server_leave is not None and server_leave.may_still_count else ""
 
     def _on_left(self, _: object) -> None:
         waiting, self._waiting = self._waiting or [], []

@@ -71,16 +71,16 @@ class InstallationCheck(PeriodicService):
             self._worker.run(self._is_same).addErrback(lambda unknown: True).addCallback(self._report)
 
     def _is_same(self) -> bool:
-        """Return whether the package is that of the first call. This runs in the worker."""
+        """Return whether the installed package is the same as at the first call. This runs in the worker."""
         stamp = _stamp(self._path)
         if stamp == self._stamp:
             return True
-        found = _identify(self._path)
+        package_hash = _identify(self._path)
         if self._first is None:
-            self._first = found
-        if found == self._first:
+            self._first = package_hash
+        if package_hash == self._first:
             self._stamp = stamp
-        return found == self._first
+        return package_hash == self._first
 
     def _report(self, is_same: bool) -> None:
         self._is_checking = False

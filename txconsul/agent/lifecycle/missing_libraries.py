@@ -16,7 +16,7 @@ _LACKS = "this installation lacks"
 
 
 def missing_libraries(configuration: AgentConfiguration) -> Iterator[str]:
-    """Yield a warning for each setting and what it lacks. This imports the libraries, and so it blocks."""
+    """Yield a warning for each library or plugin that a setting needs and that is missing. The imports block."""
     entries = {"retry_join": configuration.retry_join}
     if configuration.auto_config.enabled:
         entries["auto_config.server_addresses"] = configuration.auto_config.server_addresses

@@ -69,8 +69,8 @@ class EntranceProbes:
         probes = [self._try_token(HTTP, tokens.default)]
         if dns is not None:
             probes += [self._try_token(DNS, tokens.dns), _try_recursors(dns)]
-        probed = [found for probe in [*map(Deferred.fromCoroutine, probes)] for found in await probe]
-        return tuple([_readable(one, authorizer) for one in self._context.metrics.entrances.failures(probed)])
+        probed = [failure for probe in [*map(Deferred.fromCoroutine, probes)] for failure in await probe]
+        return tuple([_readable(result, authorizer) for result in self._context.metrics.entrances.failures(probed)])
 
     async def _try_token(self, entrance: str, token: str) -> Sequence[EntranceFailure]:
         resolver, failure = self._context.token_resolver, EntranceFailure(entrance=entrance, cause=OWN_TOKEN)
@@ -125,7 +125,7 @@ async def _try_recursors(dns: DNSServer) -> Sequence[EntranceFailure]:
 
 
 def _readable(failure: EntranceFailure, authorizer: Authorizer) -> EntranceFailure:
-    """Remove the secrets from an error. Hide it if it may have names that a token may not read."""
+    """Return a failure without the secrets in its error. Hide the error if it may have names the token cannot read."""
     failure = replace(failure, error=public_text(failure.error))
     if failure.cause not in (FAULT, NO_ROUTE, EXTENSION) or failure.entrance in (RECURSORS, SIGNING):
         return failure

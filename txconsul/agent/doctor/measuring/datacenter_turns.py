@@ -24,32 +24,32 @@ class DatacenterTurns:
 
     def next_skipped(self, datacenters: Sequence[str], failing: Collection[str]) -> frozenset[str]:
         """
-        Return the datacenters that the next examination skips. It calls one with a problem, so that a repair shows
+        Return the datacenters that the next examination skips. It calls one that has a problem, so that a fix shows
         soon, and otherwise those that have waited longest.
 
         @param failing: the datacenters in which calls have failed recently.
         """
         waiting = [name for name in dict.fromkeys([*self._waiting, *datacenters]) if name in datacenters]
         troubled = {*failing, *_datacenters_of(self._findings)}
-        first = [name for name in waiting if name in troubled][:1]
-        order = list(dict.fromkeys(first + waiting))
+        first_troubled = [name for name in waiting if name in troubled][:1]
+        order = list(dict.fromkeys(first_troubled + waiting))
         chosen, skipped = order[:DATACENTERS_PER_TURN], order[DATACENTERS_PER_TURN:]
         self._waiting = skipped + chosen
         return frozenset(skipped)
 
     def complete(self, findings: Sequence[Finding], skipped: frozenset[str]) -> tuple[Finding, ...]:
-        """Return the findings of an examination, and the earlier ones whose end it could not have seen."""
+        """Return the new findings, plus the earlier findings about skipped datacenters that may still apply."""
         unrepaired = skipped | _datacenters_of(findings)
-        found = {(one.problem, one.datacenters) for one in findings}
-        kept = [
-            one
-            for one in self._findings
-            if skipped.intersection(one.datacenters)
-            and unrepaired.issuperset(one.datacenters)
-            and (one.problem, one.datacenters) not in found
+        current_problems = {(finding.problem, finding.datacenters) for finding in findings}
+        earlier_findings = [
+            finding
+            for finding in self._findings
+            if skipped.intersection(finding.datacenters)
+            and unrepaired.issuperset(finding.datacenters)
+            and (finding.problem, finding.datacenters) not in current_problems
         ]
-        self._findings = kept + [one for one in findings if one.problem in _FOUND_BY_CALLS]
-        return (*findings, *kept)
+        self._findings = earlier_findings + [finding for finding in findings if finding.problem in _FOUND_BY_CALLS]
+        return (*findings, *earlier_findings)
 
 
 def _datacenters_of(findings: Sequence[Finding]) -> set[str]:

@@ -55,11 +55,11 @@ class LinkMeter:
 
     def measure(self, skipped: frozenset[str] = frozenset()) -> Deferred[object]:
         """
-        Measure the links. The Deferred fires at their end, or after L{WAITING_SECONDS}.
+        Measure the links to other servers. The Deferred fires when all are measured, or after L{WAITING_SECONDS}.
 
         @param skipped: the datacenters whose links are not measured. Their recent results stay.
         """
-        links = {(one.datacenter, one.name): (one, pool) for one, pool in self._targets()}
+        links = {(server.datacenter, server.name): (server, pool) for server, pool in self._targets()}
         targets = {
             key: links[key] for key in islice((key for key in links if key[0] not in skipped), MEASURED_LINKS_MAX)
         }
@@ -81,19 +81,19 @@ class LinkMeter:
         return tuple([one.name for one in _living_servers(self._pools.lan) if inside and one.id not in inside])
 
     def _targets(self) -> Iterator[tuple[ServerParts, GossipPool]]:
-        """Yield all other servers of this datacenter. Its servers share out those of each other datacenter."""
+        """Yield the other servers of this datacenter, and this server's share of each remote datacenter's."""
         lan, wan = self._pools.lan, self._pools.wan
-        local = _living_servers(lan)
-        yield from [(server, lan) for server in local if server.name != lan.core.name]
-        if wan is None or not local:
+        local_servers = _living_servers(lan)
+        yield from [(server, lan) for server in local_servers if server.name != lan.core.name]
+        if wan is None or not local_servers:
             return
-        position = sum(server.name < lan.core.name for server in local)
-        remote: dict[str, list[ServerParts]] = {}
+        own_position = sum(server.name < lan.core.name for server in local_servers)
+        remote_servers: dict[str, list[ServerParts]] = {}
         for server in _living_servers(wan):
             if server.datacenter != self._datacenter:
-                remote.setdefault(server.datacenter, []).append(server)
-        for servers in remote.values():
-            yield from [(server, wan) for server in servers[position % len(servers) :: len(local)]]
+                remote_servers.setdefault(server.datacenter, []).append(server)
+        for servers in remote_servers.values():
+            yield from [(server, wan) for server in servers[own_position % len(servers) :: len(local_servers)]]
 
     def _start(self, server: ServerParts, pool: GossipPool) -> Deferred[None]:
         key = server.datacenter, server.name

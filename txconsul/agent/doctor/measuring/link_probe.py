@@ -117,10 +117,10 @@ class LinkProbe:
         """
         self._calls.append(shared_call.addBoth(self._on_call_ended))
         try:
-            # Polling opens few connections. If large packets begin to be dropped, the shared one soon hangs.
-            is_recent = self.began < self._large_passed_at + OPEN_SECONDS
+            # Polling opens few connections. If large packets begin to be dropped, the shared connection soon hangs.
+            large_passed_recently = self.began < self._large_passed_at + OPEN_SECONDS
             seconds = _LATE_SECONDS + self._known.round_trip / SECOND
-            if is_recent and await self._wait(seconds, lambda: self._call_succeeded):
+            if large_passed_recently and await self._wait(seconds, lambda: self._call_succeeded):
                 self._passed.add(0)
                 await self._measure_loss()
                 return
@@ -161,8 +161,8 @@ class LinkProbe:
         if 0 < await self._ping(FIRST_PINGS) < FIRST_PINGS:
             for _ in range(ROUNDS_MAX):
                 await self._ping(MORE_PINGS)
-                counted = self._with_loss()
-                if counted.is_lossy or counted.lost < USABLE_LOSS * counted.pings:
+                measurement = self._with_loss()
+                if measurement.is_lossy or measurement.lost < USABLE_LOSS * measurement.pings:
                     break
         self._known = self._with_loss()
 
@@ -173,13 +173,13 @@ class LinkProbe:
 
     async def _ping(self, count: int) -> int:
         """Send pings, and return how many got a response."""
-        pool, server, first = self._pool, self._server, len(self._pings)
+        pool, server, first_index = self._pool, self._server, len(self._pings)
         address = addr_of(server.host), server.lan_join_port
-        # The pings span several round trips, in which TCP adapts to a full queue. So its losses are a small share.
+        # The pings span several round trips, in which TCP adapts to a full queue. So few pings are lost to that.
         interval = min(max(_INTERVAL_MIN, 10 * self._longest() / MORE_PINGS), _INTERVAL_MAX)
 
         def responses() -> int:
-            return sum(ping.round_trip is not None for ping in self._pings[first:])
+            return sum(ping.round_trip is not None for ping in self._pings[first_index:])
 
         for _ in range(count):
             if not pool.running:
@@ -200,9 +200,9 @@ class LinkProbe:
 
         def on_failure(_: object) -> None:
             # The end of the measurement cancels calls.
-            self._has_failed |= self._known.unfinished and self._clock.seconds() < sent + _HANGING_SECONDS
+            self._has_failed |= self._known.unfinished and self._clock.seconds() < sent_at + _HANGING_SECONDS
 
-        server, sent = self._server, self._clock.seconds()
+        server, sent_at = self._server, self._clock.seconds()
         peer = Peer(server.short_name, server.address, server.datacenter)
         method = status.echo.name if server.release >= ECHO_RELEASE else status.ping.name
         body = CALLED[status.echo.name].request.encode(EchoMessage(text="x" * size), "")
@@ -212,7 +212,7 @@ class LinkProbe:
         self._calls.append(call.addCallbacks(lambda _: self._passed.add(size), on_failure))
 
     async def _follow_large_message(self) -> str:
-        """Return what becomes of large messages. They are dropped if three get no response while small ones do."""
+        """Return whether large messages pass. They are dropped if three get no response while small ones do."""
 
         def has_passed() -> bool:
             return LARGE_BYTES in self._passed

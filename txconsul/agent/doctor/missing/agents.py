@@ -29,12 +29,12 @@ def unseen_agents(server: ServerContext, authorizer: Authorizer, now: float) -> 
 
     @param now: the present time, in seconds since 1970.
     """
-    groups, group = ProblemGroups(authorizer), {one.id.lower() for one in server.consensus.configuration.servers}
+    groups, raft_ids = ProblemGroups(authorizer), {one.id.lower() for one in server.consensus.configuration.servers}
     for name in server.unseen.candidates():
         state = secure_state(server.store)
         agent, since = state.agent(name), server.unseen.since(name)
         # Other rules of the doctor report the servers of the Raft group.
-        if since and (agent is None or not (agent.node_id.lower() in group or agent.key in state.removed)):
+        if since and (agent is None or not (agent.node_id.lower() in raft_ids or agent.key in state.removed)):
             code = AWAITED_AGENT if abs(now - since) < AWAITED_SECONDS else MISSING_AGENT
             groups.add(name, ClientProblem(code=code), int(min(since, now)))
         yield

@@ -87,15 +87,15 @@ class DataFiles:
     def _warn_of(self, found: tuple[str, Sequence[str]], directory: Path, needed: Sequence[str]) -> None:
         foreign_reason, paths = found
         if foreign_reason:
-            self._warnings.add(WITHOUT_DISK)  # it was logged when it was found
+            self._warnings.add(WITHOUT_DISK)  # the reason was logged when it was found
         else:
             self._warnings.remove(WITHOUT_DISK)
         obsolete = {*needed} - {*self._needed(directory)}  # the agent itself may have deleted these meanwhile
-        lost = [path for path in paths if path not in obsolete]
-        if not lost:
+        lost_paths = [path for path in paths if path not in obsolete]
+        if not lost_paths:
             self._warnings.remove(LOST_DATA_FILES)
             return
-        shown = lost[:1] if lost[0] == str(directory) else lost[:_PATHS_MAX]
+        shown = lost_paths[:1] if lost_paths[0] == str(directory) else lost_paths[:_PATHS_MAX]
         self._warnings.add(
             LOST_DATA_FILES,
             f"Deleted or replaced while this agent runs, or not accessible: {', '.join(shown)}. Its next start will"

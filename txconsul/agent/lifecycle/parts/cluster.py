@@ -55,8 +55,8 @@ class ClusterParts:
             self.gateways_to,
             self.services,
         )
-        wan = (unlimited.wan_gossip, unlimited.wan_calls) if has_wan_link(configuration) else ()
-        self.used_networks = (unlimited.lan, unlimited.rpc, *wan, unlimited.clients)
+        wan_networks = (unlimited.wan_gossip, unlimited.wan_calls) if has_wan_link(configuration) else ()
+        self.used_networks = (unlimited.lan, unlimited.rpc, *wan_networks, unlimited.clients)
         self.links = links = Links(*map(basic.network.with_same_limits, unlimited))
         self.single_port: SinglePort | None = None
         if configuration.serf_wan_bind is not None and ISinglePortNetwork.providedBy(unlimited.wan_gossip):

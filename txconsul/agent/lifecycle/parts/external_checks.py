@@ -26,7 +26,7 @@ class ExternalCheckParts(ReportingMultiService):
         self.prepare(basic.configuration)()
 
     def prepare(self, configuration: AgentConfiguration) -> Change:
-        """Prepare a reload. @raise TLSUnusable: the file of authorities is invalid."""
+        """Return a function that applies a reload. @raise TLSUnusable: the file of authorities is invalid."""
         section = configuration.external_checks
         values = [getattr(section, name) for name in ExternalChecksSection.__struct_fields__]
         settings = (values, configuration.discard_check_output)
