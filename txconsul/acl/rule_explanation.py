@@ -69,7 +69,7 @@ def _name_of(applied: ACLTemplatedPolicy) -> str:
 
 
 def explain(sources: Sequence[RuleSource], datacenter: str) -> Explanation:
-    """List the permissions that the rules of C{sources} give together. This may be slow, so call it in a thread."""
+    """List the permissions that the authorizer derives from C{sources}. This may be slow, so call it in a thread."""
     from txconsul.acl.rule_warnings import warnings_for_rules  # idle agents do not load difflib
 
     parsed: list[tuple[str, Policy]] = []

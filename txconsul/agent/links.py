@@ -70,13 +70,13 @@ def make_links(
 
     @param services: gets the networks, so that the caller can start those that it uses.
     @raise ConfigurationError: a transport is not installed, is broken, or refuses its options.
-    @raise TransportFileError: there is no such error, but a transport cannot read a file.
+    @raise TransportFileError: a transport cannot read a file, and nothing else is wrong.
     """
     if IService.providedBy(below):  # its owner starts and stops it, so no wrapper may pass these calls on
         below = proxyForInterface(INetwork)(below)
     networks, file_errors = [], []
     providers = {link: _find_provider(configuration, link) for link in LINKS}
-    pools = {
+    gossip_settings = {
         ("lan", "gossip"): (configuration.serf_lan_advertise, configuration.serf_lan_allowed_cidrs),
         ("wan", "gossip"): (configuration.serf_wan_advertise, configuration.serf_wan_allowed_cidrs),
     }
@@ -84,7 +84,7 @@ def make_links(
         if link == "wan" and not configuration.server:
             networks.append(below)
             continue
-        advertise, allowed = pools.get((link, traffic), (None, ()))
+        advertise, allowed_cidrs = gossip_settings.get((link, traffic), (None, ()))
         context = TransportContext(
             link=link,
             traffic=traffic,
@@ -95,7 +95,7 @@ def make_links(
             metrics=metrics,
             server_at=server_at,
             advertised=None if advertise is None else (advertise.host, advertise.port),
-            allowed_networks=tuple(allowed),
+            allowed_networks=tuple(allowed_cidrs),
             gateways_to=gateways_to,
         )
         try:

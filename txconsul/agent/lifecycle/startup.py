@@ -63,9 +63,7 @@ def log_file(configuration: AgentConfiguration) -> LogFile | None:
 
 
 def syslog(configuration: AgentConfiguration) -> Syslog | None:
-    """
-    The observer of C{enable_syslog}; None if that is not set. A warning says why nothing may arrive there.
-    """
+    """Return the log observer for C{enable_syslog}, or None if that is not set. Warn if syslog does not run yet."""
     log = configuration.log
     if not log.syslog:
         return None
@@ -79,7 +77,7 @@ def syslog(configuration: AgentConfiguration) -> Syslog | None:
 
 def open_stores(configuration: AgentConfiguration, reactor: IReactor, new_id: Callable[[], str]) -> Stores:
     """
-    The stores of the data directory, or in memory without one.
+    Open the stores of the data directory, or create them in memory if there is no data directory.
 
     @param new_id: returns a random UUID.
     @raise TxconsulError: the data directory cannot be used.
@@ -126,7 +124,7 @@ def agent_service(
     has C{auto_config}. See L{Agent} for the parameters.
 
     @param made: called with the agent before its start.
-    @param reread: that second kind needs it.
+    @param reread: reads the configuration again. It is required for a secured agent and for C{auto_config}.
     """
 
     def make(
@@ -287,5 +285,5 @@ def host_node_id(files: Sequence[str] = ID_FILES) -> str | None:
     A node ID that is the same after each installation on this machine, and that Consul makes on Linux, too. It comes
     from L{machine_id}; None without that.
     """
-    own = machine_id(files)
-    return None if own is None else str(UUID(bytes=sha512(own.encode()).digest()[:16]))
+    host_id = machine_id(files)
+    return None if host_id is None else str(UUID(bytes=sha512(host_id.encode()).digest()[:16]))

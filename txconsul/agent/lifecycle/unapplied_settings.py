@@ -37,13 +37,13 @@ def _has_changed(setting: Setting, started: AgentConfiguration, new: AgentConfig
         return False
     if not setting.path or setting.key == "bootstrap_expect":  # 1 is resolved to 0, with bootstrap
         return bool(before or now)
-    resolved = attrgetter(setting.path)
-    return bool(resolved(started) != resolved(new))
+    resolved_value_of = attrgetter(setting.path)
+    return bool(resolved_value_of(started) != resolved_value_of(new))
 
 
 def warn_of_unapplied(warnings: AgentWarnings, started: AgentConfiguration, new: AgentConfiguration) -> None:
     """
-    Name these settings in the log at each reload, and in the doctor. Their values may be secrets.
+    Name the changed settings that need a restart, in the log and in the doctor. Their values may be secrets.
 
     The warning about an omitted C{acl.enabled} follows the new configuration, unless ACLs wait for a restart to change.
     """

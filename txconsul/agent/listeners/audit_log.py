@@ -64,14 +64,14 @@ class Auditing:
         Prepare the change to other sinks, or to none. The sinks that stay are reopened, and one of them that fails or
         hangs does not stop the reload.
 
-        @return: makes the change. Call L{serve} after it.
+        @return: a function that makes the change. Call L{serve} after it.
         @raise CannotLog: the file of a new sink cannot be written.
         """
-        sinks, paths = _sinks_of(configuration), {sink.path for sink in self._configured_sinks}
-        if new := [sink for sink in sinks if sink.path not in paths]:
+        sinks, current_paths = _sinks_of(configuration), {sink.path for sink in self._configured_sinks}
+        if new_sinks := [sink for sink in sinks if sink.path not in current_paths]:
             from txconsul.agent.monitoring.audit_sinks import check_file
 
-            for sink in new:
+            for sink in new_sinks:
                 check_file(sink)
         return lambda: self._change(sinks)
 

@@ -151,14 +151,14 @@ class GRPCTLSPort:
             connection.set_verify(SSL.VERIFY_NONE)
 
     def server_for(self, connection: SSL.Connection) -> GRPCServer | None:
-        """The server for a client whose handshake is done; None if it has ended meanwhile."""
+        """Return the gRPC server for a client whose handshake is done; None if that server has ended meanwhile."""
         peers = self._peers
-        others = self.fallback if self._envoys is None else self._envoys.grpc
-        if peers is not None and (others is None or connection.get_servername() == peers.name):
+        non_peer_server = self.fallback if self._envoys is None else self._envoys.grpc
+        if peers is not None and (non_peer_server is None or connection.get_servername() == peers.name):
             return peers.grpc
-        if self._envoys is not None and not vars(connection)[_IS_ENVOY]:  # it was not asked for a certificate
+        if self._envoys is not None and not vars(connection)[_IS_ENVOY]:  # no certificate was requested
             return None
-        return others
+        return non_peer_server
 
 
 class _AfterTLS(Factory):

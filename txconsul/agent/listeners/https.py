@@ -53,10 +53,10 @@ class HTTPSOptions(RenewableOptions):
 
     def prepare(self, configuration: AgentConfiguration, issued: Identity) -> Callable[[], None]:
         """
-        Read the files.
+        Read the certificate files of C{tls.https}.
 
         @param issued: the certificate that the servers issued for this client.
-        @return: a function that applies them.
+        @return: a function that applies the new TLS options.
         @raise TLSUnusable: a file or a setting is invalid.
         """
         settings = configuration.tls.https
@@ -103,15 +103,15 @@ def _tls_options(
     resume: bool = False,
     customize: Callable[[SSL.Context], object] = lambda context: None,
 ) -> CertificateOptions:
-    presented = own if own.chain else issued
-    if not presented.chain:
+    server_identity = own if own.chain else issued
+    if not server_identity.chain:
         options = CertificateOptions(**version_arguments(settings.tls_min_version))
         # Twisted's own callback raises an exception for each connection that is not one of Twisted's.
         options.getContext().set_alpn_select_callback(partial(select_protocol, protocols))
         customize(options.getContext())
         return options
     options = server_options(
-        presented._replace(trusted=(*own.trusted, *issued.trusted)),
+        server_identity._replace(trusted=(*own.trusted, *issued.trusted)),
         verify_incoming=settings.verify_incoming,
         min_version=settings.tls_min_version,
         cipher_suites=settings.tls_cipher_suites,

@@ -49,10 +49,10 @@ class LimitEntries:
 
         @return: whether an entry has set the limits of C{requests}.
         """
-        before = {limits.entry.name: limits for limits in self.by_address}
+        old_limits = {limits.entry.name: limits for limits in self.by_address}
         self.by_address = [
             kept
-            if (kept := before.get(entry.name)) is not None and kept.entry == entry
+            if (kept := old_limits.get(entry.name)) is not None and kept.entry == entry
             else AddressLimits(entry, self._requests, self._is_from_server, self._seconds)
             for entry in [entry for entry in entries if isinstance(entry, RateLimitIPConfigEntry)][:ADDRESS_ENTRIES_MAX]
         ]
@@ -60,26 +60,26 @@ class LimitEntries:
         if entry is None or entry.config is None or not entry.config.priority:
             self._global = None
             return False
-        names = entry.config.exclude_endpoints or ()
+        excluded_methods = entry.config.exclude_endpoints or ()
         if entry != self._global:
             self._global, self._requests.refused_at = entry, -math.inf
-            if unknown := [quote(name[:64]) for name in names if name not in METHOD_NAMES]:
+            if unknown := [quote(name[:64]) for name in excluded_methods if name not in METHOD_NAMES]:
                 self._log.warn(
                     "ExcludeEndpoints without effect, as no method has the name: {names}", names=", ".join(unknown)
                 )
         read, write, token_read, token_write = (math.inf if one is None else one for one in entry.config.rates.values())
-        self._requests.change("enforcing", read, write, token_read, token_write, _methods_named(names))
+        self._requests.change("enforcing", read, write, token_read, token_write, _methods_named(excluded_methods))
         return True
 
     def refusing(self) -> Iterator[RefusingLimit]:
-        """The entries that have just refused a request, or that refuse all of a kind."""
-        since, entry = self._seconds() - REFUSING_SECONDS, self._global
+        """Yield the config entries that have recently refused a request, or that have a rate of zero."""
+        recent_after, entry = self._seconds() - REFUSING_SECONDS, self._global
         if entry is not None and entry.config is not None:
-            zeros = tuple([name for name, rate in entry.config.rates.items() if rate == 0])
-            if zeros or self._requests.refused_at > since:
-                yield RefusingLimit(kind=entry.KIND, name=entry.name, zero_rates=zeros)
+            zero_rates = tuple([name for name, rate in entry.config.rates.items() if rate == 0])
+            if zero_rates or self._requests.refused_at > recent_after:
+                yield RefusingLimit(kind=entry.KIND, name=entry.name, zero_rates=zero_rates)
         for limits in self.by_address:
-            if limits.refused_at > since:
+            if limits.refused_at > recent_after:
                 yield RefusingLimit(kind=limits.entry.KIND, name=limits.entry.name)
 
 

@@ -77,12 +77,12 @@ class LimitedNetwork:
 
     def _make_room(self, name: str) -> bool:
         """Return whether a port may accept a connection beyond its share: a spare one, or in place of a closed one."""
-        left = self._spare - sum(max(limit.count - limit.maximum, 0) for limit in self._limits.values())
-        return left > 0 or (left > -REPLACING_MAX and name in self.drop_closed and self.drop_closed[name]())
+        spare_left = self._spare - sum(max(limit.count - limit.maximum, 0) for limit in self._limits.values())
+        return spare_left > 0 or (spare_left > -REPLACING_MAX and name in self.drop_closed and self.drop_closed[name]())
 
     def listen(self, description: str, factory: IProtocolFactory) -> Deferred[IListeningPort]:
         """
-        See L{INetwork}. The gossip pools are the only other listeners.
+        Listen with the connection limit of the address's port. An unknown address gets the limit of gossip.
 
         If a transport passes the call on to the network below it, each connection counts once: where it is accepted,
         and for the share of the port that the agent asked for.
@@ -92,7 +92,7 @@ class LimitedNetwork:
             limit = self._opening[-1].limit
         else:
             limit = self._limits[self._names.get(_without_mode(description), "gossip")]
-        reserve = next((second for first, second in self.reserves if first is factory), None)
+        reserve = next((overflow for main_factory, overflow in self.reserves if main_factory is factory), None)
         self._opening.append(limit.apply_to(factory, reserve))
         try:
             listening: Deferred[IListeningPort] = self._network.listen(description, self._opening[-1])

@@ -164,11 +164,11 @@ class Listeners:
 
                 self._https_renewal = ServerCertificateRenewal(self._server, self._environment.now_utc, self._https.use)
                 self._https_renewal.startService()
-            secure = wrap(self._https, http, self._network.clock, PLAIN_RESPONSE)
-            reserve = wrap(self._https, http.reserve, self._network.clock, PLAIN_RESPONSE)
-            self._network.reserves.append((secure, reserve))
+            https_factory = wrap(self._https, http, self._network.clock, PLAIN_RESPONSE)
+            https_reserve = wrap(self._https, http.reserve, self._network.clock, PLAIN_RESPONSE)
+            self._network.reserves.append((https_factory, https_reserve))
             for address in wildcard_last(config.https_addresses):
-                await self._ports.listen("HTTPS", address, secure)
+                await self._ports.listen("HTTPS", address, https_factory)
         if url := ui_url(config):
             self._logger.info("The web UI is at {url}", url=url)
         if config.grpc_tls_addresses and not config.server and not serves_envoys(config):  # servers have it for peers
@@ -191,24 +191,24 @@ class Listeners:
         )
         if has_grpc:
             self._envoys = self._make_xds_server(self.dns)
-            limited = self._grpc_tls.client_limit.apply_to(self._envoys)
+            grpc_factory = self._grpc_tls.client_limit.apply_to(self._envoys)
             for address in wildcard_last(config.grpc_addresses):
-                await self._ports.listen("Envoy (gRPC)", address, limited)
+                await self._ports.listen("Envoy (gRPC)", address, grpc_factory)
             if serves_envoys(config):
                 await self._serve_envoys_with_tls(self._envoys)
             elif config.acl.enabled and config.acl.default_policy == "deny" and not config.tls.grpc.verify_incoming:
                 self._grpc_tls.fallback = self._envoys.grpc  # as in Consul; otherwise peers could do everything
         if config.dns_addresses:
-            udp = datagram_addresses(config.dns_addresses, config.client_addresses, config.ports.dns)
-            for address in wildcard_last(udp):
+            udp_addresses = datagram_addresses(config.dns_addresses, config.client_addresses, config.ports.dns)
+            for address in wildcard_last(udp_addresses):
                 await self._ports.datagrams("DNS", address, self.dns.datagrams())
             for address in wildcard_last(config.dns_addresses):
                 await self._ports.listen("DNS", address, self.dns.streams)
 
     async def _serve_envoys_with_tls(self, envoys: XDSServer) -> None:
         """
-        Open C{ports.grpc_tls} for Envoys. If that fails, the agent continues, since it is enabled by default. An
-        endpoint string is not.
+        Open C{ports.grpc_tls} for Envoys. If that fails, the agent continues, since the port is enabled by default.
+        Only a failure with a configured endpoint string stops the agent.
         """
         options = RenewableOptions(self._grpc_options(self._configuration))
         try:
@@ -338,7 +338,7 @@ class Listeners:
 
 
 def _time_limits(settings: HTTP, metrics: Metrics) -> TimeLimits | None:
-    """The limits of C{http_config}; None without any."""
+    """Return the read, write and idle timeouts of C{http_config}; None if none of them is set."""
     read, write, idle = (
         seconds or math.inf for seconds in (settings.read_timeout, settings.write_timeout, settings.idle_timeout)
     )

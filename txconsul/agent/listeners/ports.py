@@ -137,7 +137,7 @@ def _change_owner(path: str, sockets: UnixSockets, has_default_mode: bool) -> No
     """
     Change the owner of a socket to the configured user and group, given by name or number.
 
-    @param has_default_mode: whether the group still needs its access. Any earlier, the agent's own group would get it.
+    @param has_default_mode: whether to grant the group access now. Earlier, the agent's own group would get it.
     @raise CannotStart: the user or group does not exist, or the agent has no permission.
     """
     user, group = (int(name) if name.isdigit() else name for name in (sockets.user, sockets.group))

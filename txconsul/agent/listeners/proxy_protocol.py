@@ -74,18 +74,18 @@ def parse_header(data: bytes) -> ProxyProtocolHeader | None:
 
 
 def _parse_text(data: bytes) -> ProxyProtocolHeader | None:
-    end = data.find(b"\r\n", 0, TEXT_BYTES_MAX)
-    if end < 0:
+    line_end = data.find(b"\r\n", 0, TEXT_BYTES_MAX)
+    if line_end < 0:
         if len(data) >= TEXT_BYTES_MAX:
             raise ValueError("its PROXY header is too long")
         return None
-    line = data[:end]
+    line = data[:line_end]
     if line.split(b" ")[1] == b"UNKNOWN":
-        return ProxyProtocolHeader(end + 2, None)
+        return ProxyProtocolHeader(line_end + 2, None)
     match = _TEXT.fullmatch(line)
     if match is None or int(match[3]) > 0xFFFF or (match[1] == b"6") != (b":" in match[2]):
         raise ValueError("its PROXY header is invalid")
-    return ProxyProtocolHeader(end + 2, _tcp_address(match[2].decode(), int(match[3])))
+    return ProxyProtocolHeader(line_end + 2, _tcp_address(match[2].decode(), int(match[3])))
 
 
 def _parse_binary(data: bytes) -> ProxyProtocolHeader | None:

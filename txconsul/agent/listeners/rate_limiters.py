@@ -107,7 +107,7 @@ class RateLimiters:
         self._on_address_limits(bool(by_address))
 
     def _apply_entries(self, server: ServerContext) -> bool:
-        """Return whether an entry replaces C{limits.request_limits}. Their code is loaded with the first one."""
+        """Apply the config entries for limits, and return whether one of them replaces C{limits.request_limits}."""
         kinds = LIMIT_KINDS if self._settings.uses_limit_entries else ()
         entries = [entry for kind in kinds for entry in server.store.config_entries.list(kind)]
         if entries and self._entries is None:

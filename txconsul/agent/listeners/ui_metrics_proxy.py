@@ -27,7 +27,7 @@ def metrics_fetcher(network: INetwork, headers: Mapping[str, str]) -> Fetch:
     """
 
     log = ThrottledLog(network.clock, "txconsul.http")
-    values = {name: (value,) for name, value in headers.items()}
+    header_values = {name: (value,) for name, value in headers.items()}
 
     async def fetch(url: str) -> tuple[int, str, bytes]:
         client = HTTPClient(
@@ -40,8 +40,8 @@ def metrics_fetcher(network: INetwork, headers: Mapping[str, str]) -> Fetch:
             defaults={},
         )
         try:
-            sent = Deferred.fromCoroutine(client.request(url, headers=values))
-            response = await sent.addTimeout(TIMEOUT_SECONDS, network.clock)
+            pending_response = Deferred.fromCoroutine(client.request(url, headers=header_values))
+            response = await pending_response.addTimeout(TIMEOUT_SECONDS, network.clock)
         except (CannotDial, PeerMisbehaved, TimeoutError, ValueError) as error:
             parts = urlsplit(url)  # without user, password and query, which may have secrets
             address = f"{parts.scheme}://{parts.netloc.rpartition('@')[2]}{parts.path}"

@@ -232,16 +232,16 @@ class AntiEntropy(Service):
         if not self.running or self._round is not None:
             return
         now = self._clock.seconds()
-        due = min(self._full_sync_at, self._requested_at)
+        next_round_at = min(self._full_sync_at, self._requested_at)
         if self._unreachable:
             pass  # the pending full comparison will include every change
         elif self._changed:
-            due = now
+            next_round_at = now
         else:
             output_due = self._local.next_deadline()
-            due = min(due, self._withdrawn_retry_at, math.inf if output_due is None else output_due)
+            next_round_at = min(next_round_at, self._withdrawn_retry_at, math.inf if output_due is None else output_due)
         cancel(self._call)
-        self._call = self._clock.callLater(max(due - now, 0.0), self._start_round)
+        self._call = self._clock.callLater(max(next_round_at - now, 0.0), self._start_round)
 
     def _start_round(self) -> None:
         self._call = None
@@ -381,16 +381,16 @@ class AntiEntropy(Service):
         return self._send("Catalog.Register", replace(request, service=without_customizations(request.service)), token)
 
     async def _remove_obstacles(self, denied: list[RegisterRequest]) -> None:
-        """Remove rows of other owners that denied registrations would replace, and then register again."""
+        """Remove the catalog rows of other owners that denied registrations would replace, then register again."""
         entries = [request for request in denied if kind_of(request) != "node.registration"]
         if not entries:
             return
         node, services, checks = await self._read_catalog()
         if self._is_other_node(node):
             return
-        checks_by_id = {check.check_id: check for check in checks}
+        catalog_checks = {check.check_id: check for check in checks}
         for request in entries:
-            for removal in conflicting_rows(request, services, checks_by_id):
+            for removal in conflicting_rows(request, services, catalog_checks):
                 try:
                     await self._send("Catalog.Deregister", removal, self._agent_token)
                 except PermissionDenied:
@@ -410,9 +410,9 @@ class AntiEntropy(Service):
         """Report denied results with the agent's token. Withdraw the services whose failure stays unreported."""
         local = self._local
         failing: dict[str, PermissionDenied] = {}
-        reportable = [result for result in results if not has_lost_destination(local, result[0].service_id)]
-        for start in range(0, len(reportable), REPAIRS_AT_ONCE):
-            batch = reportable[start : start + REPAIRS_AT_ONCE]
+        to_report = [result for result in results if not has_lost_destination(local, result[0].service_id)]
+        for start in range(0, len(to_report), REPAIRS_AT_ONCE):
+            batch = to_report[start : start + REPAIRS_AT_ONCE]
             reports = [Deferred.fromCoroutine(self._report(check)) for check, _ in batch]
             responses: list[tuple[bool, Any]] = await DeferredList(reports, consumeErrors=True)
             for (check, error), (succeeded, response) in zip(batch, responses, strict=True):
@@ -514,8 +514,8 @@ class AntiEntropy(Service):
 
     def _handle_denial(self, repair: Repair, error: PermissionDenied) -> None:
         """
-        The token has no permission for this request. It is retried with the next full comparison. Until then, the entry
-        is marked as synchronized, so that it does not block others: a service can be registered although the token must
+        Record that ACLs have denied a request, which is retried with the next full comparison. Until then, the entry is
+        marked as synchronized, so that it does not block others: a service can be registered although the token must
         not write the node.
         """
         if isinstance(repair.request, RegisterRequest):

@@ -264,9 +264,9 @@ def _remove_former_spellings(local: LocalState, node: RegisterRequest, token: st
     for id, entry in [item for item in local.services.items() if item[1].only_in_catalog]:
         if (service := _current_entry(local.services, id)) is not None and service.service.id != id:
             yield _remove_service(local, node, id, entry, [], token)
-    for id, stored in [item for item in local.checks.items() if item[1].only_in_catalog]:
+    for id, check_entry in [item for item in local.checks.items() if item[1].only_in_catalog]:
         if (check := _current_entry(local.checks, id)) is not None and check.check.check_id != id:
-            yield _remove_check(local, node, id, stored, token)
+            yield _remove_check(local, node, id, check_entry, token)
 
 
 def _service_repairs(local: LocalState, node: RegisterRequest, tokens: AgentTokens) -> Iterator[Repair]:
@@ -279,7 +279,7 @@ def _service_repairs(local: LocalState, node: RegisterRequest, tokens: AgentToke
         if checks is None:  # computed once, since there may be many services
             checks = _checks_by_service(local)
         if entry.deleted and (other := _current_entry(local.services, id)) is not None:
-            del local.services[id]  # the other one replaces it in the catalog
+            del local.services[id]  # its ID in another case replaces it in the catalog
             other.in_sync = False
             yield _register_service(local, node, other, checks.get(other.service.id, []), tokens)
         elif entry.deleted:
@@ -300,7 +300,7 @@ def _check_repairs(
     local: LocalState, node: RegisterRequest, tokens: AgentTokens, services: Mapping[str, LocalService], of_node: bool
 ) -> Iterator[Repair]:
     """
-    @param services: those that this round has sent. The checks of later ones wait for the next round.
+    @param services: the services that this round has sent. The checks of later services wait for the next round.
     @param of_node: whether to register the node's own checks, or to do everything else.
     """
     for id, check in list(local.checks.items()):
@@ -310,7 +310,7 @@ def _check_repairs(
         if not (check.deleted or owner is None or owner.in_sync or services.get(owner.service.id) is owner):
             continue
         if check.deleted and (other := _current_entry(local.checks, id)) is not None:
-            del local.checks[id]  # the other one replaces it in the catalog
+            del local.checks[id]  # its ID in another case replaces it in the catalog
             other.in_sync = False
             yield _register(local, node, None, [other], *_tokens_of_check(local, other, tokens))
         elif check.deleted:

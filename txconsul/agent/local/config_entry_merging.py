@@ -179,7 +179,7 @@ class ServiceEntries(Service):
         if not self._pending:
             waiting, self._waiting = self._waiting, []
             for done in waiting:
-                if not done.called:  # it has timed out
+                if not done.called:  # otherwise it has timed out
                     done.callback(None)
 
     def _start_query(self, registration: _Registration) -> None:

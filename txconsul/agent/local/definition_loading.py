@@ -101,12 +101,12 @@ class DefinitionLoader:
 
     def _replace_definitions(self, definitions: FileDefinitions) -> Steps[None]:
         old_checks = {id: registered for id, registered in self._table.checks.items() if registered.configured}
-        gone = {
+        removed_services = {
             id: old for id, old in self._table.services.items() if old.configured and id not in definitions.service_ids
         }
-        services, checks = self._table.services.copy(), self._table.checks.copy()
-        # Their ports are free for new sidecars. Their checks may move to another service.
-        for id, service in gone.items():
+        services_before, checks_before = self._table.services.copy(), self._table.checks.copy()
+        # Remove old services first, to free their ports for new sidecars. Their checks may move to another service.
+        for id, service in removed_services.items():
             if self._table.services.get(id) is service:
                 self._table.remove_service_only(id)
             yield
@@ -114,13 +114,13 @@ class DefinitionLoader:
             yield from self._load_services(definitions)
             yield from self._load_checks(definitions)
         except TxconsulError:  # no port is free, for example
-            yield from self._undo(services, checks, gone)
+            yield from self._undo(services_before, checks_before, removed_services)
             raise
         for id, registered in old_checks.items():
             if self._table.checks.get(id) is registered:
                 self._table.remove_check(id)
             yield
-        for id in gone:
+        for id in removed_services:
             if id not in self._table.services:  # a request may have registered it again
                 self._table.remove_checks_of(id)
             yield
@@ -131,10 +131,10 @@ class DefinitionLoader:
     ) -> Steps[None]:
         """Put back the services and checks from before a reload, except those that requests have changed since."""
         table = self._table
-        added = [id for id, now in table.services.items() if now.configured and id not in services]
+        added_ids = [id for id, now in table.services.items() if now.configured and id not in services]
         for id in [id for id, now in table.checks.items() if now.configured and id not in checks]:
             table.remove_check(id)
-        for id in added:
+        for id in added_ids:
             table.remove_service_only(id)
         for id, service in services.items():
             if table.services[id].configured if id in table.services else id in gone:
@@ -145,7 +145,7 @@ class DefinitionLoader:
             if has_owner and id in table.checks and table.checks[id].configured:
                 table.store_check(check)
             yield
-        for id in added:
+        for id in added_ids:
             if id not in table.services:
                 table.remove_checks_of(id)
 
@@ -162,10 +162,10 @@ class DefinitionLoader:
         stored: Iterable[PersistedService],
         warn: Callable[[str], object] | None = None,
     ) -> Steps[FileDefinitions]:
-        by_api = {id for id, registered in self._table.services.items() if not registered.configured}
-        by_api.update(persisted.service.id for persisted in stored)
+        api_service_ids = {id for id, registered in self._table.services.items() if not registered.configured}
+        api_service_ids.update(persisted.service.id for persisted in stored)
         return convert_in_steps(
-            services, checks, by_api, lambda check: self._running.validate(check, configured=True), warn
+            services, checks, api_service_ids, lambda check: self._running.validate(check, configured=True), warn
         )
 
     def _load_services(self, definitions: FileDefinitions) -> Steps[None]:

@@ -57,7 +57,7 @@ def through_grpc(target: str, address: str, port: int) -> str:
 
 
 def _checked_path(definition: CheckType) -> ExposePath | None:
-    """What a check requests; None if it cannot go through a listener, which has only HTTP and gRPC without TLS."""
+    """Return the path and port that a check requests; None unless it uses HTTP or gRPC without TLS."""
     if definition.interval <= 0 or not (definition.http or (definition.grpc and not definition.grpc_use_tls)):
         return None
     try:
@@ -161,22 +161,22 @@ class ExposedChecks:
 
     def route(self, check: HealthCheck, definition: CheckType) -> tuple[CheckType, int]:
         """
-        Return a definition with the address that the check uses, and the port; 0 for a check without a proxy.
+        Return the definition with the address of the proxy that exposes the check, and the proxy's port; 0 if none.
 
         @raise InvalidRequest: there is no free port.
         """
-        http, grpc, port = "", "", 0
+        proxy_url, proxy_grpc_target, port = "", "", 0
         proxy = self._proxies.get((check.service_id, check.service_name))
         if proxy is not None and (path := _checked_path(definition)):
             port, address = self._assign_port(check.check_id, proxy[2]), proxy[1] or "127.0.0.1"
             self._put_path(check.check_id, proxy[0], msgspec.structs.replace(path, listener_port=port))
             if definition.http:
-                http = through_http(definition.http, address, port)
+                proxy_url = through_http(definition.http, address, port)
             else:
-                grpc = through_grpc(definition.grpc, address, port)
+                proxy_grpc_target = through_grpc(definition.grpc, address, port)
         elif check.check_id in self._ports:
             self.forget(check.check_id)
-        return msgspec.structs.replace(definition, proxy_http=http, proxy_grpc=grpc), port
+        return msgspec.structs.replace(definition, proxy_http=proxy_url, proxy_grpc=proxy_grpc_target), port
 
     def _put_path(self, check_id: str, proxy_id: str, path: ExposePath) -> None:
         if self._paths.get(proxy_id, {}).get(check_id) != path:
@@ -201,8 +201,8 @@ class ExposedChecks:
             taken = {*self._ports.values(), *proxy_ports}
             earlier = self._earlier.pop(check_id, 0)
             reserved = set(self._earlier.values())
-            choices = chain([earlier], (number for number in self._range if number not in reserved), self._range)
-            port = next((number for number in choices if number in self._range and number not in taken), 0)
+            candidates = chain([earlier], (number for number in self._range if number not in reserved), self._range)
+            port = next((number for number in candidates if number in self._range and number not in taken), 0)
             if not port:
                 raise InvalidRequest(f"no ports available to expose '{check_id}'")
             self._ports[check_id] = port

@@ -431,9 +431,9 @@ class LocalState:
 
     def wake_watchers(self) -> None:
         """Wake all watches, for example when the agent stops."""
-        for watching in list(self._watchers.values()):
-            for entry in list(watching):
-                entry()
+        for callbacks in list(self._watchers.values()):
+            for callback in list(callbacks):
+                callback()
 
     @contextmanager
     def at_once(self) -> Iterator[None]:
@@ -454,5 +454,5 @@ class LocalState:
             self._deferred_ids[service_id] = None
             return
         with self.at_once():  # or each alias would call the next one, until the stack is full
-            for entry in (*self._watchers.get(service_id, ()), *self._watchers.get(EVERYTHING, ())):
-                entry()
+            for callback in (*self._watchers.get(service_id, ()), *self._watchers.get(EVERYTHING, ())):
+                callback()

@@ -65,11 +65,11 @@ class Permissions:
         self._require_services(service.id, authorizer)
         require_for_mesh_gateway(authorizer, service, self._local.service(service.id))
         require_for_service(authorizer, service, [self._local.service(service.id), self._unmerged(service.id)])
-        ids = ids_of(service.id, registration.checks)
-        self._require_reserved(ids, service.id, authorizer)
+        check_ids = ids_of(service.id, registration.checks)
+        self._require_reserved(check_ids, service.id, authorizer)
         # The service's other checks are removed, or get its new name and tags.
-        ids += [check.check_id for check in self._local.checks_of(service.id)]
-        self._require_checks(ids, authorizer)
+        check_ids += [check.check_id for check in self._local.checks_of(service.id)]
+        self._require_checks(check_ids, authorizer)
 
     def deregister_service(self, id: str, authorizer: Authorizer) -> None:
         """Authorize the deregistration of a service, with its checks and its sidecar."""

@@ -283,9 +283,9 @@ class DefinitionFiles:
             with suppress(OSError):  # a process that was killed may have deleted a file without a sync
                 sync_directory(self._root / kind)
         newer = {Path(path): one for path, one in self._unrecovered.items() if Path(path).parent.name == kind}
-        found = [self._read(path, record) for path in self._paths(kind) if path not in newer]
-        found += [json.decode_stored(record, _without_checksum(one.data)) for one in newer.values() if one]
-        return [loaded for loaded in found if loaded is not None]
+        records = [self._read(path, record) for path in self._paths(kind) if path not in newer]
+        records += [json.decode_stored(record, _without_checksum(one.data)) for one in newer.values() if one]
+        return [loaded for loaded in records if loaded is not None]
 
     def _paths(self, kind: str) -> list[Path]:
         if self._root is None:

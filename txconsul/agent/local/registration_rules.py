@@ -90,8 +90,8 @@ def tagged_addresses(service: NodeService) -> dict[str, ServiceAddress] | None:
         version = ip_address(service.address).version
     except ValueError:
         return service.tagged_addresses
-    own = ServiceAddress(address=service.address, port=service.port)
+    own_address = ServiceAddress(address=service.address, port=service.port)
     addresses = dict(service.tagged_addresses or {})
     for place in ("lan", "wan"):
-        addresses.setdefault(f"{place}_ipv{version}", own)
+        addresses.setdefault(f"{place}_ipv{version}", own_address)
     return addresses

@@ -160,8 +160,8 @@ class RegistrationTable:
         self.store_service(replace(registered, service=replace(old, port=port, tagged_addresses=addresses)))
         for check in [self.checks[one.check_id] for one in self._local.checks_of(id) if one.name == LISTENING_CHECK]:
             if check.definition is not None and check.definition.tcp.endswith(f":{old.port}"):
-                target = check.definition.tcp.removesuffix(str(old.port)) + str(port)
-                self.store_check(replace(check, definition=replace(check.definition, tcp=target)))
+                tcp_address = check.definition.tcp.removesuffix(str(old.port)) + str(port)
+                self.store_check(replace(check, definition=replace(check.definition, tcp=tcp_address)))
 
     def _add_service(
         self,
@@ -178,9 +178,9 @@ class RegistrationTable:
         has_new_tags = service.enable_tag_override and self._has_new_tags(service, configured)
         stored_token = self.token_to_store(token, configured)
         self.store_service(RegisteredService(service, token, configured, automatic_port, has_new_tags, stored_token))
-        ids = ids_of(service.id, checks)
+        check_ids = ids_of(service.id, checks)
         # Of two checks with the same ID, the last one counts.
-        for id, check_type in dict(zip(ids, checks, strict=True)).items():
+        for id, check_type in dict(zip(check_ids, checks, strict=True)).items():
             check = HealthCheck(
                 node=self.node,
                 check_id=id,
@@ -194,7 +194,7 @@ class RegistrationTable:
             )
             self._register_check(RegisteredCheck(check, check_type, token, configured, stored_token))
         if replace_checks:
-            wanted_ids = {*ids, maintenance_id(service.id)}
+            wanted_ids = {*check_ids, maintenance_id(service.id)}
             for check in list(self._local.checks_of(service.id)):
                 if check.check_id not in wanted_ids:
                     self.remove_check(check.check_id)
@@ -452,13 +452,13 @@ class RegistrationTable:
             return check
         routed, port = self.exposed_checks.route(check, definition)
         check = msgspec.structs.replace(check, exposed_port=port)
-        ttl, left = definition.ttl / SECOND, None
+        ttl, ttl_left = definition.ttl / SECOND, None
         if ttl > 0 and self.is_restoring:
-            check, left = self._previous_status(check, ttl)
+            check, ttl_left = self._previous_status(check, ttl)
         self._local.add_check(check, registered.token, registered.configured, registered.stored_token)
         if not self._running.runs(check, routed, tokens := self._tokens_of(registered)):
             self._local.check_started(id)
-            self._running.start(check, routed, tokens, left)
+            self._running.start(check, routed, tokens, ttl_left)
             if not self.is_restoring:
                 self._running.run_early(id)
             if ttl > 0 and not self.is_restoring and check.status != CRITICAL:

@@ -158,8 +158,8 @@ class RunningChecks:
         early = before.seconds_to_early_run() if isinstance(before := self._running.get(id), CheckRunner) else None
         self.stop(id)
         self._behaviours[id] = _behaviour(check, definition, tokens)
-        limit = self._limits.output_size_max
-        self._sizes[id] = min(limit, definition.output_max_size) if definition.output_max_size > 0 else limit
+        size_max = self._limits.output_size_max
+        self._sizes[id] = min(size_max, definition.output_max_size) if definition.output_max_size > 0 else size_max
 
         kind = runs_as(definition)
 
@@ -214,7 +214,7 @@ class RunningChecks:
             alias.start()
 
     def _log_result(self, id: str, status: str, output: str) -> None:
-        """Log a new status, and a first result that is a failure."""
+        """Log a check's result if its status has changed, or if it is the first result and a failure."""
         before = self._local.check(id)
         if before is None:
             return
@@ -261,9 +261,9 @@ class RunningChecks:
         timeout = timeout_of(definition) + (0 if runs_as(definition) == "plugin" else TIMEOUT_GRACE_SECONDS)
         environment = self._environment._replace(start=partial(self._start_program, id, timeout))
         check, interval = make_check(definition, environment, self._sizes[id]), definition.interval / SECOND
-        latest = self._clock.seconds() + timeout
+        kill_former_at = self._clock.seconds() + timeout
         must_wait = (
-            partial(self._must_wait, id, self._programs.get(id), latest)
+            partial(self._must_wait, id, self._programs.get(id), kill_former_at)
             if runs_programs(definition, environment)
             else None
         )

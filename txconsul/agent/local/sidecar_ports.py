@@ -85,22 +85,22 @@ class SidecarPorts:
         port = earlier.automatic or present
         own = _ports_of(replace(sidecar, port=0)) | (set() if parent is None else _ports_of(parent))
         if port in own or self._users[port] > earlier.all.count(port):
-            why = "another service or listener has it"
+            reason = "another service or listener has it"
         elif not self._low <= port <= self._high:
-            why = "it is outside the range"
+            reason = "it is outside the range"
         else:
             return port
         try:
-            free = free_port(self._low, self._high, own | self._users.keys())
+            new_port = free_port(self._low, self._high, own | self._users.keys())
         except InvalidRequest:
             if not earlier.automatic or port in own:
                 raise
             text = "No port is free, so a sidecar keeps its port although {why}: service={id} port={port}"
-            self._log.error(text, why=why, id=sidecar.id, port=port)
+            self._log.error(text, why=reason, id=sidecar.id, port=port)
             return port
         if earlier.automatic:
-            self._log_change(sidecar.id, port, free, why)
-        return free
+            self._log_change(sidecar.id, port, new_port, reason)
+        return new_port
 
     def _log_change(self, id: str, old: int, new: int, why: str) -> None:
         text = "The automatic port of a sidecar changes, because {why}: service={id} from={old} to={new}"

@@ -96,7 +96,7 @@ class StoredChanges:
         if stored is None:
             return None
         after = self._registered_now(before)
-        # A client that disconnects cancels this Deferred, but not the one that undoes.
+        # A client that disconnects cancels this Deferred, but not the Deferred that undoes the change.
         result: Deferred[None] = Deferred()
 
         def finished(outcome: Failure | None) -> None:

@@ -160,7 +160,7 @@ class SecuredParts:
 
 
 def _reachable(addresses: Iterable[ListenAddress], configuration: AgentConfiguration) -> list[str]:
-    """The addresses at which a command on this machine can connect."""
+    """Return the listen addresses in the form in which a command on this machine can connect to them."""
     return [
         f"unix://{address.path}"
         if address.is_unix

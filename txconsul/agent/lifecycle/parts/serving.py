@@ -313,7 +313,7 @@ class ServingParts:
     def _send_problems(self, reporter: Reporter) -> None:
         basic, cluster, environment = self._basic, self._cluster, self._basic.environment
         refused, jobs = self._local.catalog.anti_entropy.refused, basic.job_registry.statuses
-        own = OwnProblems(
+        own_problems = OwnProblems(
             basic.local,
             refused,
             jobs,
@@ -328,11 +328,11 @@ class ServingParts:
             return basic.tokens.agent if basic.configuration.acl.sends_tokens else ""
 
         policies = PolicyComparison(basic.configuration, basic.local, basic.warnings)
-        sender = ProblemSender(own, policies, cluster.pools, cluster.routing, token, environment.wall_ns)
+        sender = ProblemSender(own_problems, policies, cluster.pools, cluster.routing, token, environment.wall_ns)
         sender.setServiceParent(basic.parent)
 
     def _make_timeline(self, examiner: Examiner) -> TimelineCollector:
-        """Only servers record."""
+        """Return the collector of the cluster's timeline. On a server, also add the service that records it."""
         basic, cluster, server = self._basic, self._cluster, self._requests.server
         recorder = None
         if server is not None:
@@ -349,7 +349,7 @@ class ServingParts:
         return TimelineCollector(recorder, cluster.pools, cluster.routing, context, basic.environment.wall_ns)
 
     async def _check_promotion(self, request: PromotionCheckRequest) -> PromotionCheck:
-        """This is rarely needed, so its code is loaded only now."""
+        """Check whether this datacenter can become the primary. The code is rarely needed, so it is loaded here."""
         from txconsul.agent.doctor.promotion_check import PromotionChecker
         from txconsul.providers.ca_validation import validate_as_primary
 
