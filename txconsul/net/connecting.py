@@ -122,7 +122,7 @@ class ConnectionAttempt:
         return type(self._factory).__name__
 
     def doWrite(self) -> None:
-        """Finish the attempt, unless the socket is still connecting: the event may be for an earlier socket."""
+        """Finish the attempt, unless the event was for an earlier socket with the same file descriptor."""
         try:
             is_connected = self._is_connected()
         except OSError as error:

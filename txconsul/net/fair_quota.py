@@ -23,8 +23,7 @@ class FairQuota:
         Add C{size} to what an owner uses of the quota. It counts even beyond the limit, until L{give} is called.
 
         @param owner: an address, without its port.
-        @return: whether the total or the owner's equal share is within the limit. If not, the caller should drop the
-            data.
+        @return: whether the total is within the limit, or the owner within its share. If not, drop the data.
         """
         by_owner = self._by_owner
         owner_total = by_owner[owner] = by_owner.get(owner, 0) + size

@@ -104,11 +104,11 @@ def handle_signals(
 
     def stop_soon(number: int) -> None:
         signals.append(number)
-        left = leave(number) if len(signals) == 1 else None
-        if left is None:
+        leaving = leave(number) if len(signals) == 1 else None
+        if leaving is None:
             stop_once(reactor)
         else:
-            left.addBoth(lambda _: stop_once(reactor))
+            leaving.addBoth(lambda _: stop_once(reactor))
 
     def stop(number: int, frame: object) -> None:
         reactor.callFromThread(stop_soon, number)
@@ -117,15 +117,15 @@ def handle_signals(
         reactor.callFromThread(hang_up)
 
     def on_report(number: int, frame: FrameType | None) -> None:
-        if callable(former):
-            former(number, frame)
+        if callable(former_handler):
+            former_handler(number, frame)
         reactor.callFromThread(report)  # type: ignore[arg-type]  # it is set
 
     for number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(number, stop)
     signal.signal(signal.SIGHUP, reload)
     if report is not None:
-        former = signal.getsignal(signal.SIGUSR1)
+        former_handler = signal.getsignal(signal.SIGUSR1)
         signal.signal(signal.SIGUSR1, on_report)
         raise_held_signals()
 

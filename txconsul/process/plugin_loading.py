@@ -58,16 +58,16 @@ class PluginKind(Generic[Plugin]):
         return replace(self, given=tuple(plugins))
 
     def installed(self) -> Iterator[tuple[str, Plugin]]:
-        """All plugins with their names, not verified. After the built-in ones, this reads directories."""
-        own = self._own()
-        yield from ((_name_of(plugin), plugin) for plugin in own)
+        """Yield each plugin, not verified, with its name. After the built-in ones, this reads directories."""
+        known_plugins = self._own()
+        yield from ((_name_of(plugin), plugin) for plugin in known_plugins)
         from twisted.plugin import IPlugin
 
         # The cache of getPlugins needs a writable installation, and misses changes in what a module imports.
         for _, module in import_plugin_modules():
             for value in [] if isinstance(module, str) else list(vars(module).values()):
                 is_plugin = IPlugin.providedBy(value) and self.interface.providedBy(value)  # type: ignore[attr-defined]
-                if is_plugin and not any(value is other for other in own):
+                if is_plugin and not any(value is other for other in known_plugins):
                     yield _name_of(value), value
 
     def without_search(self) -> list[tuple[str, Plugin]]:
@@ -80,7 +80,7 @@ class PluginKind(Generic[Plugin]):
 
     def find(self, name: str) -> Plugin | None:
         """
-        The plugin with this name; None if there is none.
+        Return the plugin with this name, or None if there is none.
 
         @raise PluginError: it does not provide the whole interface.
         """

@@ -49,8 +49,8 @@ _read_certificate = lru_cache(4)(read_certificate)
 
 def provider_state(configuration: CAConfiguration) -> dict[str, str] | None:
     """
-    The provider state to store with a configuration: the content of C{test_state}, which clients of the API use for
-    tests, or else the present state. The built-in authority needs none itself.
+    Return the provider state to store with a configuration: the content of C{test_state}, which clients of the API use
+    for tests, or else the present state. The built-in authority needs none itself.
     """
     test_state = (configuration.config or {}).get("test_state")
     if isinstance(test_state, dict):
@@ -127,7 +127,7 @@ class BuiltinCA:
 
     async def next_root(self, begins: float) -> NextRoot:
         """
-        Create a root that can replace the present one. Clients that know only that one accept it until that one ends.
+        Create a root that can replace the present one. Clients of the old root accept it until the old one expires.
 
         @param begins: the start of its validity, in seconds since 1970.
         """

@@ -45,8 +45,8 @@ class CAStorage:
         change: Callable[[CARequest], Awaitable[object]],
     ) -> None:
         """
-        Only txconsul creates it. The values are rows of the built-in authority's table, so that Consul's servers and
-        older releases replicate them, too.
+        Only txconsul creates this storage. The values are rows of the built-in authority's table, so that Consul's
+        servers and older releases replicate them, too.
         """
         self._prefix = f"plugin/{plugin}/"
         self._rows = rows

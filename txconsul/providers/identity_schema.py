@@ -47,7 +47,7 @@ class IdentitySchema:
         self._variables = {name: self._locate(name) for name in variables}
 
     def _locate(self, variable: object) -> tuple[str, str | None]:
-        """Return the field with a variable's value, and the key if that is a dict."""
+        """Return the name of the field that holds a variable's value, and the key within it if the field is a dict."""
         for name, kind in self._fields.items():
             if kind is str and variable == name:
                 return name, None

@@ -122,7 +122,7 @@ def check_audience(claims: Mapping[str, object], bound: tuple[str, ...], *, stri
 
 
 def _claim(claims: Mapping[str, object], name: str) -> object:
-    """A claim by its name or, if that starts with a slash, by a JSON pointer; None if it is missing."""
+    """Look up a claim by its name or, if that starts with a slash, by a JSON pointer; None if it is missing."""
     if not name.startswith("/"):
         return claims.get(name)
     value: object = claims
@@ -148,7 +148,7 @@ def _as_string(value: object) -> str | None:
 
 def map_claims(claims: Mapping[str, object], mappings: Mapping[str, str]) -> dict[str, str]:
     """
-    The claims with a single value, by the names to which they are mapped.
+    Return the claims with a single value, by the names to which they are mapped.
 
     @raise InvalidRequest: a claim is not a scalar.
     """
@@ -165,7 +165,7 @@ def map_claims(claims: Mapping[str, object], mappings: Mapping[str, str]) -> dic
 
 def map_list_claims(claims: Mapping[str, object], mappings: Mapping[str, str]) -> dict[str, tuple[str, ...]]:
     """
-    The claims with lists, by the names to which they are mapped. A single value counts as a list.
+    Return the claims with lists, by the names to which they are mapped. A single value counts as a list.
 
     @raise InvalidRequest: a claim is not a list of scalars.
     """

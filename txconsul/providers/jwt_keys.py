@@ -95,7 +95,7 @@ def _algorithms_of(key: object) -> list[str]:
 
 def supported_algorithms(metadata: Mapping[str, object], *, with_secret: bool) -> tuple[str, ...]:
     """
-    The signature algorithms of an OpenID provider that are supported here.
+    Return the signature algorithms of an OpenID provider that are supported here.
 
     @param with_secret: include those whose key is the client secret.
     """
@@ -108,7 +108,7 @@ def verify_signature(
     token: str, keys: Iterable[PublicKey | bytes], allowed: tuple[str, ...] = ()
 ) -> dict[str, object] | None:
     """
-    The claims of a token, if its signature is valid for one of the keys; None otherwise.
+    Return the claims of a token, if its signature is valid for one of the keys; None otherwise.
 
     @param allowed: signature algorithms; empty for any.
     """
@@ -190,7 +190,7 @@ class PublishedKeys:
 
     async def verify(self, url: str, token: str, allowed: tuple[str, ...]) -> dict[str, object] | None:
         """
-        See L{verify_signature}.
+        Verify a token with the keys published at C{url}, fetching them if needed; see L{verify_signature}.
 
         @raise InvalidRequest: no known key has signed the token, and the keys cannot be fetched.
         """
@@ -225,7 +225,7 @@ class PublishedKeys:
 
     async def _fetch(self, url: str) -> None:
         self._started += 1
-        number, start = self._started, self._clock.seconds()
+        request_number, start = self._started, self._clock.seconds()
         self._wait_until = start if start < self._silent_at + SILENT_SECONDS else start + WAIT_SECONDS
         try:
             response = await self._fetcher.response(url, headers={})
@@ -242,5 +242,5 @@ class PublishedKeys:
                 self._log.warn(url, text, url=without_password(url), error=error)
             raise
         self._jwks = [jwk for jwk in jwks if isinstance(jwk, dict)]
-        self._completed, self._silent_at = number, -inf
+        self._completed, self._silent_at = request_number, -inf
         self._outdated_at = self._clock.seconds() + _lifetime(response.headers.get("cache-control", ""))

@@ -144,7 +144,7 @@ class JWTMethod:
         return claims
 
     async def _find_key_set(self) -> str:
-        """The URL of the keys. With OIDC discovery, the first call also finds the issuer and its algorithms."""
+        """Return the URL of the keys. With OIDC discovery, the first call also finds the issuer and its algorithms."""
         if not self._key_set:
             issuer = self._config.oidc_discovery_url
             metadata = await self._discovery.get(None, lambda: Deferred.fromCoroutine(discover(self._fetcher, issuer)))

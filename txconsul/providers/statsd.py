@@ -57,7 +57,7 @@ def statsd_lines(reported: Iterable[Reported]) -> Iterator[bytes]:
 
 
 def dogstatsd_lines(reported: Iterable[Reported], tags: Sequence[str]) -> Iterator[bytes]:
-    """The lines for DogStatsD. Labels become tags; names do not contain the host name."""
+    """Yield the lines for DogStatsD. Labels become tags; names do not contain the host name."""
     for metric in reported:
         name = _sanitize(metric.name_without_host)
         labels = [f"{_sanitize(key)}:{_sanitize(value)}" if value else _sanitize(key) for key, value in metric.labels]
@@ -74,8 +74,8 @@ def _values_with_rates(metric: Reported) -> Iterable[tuple[float, str]]:
     of values, and these numbers add up to all values of the interval.
     """
     sent = len(metric.values)
-    count, rest = divmod(round(sent / metric.share), sent) if sent and metric.share < 1 else (1, 0)
-    rates = [_rate_field(count)] * (sent - rest) + [_rate_field(count + 1)] * rest
+    values_per_sample, rest = divmod(round(sent / metric.share), sent) if sent and metric.share < 1 else (1, 0)
+    rates = [_rate_field(values_per_sample)] * (sent - rest) + [_rate_field(values_per_sample + 1)] * rest
     return zip(metric.values, rates, strict=True)
 
 
@@ -264,7 +264,7 @@ class _Connection(Protocol):
         self.connected = 0
 
     def put(self, data: bytes) -> None:
-        """Send this as soon as statsite reads. @raise Unavailable: too much waits already."""
+        """Send the data as soon as the statsite server reads. @raise Unavailable: too much data waits already."""
         if not self._paused:
             self.transport.write(data)  # type: ignore[union-attr]
         elif len(self._waiting) + len(data) <= WAITING_BYTES_MAX:

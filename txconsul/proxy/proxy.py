@@ -53,7 +53,7 @@ class _Arrived:
         self.restrictions: dict[str, object] | None = None
 
     def update(self) -> None:
-        """Look at the present values."""
+        """Note whether the proxy now has its certificate and its default settings, and can admit callers."""
         inbound = self._admission.inbound
         view = inbound.subscriber.view()
         with suppress(Unavailable):
@@ -199,7 +199,7 @@ class BuiltinProxy(MultiService):
 
     async def _listen(self) -> None:
         needed = self._needed_listeners()
-        reported, self._failing = self._failing, set()
+        already_failing, self._failing = self._failing, set()
         for port in [port for port in self._ports if port not in needed]:
             self._log.info("No longer listening for {name}", name=port[1])
             listening, forwarder = self._ports.pop(port)
@@ -218,7 +218,7 @@ class BuiltinProxy(MultiService):
             try:
                 listening = await self._agent.network.listen(description, limit.apply_to(listener.factory()))
             except (CannotListenError, ValueError) as error:
-                if port not in reported:
+                if port not in already_failing:
                     self._log.error("{error}; retrying every {seconds} s", error=error, seconds=RETRY_SECONDS)
                 self._failing.add(port)
                 self._alarm.set(self._agent.network.clock.seconds() + RETRY_SECONDS)
@@ -230,7 +230,7 @@ class BuiltinProxy(MultiService):
                 )
 
     def _needed_listeners(self) -> dict[_Port, _Forwarder]:
-        """The needed listeners; none until there is a certificate."""
+        """Return the listeners that should be open now. There are none until the proxy has a certificate."""
         settings, admission, arrived = self._settings, self._admission, self._arrived
         if not self.running or settings is None or admission is None or arrived is None or not arrived.has_certificate:
             return {}

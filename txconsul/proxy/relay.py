@@ -36,14 +36,14 @@ class RelayProtocol(Protocol):
     def join(self, other: RelayProtocol) -> None:
         """Forward the received and future bytes of each connection to the other, with flow control."""
         pairs = (self, other), (other, self)
-        for side, another in pairs:
-            side._other = another
+        for side, opposite in pairs:
+            side._other = opposite
             buffered, side._buffered = side._buffered, []
             for data in buffered:
                 side.dataReceived(data)
-        for side, another in pairs:  # only now: a transport that is closing stops its producer at once
+        for side, opposite in pairs:  # only now: a transport that is closing stops its producer at once
             if not side._lost:
-                side.transport.registerProducer(another.transport, True)
+                side.transport.registerProducer(opposite.transport, True)
         for side in (self, other):
             if side._lost:
                 side._close_other()

@@ -143,7 +143,7 @@ def read_service(
 
 
 def _only_for_envoy(proxy: Mapping[str, Any], config: Mapping[str, object]) -> list[str]:
-    """The names of the settings that have no effect."""
+    """Return the names of the configured settings that have no effect in the built-in proxy."""
     expose = proxy.get("Expose") or {}
     is_set = {
         "Mode transparent": proxy.get("Mode") == "transparent",
@@ -156,7 +156,7 @@ def _only_for_envoy(proxy: Mapping[str, Any], config: Mapping[str, object]) -> l
 
 
 def _read_public_listener(service: Mapping[str, Any], config: dict[str, object], problems: list[str]) -> Public | None:
-    """The listener for the mesh; None if its port is invalid."""
+    """Return the settings of the listener for connections from the mesh, or None if its port is invalid."""
     proxy = service["Proxy"]
     common = proxy_settings(config)
     problems += common.problems
@@ -184,14 +184,14 @@ def _read_upstreams(rows: Iterable[Mapping[str, Any]], problems: list[str], dual
     for row in rows:
         name = row.get("DestinationName", "")
         config = upstream_settings(row.get("Config"))
-        conditions = {
+        possible_problems = {
             "envoy_listener_json is not supported": config.listener_json is not None,
             "local_bind_socket_path is not supported": row.get("LocalBindSocketPath"),
             "services of cluster peers are not supported": row.get("DestinationPeer"),
             "local_bind_port is missing": not row.get("LocalBindPort"),
             "local_bind_port is out of range": not 0 <= (row.get("LocalBindPort") or 0) <= PORT_MAX,
         }
-        problem = next((message for message, applies in conditions.items() if applies), "")
+        problem = next((message for message, applies in possible_problems.items() if applies), "")
         if problem:
             problems.append(f"upstream {name}: {problem}")
             continue

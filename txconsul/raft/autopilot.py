@@ -227,7 +227,7 @@ def assess(
             and reported.last_index + settings.max_trailing_logs >= last.last_index
         )
         zone = zones.get(server.id, earlier_zones.get(server.id))
-        same = old is not None and old.healthy == healthy
+        is_unchanged = old is not None and old.healthy == healthy
         servers[server.id] = ServerHealth(
             id=server.id,
             address=server.address,
@@ -235,7 +235,7 @@ def assess(
             known=gossiped,
             stats=reported,
             healthy=healthy,
-            stable_since=old.stable_since if same and old is not None else now,
+            stable_since=old.stable_since if is_unchanged and old is not None else now,
             reported_at=now if old is None or server.id in stats else old.reported_at,
             zone=zone or "",
             is_zone_known=zone is not None,
@@ -270,12 +270,12 @@ def stabilization_time(health: Health, settings: AutopilotSettings, now: float) 
 
 
 def promotions(health: Health, settings: AutopilotSettings, now: float) -> list[ServerChange]:
-    """Return the non-voters that become voters."""
-    needed = stabilization_time(health, settings, now)
+    """Return the changes that give a vote to each non-voter that has been healthy for long enough."""
+    wait = stabilization_time(health, settings, now)
     return [
         ServerChange(ChangeKind.ADD_VOTER, server.id, server.address, server.known.name)
         for server in health.servers.values()
-        if server.role is AutopilotRole.NONVOTER and not server.known.read_replica and server.is_stable_for(needed, now)
+        if server.role is AutopilotRole.NONVOTER and not server.known.read_replica and server.is_stable_for(wait, now)
     ]
 
 
@@ -307,14 +307,14 @@ def moves(configuration: Configuration, known: Iterable[Known]) -> list[ServerCh
     """
     servers = {server.id: server for server in configuration.servers}
     used_addresses = {server.address for server in configuration.servers}
-    away = [
+    moved = [
         member
         for member in known
         if member.status is NodeStatus.ALIVE and member.id in servers and member.address != servers[member.id].address
     ]
     changes = []
-    while free := [member for member in away if member.address not in used_addresses]:
-        for member in free:
+    while movable := [member for member in moved if member.address not in used_addresses]:
+        for member in movable:
             if member.address in used_addresses:  # gossip reports two servers with the same address
                 continue
             server = servers[member.id]
@@ -322,7 +322,7 @@ def moves(configuration: Configuration, known: Iterable[Known]) -> list[ServerCh
             changes.append(ServerChange(kind, member.id, member.address, member.name))
             used_addresses.remove(server.address)
             used_addresses.add(member.address)
-            away.remove(member)
+            moved.remove(member)
     return changes
 
 
@@ -371,15 +371,15 @@ def removals(
         if server is not None and member.status is not NodeStatus.ALIVE:
             failed.append((server, member))
     failed.sort(key=lambda pair: pair[1].id)
-    forget = [
+    stale_changes = [
         (server, ServerChange(ChangeKind.REMOVE, server.id, server.address)) for _, server in sorted(stale.items())
     ]
-    expel = [
+    failed_changes = [
         (server, ServerChange(ChangeKind.FORCE_LEAVE, server.id, server.address, member.name))
         for server, member in failed
     ]
-    changes = [change for server, change in [*expel, *forget] if not _is_voter(server)]
+    changes = [change for server, change in [*failed_changes, *stale_changes] if not _is_voter(server)]
     voters = sum(map(_is_voter, configuration.servers))
-    spare = min((voters - 1) // 2, voters - settings.min_quorum)
-    dead = [change for server, change in [*forget, *expel] if _is_voter(server)]
-    return changes + dead[: max(0, spare)]
+    removable_count = min((voters - 1) // 2, voters - settings.min_quorum)
+    voter_changes = [change for server, change in [*stale_changes, *failed_changes] if _is_voter(server)]
+    return changes + voter_changes[: max(0, removable_count)]

@@ -88,8 +88,8 @@ def _members(
     leaving: str,
     kept: Collection[str],
 ) -> list[_Member]:
-    """The votes are those of the configuration, which may have changed since the assessment."""
-    needed, members = 0.0 if leaving else stabilization_time(health, settings, now), []
+    """Return each server's zone, vote and fitness. Votes are from C{configuration}, as C{health} may be older."""
+    stable_seconds, members = 0.0 if leaving else stabilization_time(health, settings, now), []
     for server in configuration.servers:
         last = health.servers.get(server.id)
         votes = server.suffrage == Suffrage.VOTER
@@ -103,7 +103,7 @@ def _members(
         is_down = not works and (is_gone or max(silence, 0 if last.healthy else now - last.stable_since) > DOWN_SECONDS)
         if votes and server.id in kept and server.id != leaving:
             is_down = False
-        is_fit = not is_down if votes else works and last.is_stable_for(needed, now)
+        is_fit = not is_down if votes else works and last.is_stable_for(stable_seconds, now)
         known = last.known._replace(address=server.address)
         can_vote = is_fit and not known.read_replica
         awaits_zone = not (votes or last.is_zone_known or last.is_stable_for(ZONE_SECONDS, now))
@@ -112,15 +112,15 @@ def _members(
 
 
 def _wanted_voters(members: Collection[_Member], minimum: int) -> list[_Member]:
-    """One server of each zone, and all without a zone. Then extra voters, from the zones that have the fewest."""
+    """Choose the voters: one per zone, all servers without a zone, then extras from the zones with the fewest."""
     wanted = [member for member in members if member.can_vote and not member.zone and not member.awaits_zone]
     candidates = [member for member in members if member.can_vote and member.zone]
     zones = {member.zone for member in candidates}
-    lost = _zones(members) - _zones(member for member in members if not member.is_down)
-    count = max(minimum, len(wanted) + len(zones) + len(lost))
+    lost_zones = _zones(members) - _zones(member for member in members if not member.is_down)
+    count = max(minimum, len(wanted) + len(zones) + len(lost_zones))
     while candidates and len(wanted) < count:
-        taken = Counter(member.zone for member in wanted)
-        best = min(candidates, key=lambda one: (taken[one.zone], not one.leads, not one.votes, not one.works))
+        per_zone = Counter(member.zone for member in wanted)
+        best = min(candidates, key=lambda one: (per_zone[one.zone], not one.leads, not one.votes, not one.works))
         candidates.remove(best)
         wanted.append(best)
     waiting = [member for member in members if member.can_vote and member.awaits_zone]
@@ -161,7 +161,7 @@ def next_change(
     wanted = _wanted_voters(members, minimum)
     voters = [member for member in members if member.votes]
     # A zone counts also while its first server becomes stable, so that an extra voter stays until that has a vote.
-    enough = max(minimum, len(_zones(members)) + sum(not member.zone for member in wanted))
+    target_count = max(minimum, len(_zones(members)) + sum(not member.zone for member in wanted))
 
     def demotion(voter: _Member) -> ZoneChange | None:
         others = [other for other in voters if other is not voter]
@@ -170,7 +170,7 @@ def next_change(
         return _safe(ChangeKind.DEMOTE, voter, others)
 
     surplus = sorted([voter for voter in voters if voter not in wanted], key=lambda voter: (voter.works, voter.leads))
-    if surplus and surplus[0].is_down and len(voters) > enough and (change := demotion(surplus[0])):
+    if surplus and surplus[0].is_down and len(voters) > target_count and (change := demotion(surplus[0])):
         return change
     for member in wanted:
         if not member.votes:
@@ -178,7 +178,7 @@ def next_change(
     for voter in surplus if len(voters) > minimum else ():
         is_dead = settings.cleanup_dead_servers and voter.known.status is not NodeStatus.ALIVE
         # A vote that works stays while one that should replace it does not.
-        is_replaced = len(voters) > enough and bool(wanted) and all(member.works for member in wanted)
+        is_replaced = len(voters) > target_count and bool(wanted) and all(member.works for member in wanted)
         if (is_dead and not voter.leads) or is_replaced:
             return demotion(voter)
     return None
@@ -207,7 +207,7 @@ def standby_removals(
 
 
 def servers_by_zone(health: Health) -> dict[str, list[ServerHealth]]:
-    """The servers of each zone that vote or stand by. The voter of a zone comes first."""
+    """Return the servers of each zone that vote or stand by. The voter of a zone comes first."""
     zones: dict[str, list[ServerHealth]] = {}
     for id in dict.fromkeys([*health.voters, *health.servers]):
         server = health.servers[id]

@@ -195,7 +195,7 @@ class Membership:
 
     def truncate(self, after: int) -> bool:
         """
-        Entries after this index were removed.
+        Forget the configurations after the index C{after}, whose log entries were removed.
 
         @return: whether an earlier configuration is in effect again.
         """
@@ -208,7 +208,7 @@ class Membership:
 
     def commit(self, index: int) -> bool:
         """
-        Entries up to this index are committed.
+        Note that the log entries up to C{index} are committed.
 
         @return: whether this committed the latest configuration.
         """

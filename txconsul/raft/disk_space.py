@@ -37,9 +37,9 @@ class DiskSpace:
 
     def refused(self, now: float, *, is_election: bool) -> None:
         """
-        The leader's own disk has refused entries.
+        Count a write that the leader's own disk has refused, and schedule the retry.
 
-        @param is_election: whether the first entry of its term is among them. That may use the reserve at once.
+        @param is_election: whether the first entry of its term is refused. It may use the disk's reserve at once.
         """
         self.refusals += 1
         self.retry_at = now if is_election and self.refusals == 1 else now + self._timing.retry
@@ -61,7 +61,7 @@ class DiskSpace:
 
 def settled_index(log: RaftLog) -> int:
     """
-    The index that a new leader must have committed before it serves reads, if the disks refuse its first entry.
+    Return the index that a new leader must have committed before it serves reads, if the disks refuse its first entry.
 
     That is the index of this first entry, as always (Raft 8), unless all uncommitted entries are empty. A leader has
     every committed entry (Raft 5.4.3), so its commit index then covers every acknowledged write. The end of a snapshot

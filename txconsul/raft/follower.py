@@ -91,7 +91,7 @@ class Follower(ServerState):
         self._emit(Send(sender, reply))
 
     def _is_valid(self, message: AppendEntries) -> bool:
-        """Whether the entries are consecutive and their terms are possible."""
+        """Return whether the entries are consecutive and their terms are possible."""
         index = message.prev_log_entry
         term = message.prev_log_term
         for entry in message.entries:
@@ -106,12 +106,12 @@ class Follower(ServerState):
         return self.log.agrees(message.prev_log_entry, message.prev_log_term)
 
     def _is_unrelated(self, message: AppendEntries) -> bool:
-        """Whether this server's snapshot does not belong to the group's log, as far as this leader's entries show."""
-        before = self.log.base - message.prev_log_entry
-        if before > 0 and message.entries:
-            entry = message.entries[:before][-1]
+        """Return whether the leader's entries show that this server's snapshot does not belong to the group's log."""
+        distance = self.log.base - message.prev_log_entry
+        if distance > 0 and message.entries:
+            entry = message.entries[:distance][-1]
             self._compare(entry.index, entry.term, message.term)
-        elif before >= 0:
+        elif distance >= 0:
             self._compare(message.prev_log_entry, message.prev_log_term, message.term)
         return self._unrelated_to == message.term
 
@@ -168,8 +168,8 @@ class Follower(ServerState):
 
     def note_read_index(self, index: int, term: int, now: float) -> None:
         """
-        A leader has named a committed entry as its read index. Commit it as soon as it is in this log: a quiet leader
-        sends its commit index only after C{Timing.commit}.
+        Note a committed entry that a leader has named as its read index, and commit it once it is in this log: a quiet
+        leader sends its commit index only after C{Timing.commit}.
         """
         self._now = now
         self._read_index = index, term
@@ -186,8 +186,8 @@ class Follower(ServerState):
 
     def has_committed(self, index: int, term: int) -> bool:
         """
-        Whether this server has committed a leader's read index, and only what that leader has committed too. A snapshot
-        after the index may be a user's, which counts only when a later entry is committed.
+        Return whether this server has committed a leader's read index, and only what that leader has committed too. A
+        snapshot after the index may be a user's, which counts only when a later entry is committed.
         """
         log = self.log
         return (
@@ -233,7 +233,7 @@ class Follower(ServerState):
         )
 
     def snapshot_installed(self, now: float) -> None:
-        """The snapshot of the last L{ReceiveSnapshot} is stored and loaded into the state machine (Raft 7)."""
+        """Finish the last L{ReceiveSnapshot}, which is now stored and loaded, and reply to the leader (Raft 7)."""
         if self._installing is None or self.role is Role.STOPPED:
             return
         self._now = now
@@ -261,7 +261,7 @@ class Follower(ServerState):
         )
 
     def snapshot_refused(self, now: float) -> None:
-        """The snapshot of the last L{ReceiveSnapshot} did not arrive completely, or could not be stored."""
+        """Tell the leader that the last L{ReceiveSnapshot} did not arrive completely, or could not be stored."""
         if self._installing is None or self.role is Role.STOPPED:
             return
         self._now = now

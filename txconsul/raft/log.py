@@ -76,7 +76,7 @@ class RaftLog:
 
     def term(self, index: int) -> int:
         """
-        The term of one entry; 0 for index 0, the place before the first.
+        Return the term of one entry, or 0 for index 0, the place before the first.
 
         @raise KeyError: the entry is not kept any more, or not there yet.
         """
@@ -94,8 +94,8 @@ class RaftLog:
 
     def agrees(self, index: int, term: int) -> bool:
         """
-        Whether this log has, or once had, the entry C{index} with this term. Entries that a snapshot replaces were
-        committed, so they match every leader's log (Raft 5.4.3).
+        Return whether this log has, or once had, the entry C{index} with this term. Entries that a snapshot replaces
+        were committed, so they match every leader's log (Raft 5.4.3).
         """
         if index < self.base:
             return True
@@ -119,10 +119,10 @@ class RaftLog:
             return tuple(self._store.entries(low, min(high, self.durable + 1), bytes_max))
         start = low - self.durable - 1
         tail_entries = self._tail[start : start + high - low]
-        room = bytes_max
+        bytes_left = bytes_max
         for position, entry in enumerate(tail_entries):
-            room -= len(entry.data or b"")
-            if room < 0 and position:
+            bytes_left -= len(entry.data or b"")
+            if bytes_left < 0 and position:
                 return tuple(tail_entries[:position])
         return tuple(tail_entries)
 
@@ -144,7 +144,7 @@ class RaftLog:
 
     def persisted(self, index: int, term: int) -> bool:
         """
-        Everything up to this entry is durable.
+        Record that the log is durable up to the entry with this index and term.
 
         @return: False if this was known, or if a conflicting entry has replaced this one since the sync started.
         """

@@ -30,15 +30,15 @@ class Rounds:
 
     def start(self, now: float, keep: float) -> int:
         """
-        Return the number for a message sent now.
+        Start a round: return the number for a message sent now, and remember its time.
 
         @param keep: times older than this many seconds are no longer needed.
         """
         times = self._times
         if not times or now - times[-1] >= ROUND_SECONDS:
-            stale = bisect_right(times, now - keep) - 1
-            if stale > 256:
-                del times[:stale], self._numbers[:stale]
+            stale_count = bisect_right(times, now - keep) - 1
+            if stale_count > 256:
+                del times[:stale_count], self._numbers[:stale_count]
             times.append(now)
             self._numbers.append(self.next)
         number = self.next
@@ -84,7 +84,7 @@ class Reads:
 
     def confirmed(self, number: int, commit: int) -> list[tuple[int, int]]:
         """
-        A majority has replied to round C{number} or a later one.
+        Release the waiting reads after a majority has replied to round C{number} or a later one.
 
         @return: the (ticket, index) pairs that may be served. A read whose index is not committed yet continues to
             wait.

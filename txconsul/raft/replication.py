@@ -103,7 +103,7 @@ class Leadership:
     # ---- membership ----
 
     def reconfigure(self, now: float) -> None:
-        """Another configuration is in effect: update the followers."""
+        """Add, remove and update the followers after a change of the Raft configuration."""
         others = self._members.others(self.id)
         self.address = self._members.address(self.id) or self.address
         for id in [id for id in self.progress if id not in self._members]:
@@ -136,12 +136,12 @@ class Leadership:
 
     def majority_match(self) -> int:
         """
-        The newest index that is durable on a majority and on this server. Committed entries are applied, so this server
-        must not lose them.
+        Return the newest index that is durable on a majority and on this server. Committed entries are applied, so this
+        server must not lose them.
         """
         durable = self._log.durable
-        value = self.quorum(durable, _MATCH)
-        return int(max(min(value, durable), 0))
+        majority_index = self.quorum(durable, _MATCH)
+        return int(max(min(majority_index, durable), 0))
 
     def check_disk(self, now: float) -> DiskAction | None:
         """Return what to do because this server's disk is full or slow, while the others could commit without it."""
@@ -164,7 +164,7 @@ class Leadership:
     # ---- full disks ----
 
     def note_space(self, progress: Progress, reply: AppendEntriesReply, now: float) -> None:
-        """A follower has stored more entries, or refused them. Those up to C{term_start} may be in its reserve."""
+        """Note from a reply whether a follower's disk is full. Entries up to C{term_start} may use its reserve."""
         if reply.no_space:
             self.space.full_followers.add(progress.id)
         elif reply.success and self.space.full_followers:
@@ -201,7 +201,7 @@ class Leadership:
     # ---- the lease ----
 
     def note_contact(self, progress: Progress, number: int, now: float) -> None:
-        """A follower replied to this round, so it still accepts this server as its leader."""
+        """Note a follower's reply to the round C{number}, which shows that it still accepts this server as leader."""
         if number >= self._rounds.next:
             return
         progress.round = max(progress.round, number)
@@ -329,8 +329,8 @@ class Leadership:
 
     def _check_arrival(self, progress: Progress, now: float) -> None:
         """
-        Send an empty append behind the unanswered ones. It is refused if one of them is lost. It has the round of the
-        last one, so its reply counts as theirs.
+        Send an empty append after the unanswered appends, which the follower refuses if one of them was lost. It has
+        the round of the last append, so its reply counts as the reply to those appends.
         """
         sent = progress.in_flight[-1]
         progress.check_at = now + self._timing.retry
@@ -377,23 +377,23 @@ class Leadership:
     # ---- replies ----
 
     def answered(self, progress: Progress, reply: AppendEntriesReply, now: float) -> None:
-        """A follower accepted an append, or refused it because its log does not match."""
-        expected = False
+        """Update a follower's progress after it has accepted an append, or refused it since its log does not match."""
+        was_in_flight = False
         for position, sent in enumerate(progress.in_flight):
             if sent.round == reply.round:
-                expected, progress.check_at = True, now + self._timing.retry
+                was_in_flight, progress.check_at = True, now + self._timing.retry
                 del progress.in_flight[position]
                 if reply.success and sent.size:
                     progress.window.record_reply(sent.size, sent.ahead, now - sent.sent_at)
                 break
         if reply.success:
-            if expected or reply.match_index:
+            if was_in_flight or reply.match_index:
                 self._record_match(progress, min(reply.match_index, self._log.last))
         elif progress.mode is Mode.SNAPSHOT:
             pass
-        elif expected and reply.prev_log_entry <= progress.match:
+        elif was_in_flight and reply.prev_log_entry <= progress.match:
             self._on_lost_entries(progress, now)
-        elif self._is_current(progress, reply, expected):
+        elif self._is_current(progress, reply, was_in_flight):
             self._back_off(progress, reply, now)
 
     def declined(self, progress: Progress, reply: AppendEntriesReply, now: float) -> None:
@@ -402,7 +402,7 @@ class Leadership:
             self.lost(progress, now + self._timing.retry)
 
     def _record_match(self, progress: Progress, index: int) -> None:
-        """The logs match, durably, up to this index. Later entries may be pipelined."""
+        """Record that a follower's durable log matches up to C{index}, so later entries may be pipelined."""
         progress.match = max(progress.match, index)
         progress.in_flight = [append for append in progress.in_flight if append.last > progress.match]
         if progress.mode is Mode.PROBE:
@@ -418,8 +418,8 @@ class Leadership:
 
     def _is_current(self, progress: Progress, reply: AppendEntriesReply, expected: bool) -> bool:
         """
-        Whether a refusal is current, not for a request that has been settled since. In a pipeline each request is
-        refused on its own. Only the first refusal counts; otherwise each one would restart the pipeline.
+        Return whether a refusal is current, not for a request that has been settled since. In a pipeline each request
+        is refused on its own. Only the first refusal counts; otherwise each one would restart the pipeline.
 
         @param expected: whether the request was still unanswered.
         """
@@ -429,8 +429,8 @@ class Leadership:
 
     def _on_lost_entries(self, progress: Progress, now: float) -> None:
         """
-        A follower refuses entries that it had confirmed, or the first entry. Either its disk has lost them, or its
-        snapshot does not belong to this group. It needs a snapshot that includes an entry of this term, and so
+        Handle a follower that refuses entries that it had confirmed, or the first entry. Either its disk has lost them,
+        or its snapshot does not belong to this group. It needs a snapshot that includes an entry of this term, and so
         everything that it had. A refusal in a pipeline may be an old one; then the follower is probed once more.
         """
         if progress.mode is Mode.PIPELINE:
@@ -508,7 +508,7 @@ class Leadership:
                 progress.commit_at = now + self._timing.commit
 
     def next_deadline(self) -> float:
-        """When L{wake} has work, the leadership times out, or a transfer times out."""
+        """Return the next time at which L{wake} has work, the leadership times out, or a transfer times out."""
         deadline = min(self.lost_at, self.space.retry_at, self.disk.due_at)
         if self.transfer is not None:
             deadline = min(deadline, self.transfer.deadline)

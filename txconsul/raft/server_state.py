@@ -156,10 +156,10 @@ class ServerState:
 
     def _persist_state(self) -> None:
         """Store term and vote. One output covers all changes since the last L{Send}."""
-        for place in range(len(self._out) - 1, -1, -1):
-            output = self._out[place]
+        for position in range(len(self._out) - 1, -1, -1):
+            output = self._out[position]
             if isinstance(output, PersistState):
-                self._out[place] = PersistState(self.term, self.vote)
+                self._out[position] = PersistState(self.term, self.vote)
                 return
             if isinstance(output, Send):
                 break
@@ -188,7 +188,7 @@ class ServerState:
             self._truncate(self.log.refused_from - 1)
 
     def _become_follower(self, term: int, now: float) -> None:
-        """A newer term was seen, or the leader of this one (Raft 5.1)."""
+        """Become a follower, after seeing a newer term or the leader of the current term (Raft 5.1)."""
         if term > self.term:
             self._enter_term(term)
             was_leader = self._leadership is not None
@@ -230,8 +230,8 @@ class ServerState:
 
     def _has_leader_contact(self, now: float) -> bool:
         """
-        Whether a leader is known and sent a message within the shortest election timeout. Such a server does not vote.
-        So a disconnected server cannot disturb the group (Raft 6; dissertation 4.2.3), and leases hold.
+        Return whether a leader is known and sent a message within the shortest election timeout. Such a server does not
+        vote. So a disconnected server cannot disturb the group (Raft 6; dissertation 4.2.3), and leases hold.
         """
         if self.role is Role.LEADER:
             return True
@@ -304,7 +304,7 @@ class ServerState:
 
     def _commit_to(self, index: int, now: float) -> None:
         """
-        Everything up to C{index} is committed. This server applies it only when it is durable here too, so that a
+        Commit the entries up to C{index}. This server applies them only when they are durable here too, so that a
         failing disk cannot lose applied entries; and not while a snapshot replaces the state.
         """
         self._known_commit = max(self._known_commit, index)

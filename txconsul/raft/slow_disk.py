@@ -56,7 +56,7 @@ class DiskWatch:
         self.restart(now)
 
     def restart(self, now: float) -> None:
-        """Begin with step 1, for the oldest entry that is not durable."""
+        """Start to watch the oldest entry that is not durable, beginning again with step 1."""
         log = self._log
         self.is_waiting = log.durable < log.last
         self.due_at = inf
@@ -91,7 +91,7 @@ class DiskWatch:
         return DiskAction.HAND_OVER
 
     def _await_followers(self, majority: float, best: int, now: float, is_full: bool) -> None:
-        """Set the time of the next step, if the followers have stored what the last one has sent them."""
+        """Set the time of the next step, if the followers have stored the entry or probe of the current step."""
         took = now - self._asked_at
         if took > self._lease / 2:
             self._patient_until = max(self._patient_until, now + AFTER_SLOW_FOLLOWERS_SECONDS)

@@ -45,7 +45,7 @@ class Timing(msgspec.Struct, frozen=True, kw_only=True):
     pre_votes: bool = True
 
     def __post_init__(self) -> None:
-        """@raise ValueError: a time is not above zero, or the lease is longer than the heartbeat timeout."""
+        """Raise L{ValueError} if a time or limit is not above zero, or the lease exceeds the heartbeat timeout."""
         for name in ("heartbeat", "election", "lease", "commit", "retry", "snapshot"):
             if not getattr(self, name) > 0:
                 raise ValueError(f"{name} must be above 0")

@@ -48,7 +48,7 @@ class SendWindow:
         is_minimal = ahead < WINDOW_MIN and not WINDOW_MIN < size < self.size
         if is_minimal or seconds < self.round_trip:
             self.round_trip = seconds
-        allowed = self.round_trip + min(max(self.round_trip, QUEUE_SECONDS_MIN), QUEUE_SECONDS_MAX)
-        fitting = int((ahead + size) * allowed / max(seconds, allowed / _GROWTH))
-        if fitting > self.size or seconds > allowed:
-            self.size = min(max(fitting, WINDOW_MIN), WINDOW_MAX)
+        allowed_seconds = self.round_trip + min(max(self.round_trip, QUEUE_SECONDS_MIN), QUEUE_SECONDS_MAX)
+        fitting_bytes = int((ahead + size) * allowed_seconds / max(seconds, allowed_seconds / _GROWTH))
+        if fitting_bytes > self.size or seconds > allowed_seconds:
+            self.size = min(max(fitting_bytes, WINDOW_MIN), WINDOW_MAX)

@@ -100,8 +100,7 @@ class ClientTLS:
 
     def creator(self, name: str | None) -> _Creator:
         """
-        Return a creator of connections for L{TLSTransport<txconsul.net.tls.transport.TLSTransport>}, or for Twisted's
-        TLS.
+        Return a connection creator for L{TLSTransport<txconsul.net.tls.transport.TLSTransport>}, or Twisted's.
 
         @param name: the host name or address that the certificate must have; None for any.
         """

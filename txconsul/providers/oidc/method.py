@@ -186,7 +186,7 @@ class OIDCMethod:
             raise InvalidRequest("it has no subject (sub)")
 
     async def _userinfo(self, metadata: ProviderMetadata, access_token: str, subject: object) -> Mapping[str, object]:
-        """As in Consul, the login continues if the request fails."""
+        """Fetch the user's further claims. If the request fails, return none: the login continues, as in Consul."""
         try:
             return (
                 await self._provider.userinfo(metadata, access_token, subject)
@@ -204,5 +204,5 @@ class OIDCMethod:
             text = "A logout will not end the session at the provider, which names no https URL for it: method={method}"
             self._log.info(self._name, text, method=self._name)
             return ""
-        after = next(iter(settings.post_logout_uris), "")
-        return _with_query(url, {"id_token_hint": id_token, "post_logout_redirect_uri": after})
+        redirect_uri = next(iter(settings.post_logout_uris), "")
+        return _with_query(url, {"id_token_hint": id_token, "post_logout_redirect_uri": redirect_uri})

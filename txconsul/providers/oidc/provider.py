@@ -134,7 +134,7 @@ class OpenIDProvider:
 
     async def _post_with_secret(self, metadata: ProviderMetadata, form: Mapping[str, str]) -> object:
         """
-        Send the client secret in one way and, unless the provider then refuses the code itself, in the other.
+        Send the client secret in the body or a header. After any refusal but that of the code, try the other way.
 
         A client may be registered with only one of the ways in the metadata, and providers refuse the other with all
         kinds of errors.
@@ -201,7 +201,7 @@ class OpenIDProvider:
         return claims or await self.keys.verify(metadata.keys, token, allowed)
 
     async def userinfo(self, metadata: ProviderMetadata, access_token: str, subject: object) -> Mapping[str, object]:
-        """The user's further claims. @raise InvalidRequest: the request has failed, or they are not valid."""
+        """Fetch the user's further claims. @raise InvalidRequest: the request has failed, or they are not valid."""
         headers = {"Authorization": f"Bearer {access_token}", "Accept": f"application/json, {_JWT_TYPE}"}
         try:
             response = await self._fetcher.response(metadata.userinfo, headers=headers, may_follow=same_host)
@@ -228,7 +228,7 @@ class OpenIDProvider:
         return claims
 
     def _describe(self, error: Exception, *secrets: str) -> str:
-        """The cause of a failed request. Of a response, only the error of OAuth is used; it may repeat secrets."""
+        """Describe a failed request. Of a response, only OAuth's error is used, with any repeated secrets hidden."""
         if not isinstance(error, ErrorResponse):
             return _hide(str(error), secrets)
         fields = _error_fields(error)

@@ -107,7 +107,7 @@ def is_url(value: object, *schemes: str) -> bool:
 
 
 def read_settings(config: Mapping[str, object]) -> OIDCSettings:
-    """@raise InvalidRequest: they are not valid."""
+    """Read and validate the settings of an OIDC auth method. @raise InvalidRequest: they are not valid."""
     unsupported = {folded(name): name for name in _UNSUPPORTED}
     for name, value in config.items():
         if value and folded(name) in unsupported:
@@ -145,7 +145,7 @@ def _validate(settings: OIDCSettings) -> None:
 
 
 def read_private_key(assertion: OIDCClientAssertion) -> RSAPrivateKey:
-    """@raise InvalidRequest: it cannot sign assertions."""
+    """Load the RSA key that signs client assertions. @raise InvalidRequest: the key cannot sign them."""
     if assertion.key_algorithm not in ("", "RS256"):
         raise InvalidRequest("'OIDCClientAssertion.KeyAlgorithm' must be RS256")
     pem = assertion.private_key.pem_key.encode("utf-8", "replace")

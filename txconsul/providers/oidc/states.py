@@ -38,7 +38,7 @@ def encrypt_state(key: bytes, login: PendingLogin, client_nonce: str) -> str:
 
 
 def decrypt_state(key: bytes, state: str, client_nonce: str) -> PendingLogin | None:
-    """The login of a state; None if it was not made with this key and client nonce."""
+    """Return the login that an OAuth state holds, or None if it was not made with this key and client nonce."""
     try:
         data = urlsafe_b64decode(state + "==")
         id = str(UUID(bytes=data[:_ID_BYTES]))

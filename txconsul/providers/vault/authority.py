@@ -120,7 +120,7 @@ class VaultCA:
     # ---- the root ----
 
     async def root(self) -> str:
-        """The root certificate. If it is signed by another authority, its chain follows."""
+        """Return the root certificate, created if needed. If another authority has signed it, its chain follows."""
         lifetime = _duration(self._context.root_seconds)
         pem = await self._certificate_of(self._root)
         if pem is None:
@@ -307,7 +307,7 @@ class VaultCA:
         _log.info("Mounted a PKI secrets engine in Vault path={path}", path=mount.path)
 
     async def _certificate_of(self, mount: Mount) -> str | None:
-        """The certificate with which an engine signs: empty if it has none, None if it is not mounted."""
+        """Return the certificate with which an engine signs: empty if it has none, None if it is not mounted."""
         try:
             pem = (await self._request("GET", mount, "ca/pem")).decode("latin-1")
         except VaultRefused as error:
@@ -322,7 +322,7 @@ class VaultCA:
         return authority_name("vault", self._context.cluster_id, self._context.entropy, primary)
 
     def _new_key(self) -> dict[str, object]:
-        """The fields of a request for the key of an authority."""
+        """Return the fields of a request that makes Vault generate an authority's key."""
         return {
             "common_name": self._new_name(primary=self._context.is_primary),
             "uri_sans": [str(self._id)],
@@ -346,7 +346,7 @@ def _data(kind: type[T], body: bytes, path: str) -> T:
 
 
 def _name_fields(names: x509.SubjectAlternativeName) -> dict[str, object]:
-    """The fields of a request for a certificate with these names."""
+    """Return the fields of a request for a certificate with these names."""
     hosts = names.get_values_for_type(x509.DNSName)
     if any("," in host for host in hosts):  # Vault takes them only as one string
         raise InvalidRequest("Vault cannot sign a DNS name with a comma")

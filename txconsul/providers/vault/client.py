@@ -216,7 +216,7 @@ def _load_tls(settings: ConnectionSettings) -> TLSOptions:
 
 
 def _message(response: Response, secrets: Iterable[str]) -> str:
-    """Vault's error message on one line. The body of another server's response is not shown."""
+    """Return Vault's error message on one line. The body of another server's response is not shown."""
     try:
         message = "; ".join(decode(_Errors, response.body, "").errors)
     except InvalidRequest:

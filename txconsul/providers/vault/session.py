@@ -80,7 +80,7 @@ class VaultSession:
         namespace: str,
         seconds: float = REQUEST_SECONDS,
     ) -> bytes:
-        """As L{VaultClient.request}. It logs in if there is no token yet, or if that has expired."""
+        """Send a request as L{VaultClient.request} does. Log in if there is no token yet, or the token has expired."""
         send = partial(self.client.request, method, path, document, namespace=namespace, seconds=seconds)
         token = self._token or await self._replace_token("")
         try:

@@ -120,7 +120,7 @@ def read_settings(config: Mapping[str, object], is_primary: bool, environment: M
 
 
 def _login(method: VaultAuthMethod, unused: list[str]) -> Login:
-    """@param unused: gets the names that have no effect."""
+    """Return the login for a Vault auth method, and add the names of parameters without effect to C{unused}."""
     kind = method.type
     params = {name: _without_fraction(value) for name, value in (method.params or {}).items()}
     path = f"auth/{_path('AuthMethod.MountPath', method.mount_path) or kind}/login"

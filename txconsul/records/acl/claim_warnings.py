@@ -61,8 +61,8 @@ def claim_assertion_warnings(
     @param single, lists: C{claim_mappings} and C{list_claim_mappings}.
     """
     for at, assertion in enumerate(assertions):
-        named = _claims_in(re.sub(r"\$\{[^{}]*\}", _PLACEHOLDER, assertion))
-        if claims := _unmapped([claim for claim in named if _PLACEHOLDER not in claim[1]], single, lists):
+        used_claims = _claims_in(re.sub(r"\$\{[^{}]*\}", _PLACEHOLDER, assertion))
+        if claims := _unmapped([claim for claim in used_claims if _PLACEHOLDER not in claim[1]], single, lists):
             yield (
                 f"auto_config.authorization.static.claim_assertions[{at}]: no claim is mapped to {claims}, so every JWT"
                 " lacks it. Correct the assertion, or add the claim to claim_mappings (value) or list_claim_mappings"

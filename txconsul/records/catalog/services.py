@@ -255,8 +255,8 @@ class NodeService(Record, frozen=True):
 
 def with_default_port(service: NodeService) -> NodeService:
     """
-    The service with its default port in C{port}, which is empty if it was registered with named ports. All readers of
-    C{port} then find one, also those that know no named ports.
+    Return the service with its default port in C{port}, which is empty if it was registered with named ports. All
+    readers of C{port} then find one, also those that know no named ports.
     """
     if not service.ports or service.port:
         return service

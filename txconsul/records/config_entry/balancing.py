@@ -63,7 +63,7 @@ class LoadBalancer(Record, frozen=True):
 
 
 def check_balancer(balancer: LoadBalancer) -> None:
-    """@raise InvalidRequest: the settings are invalid; only the first problem is reported."""
+    """Validate the settings of a load balancer. @raise InvalidRequest: with the first problem."""
     policy = balancer.policy
     if policy not in _POLICIES:
         raise InvalidRequest(f"Bad LoadBalancer policy: {quote(policy)} is not supported")

@@ -35,14 +35,14 @@ def check_paths(where: str, exact: str, prefix: str, regex: str) -> int:
     for name, path in (("PathExact", exact), ("PathPrefix", prefix)):
         if path and not path.startswith("/"):
             raise InvalidRequest(f"{where}{joint}{name} doesn't start with '/': {quote(path)}")
-    ways = sum(map(bool, (exact, prefix, regex)))
-    if ways > 1:
+    match_count = sum(map(bool, (exact, prefix, regex)))
+    if match_count > 1:
         raise InvalidRequest(f"{where} should only contain at most one of PathExact, PathPrefix, or PathRegex")
-    return ways
+    return match_count
 
 
 def check_methods(where: str, methods: Sequence[str] | None) -> None:
-    """@raise InvalidRequest: a method is invalid or occurs twice."""
+    """Raise L{InvalidRequest} if an HTTP method is invalid or occurs twice."""
     seen = set()
     for method in methods or ():
         if method not in _METHODS:

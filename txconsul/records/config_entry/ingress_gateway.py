@@ -186,23 +186,23 @@ _NO_CERTIFICATE = GatewayTLSSDSConfig()
 def _check_certificates(
     gateway: GatewayTLSSDSConfig | None, listener: IngressListener, service: IngressService
 ) -> None:
-    """Check that each certificate has a name and a source, either its own or those of the level above."""
+    """Check that each certificate has a name and a source, its own or inherited from the listener or the gateway."""
     where = f"(listener on port {listener.port})"
     named = f"(service {quote(service.name)} on listener on port {listener.port})"
     gateway = gateway or _NO_CERTIFICATE
-    own = (listener.tls and listener.tls.sds) or _NO_CERTIFICATE
+    listener_sds = (listener.tls and listener.tls.sds) or _NO_CERTIFICATE
     special = (service.tls and service.tls.sds) or _NO_CERTIFICATE
     if gateway.cert_resource and not gateway.cluster_name:
         raise InvalidRequest("TLS.SDS.ClusterName is required if CertResource is set")
-    if gateway.cluster_name and not gateway.cert_resource and not own.cert_resource:
+    if gateway.cluster_name and not gateway.cert_resource and not listener_sds.cert_resource:
         raise InvalidRequest(f"TLS.SDS.CertResource is required if ClusterName is set for gateway {where}")
-    if own.cluster_name and not own.cert_resource:
+    if listener_sds.cluster_name and not listener_sds.cert_resource:
         raise InvalidRequest(f"TLS.SDS.CertResource is required if ClusterName is set for listener {where}")
-    if own.cert_resource and not own.cluster_name and not gateway.cluster_name:
+    if listener_sds.cert_resource and not listener_sds.cluster_name and not gateway.cluster_name:
         raise InvalidRequest(f"TLS.SDS.ClusterName is required if CertResource is set {where}")
     if special.cert_resource and not service.hosts:
         raise InvalidRequest(f"A service specifying TLS.SDS.CertResource must have at least one item in Hosts {named}")
-    if special.cert_resource and not (special.cluster_name or own.cluster_name or gateway.cluster_name):
+    if special.cert_resource and not (special.cluster_name or listener_sds.cluster_name or gateway.cluster_name):
         raise InvalidRequest(f"TLS.SDS.ClusterName is required if CertResource is set {named}")
 
 

@@ -141,24 +141,24 @@ class ServiceIntentionsConfigEntry(ConfigEntry, frozen=True):
         )
 
     def inherit_from(self, previous: ServiceIntentionsConfigEntry) -> ServiceIntentionsConfigEntry:
-        """Return the entry as it replaces the previous one: sources keep their ids and their times of creation."""
+        """Return this entry with the creation times of the previous sources, whose legacy IDs must not change."""
         if not any(source.legacy_id for source in self.sources or () if source is not None):
             return self
-        before = [source for source in previous.sources or () if source is not None]
-        ids = {(source.peer, source.name): source.legacy_id for source in before}
-        stamps = {
+        previous_sources = [source for source in previous.sources or () if source is not None]
+        previous_ids = {(source.peer, source.name): source.legacy_id for source in previous_sources}
+        create_times = {
             source.legacy_id: source.legacy_create_time
-            for source in before
+            for source in previous_sources
             if source.legacy_id and source.legacy_create_time
         }
         sources = []
         for at, source in enumerate(self.sources or ()):
             if source is not None and source.legacy_id:
-                known = ids.get((source.peer, source.name), source.legacy_id)
-                if known != source.legacy_id:
-                    other = " to a different value" if known else ""
+                previous_id = previous_ids.get((source.peer, source.name), source.legacy_id)
+                if previous_id != source.legacy_id:
+                    other = " to a different value" if previous_id else ""
                     raise InvalidRequest(f"Sources[{at}].LegacyID: cannot set this field{other}")
-                source = replace(source, legacy_create_time=stamps.get(known, source.legacy_create_time))
+                source = replace(source, legacy_create_time=create_times.get(previous_id, source.legacy_create_time))
             sources.append(source)
         return replace(self, sources=None if self.sources is None else tuple(sources))
 
@@ -204,7 +204,7 @@ def _uppercase_methods(permission: IntentionPermission) -> IntentionPermission:
 
 
 def _legacy_problem(source: SourceIntention) -> str:
-    """What is wrong with a source for the legacy API."""
+    """Return why a source is invalid for the legacy API, or an empty text."""
     if source.peer:
         return ".Peer cannot be set by legacy intentions"
     problems = check_meta(source.legacy_meta)
@@ -261,21 +261,21 @@ def _check_permission(where: str, permission: IntentionPermission) -> None:
     where, http = f"{where}.HTTP", permission.http
     if http is None:
         raise InvalidRequest(f"{where} is required")
-    paths = check_paths(where, http.path_exact, http.path_prefix, http.path_regex)
+    path_count = check_paths(where, http.path_exact, http.path_prefix, http.path_regex)
     for at, header in enumerate(http.header or ()):
-        plain = (header.exact, header.prefix, header.suffix, header.contains)
+        text_matches = (header.exact, header.prefix, header.suffix, header.contains)
         if not header.name:
             raise InvalidRequest(f"{where}.Header[{at}] missing required Name field")
-        if sum(map(bool, (header.present, header.regex, *plain))) != 1:
+        if sum(map(bool, (header.present, header.regex, *text_matches))) != 1:
             raise InvalidRequest(
                 f"{where}.Header[{at}] should only contain one of Present, Exact, Prefix, Suffix, Contains, or Regex"
             )
-        if header.ignore_case and not any(plain):
+        if header.ignore_case and not any(text_matches):
             raise InvalidRequest(
                 f"{where}.Header[{at}] should set one of Exact, Prefix, Suffix, or Contains when using IgnoreCase"
             )
     check_methods(f"{where}.", http.methods)
-    if not (paths or http.header or http.methods):
+    if not (path_count or http.header or http.methods):
         raise InvalidRequest(f"{where} should not be empty")
     if permission.jwt is not None:
         permission.jwt.check()

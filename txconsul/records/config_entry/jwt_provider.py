@@ -224,8 +224,8 @@ def _check_remote(keys: RemoteJWKS) -> None:
     problem = address_problem(keys.uri)
     if problem:
         raise InvalidRequest(f"Remote JWKS URI is invalid: {problem}, uri: {keys.uri}")
-    pause = keys.retry_policy and keys.retry_policy.retry_policy_back_off
-    if pause and pause.max_interval and pause.base_interval > pause.max_interval:
+    back_off = keys.retry_policy and keys.retry_policy.retry_policy_back_off
+    if back_off and back_off.max_interval and back_off.base_interval > back_off.max_interval:
         raise InvalidRequest("retry policy backoff's MaxInterval should be greater or equal to BaseInterval")
     if keys.jwks_cluster is not None:
         _check_cluster(keys.jwks_cluster)
@@ -234,14 +234,14 @@ def _check_remote(keys: RemoteJWKS) -> None:
 def _check_cluster(cluster: JWKSCluster) -> None:
     if cluster.discovery_type not in _DISCOVERY_TYPES:
         raise InvalidRequest(f"unsupported jwks cluster discovery type: {quote(cluster.discovery_type)}")
-    trust = cluster.tls_certificates
-    if trust is None:
+    certificates = cluster.tls_certificates
+    if certificates is None:
         return
-    if (trust.ca_certificate_provider_instance is None) == (trust.trusted_ca is None):
+    if (certificates.ca_certificate_provider_instance is None) == (certificates.trusted_ca is None):
         raise InvalidRequest(
             "must specify exactly one of: CaCertificateProviderInstance or TrustedCA for JKWS' TLSCertificates"
         )
-    ca = trust.trusted_ca
+    ca = certificates.trusted_ca
     if ca is None:
         return
     if [*map(bool, (ca.filename, ca.environment_variable, ca.inline_string, ca.inline_bytes))].count(True) != 1:

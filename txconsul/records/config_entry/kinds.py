@@ -74,7 +74,7 @@ KINDS: dict[str, type[ConfigEntry]] = {
 
 def record_of(kind: str) -> type[ConfigEntry]:
     """
-    The record class of a kind.
+    Return the record class for a kind of config entry.
 
     @raise InvalidRequest: there is no such kind.
     """

@@ -79,7 +79,7 @@ class RateLimits(Record, frozen=True):
 
 
 def rate_problem(limit: InstanceLevelRateLimits | InstanceLevelRouteRateLimits) -> str:
-    """The problem with a rate and its burst; empty if there is none."""
+    """Return why a limit's rate or burst is invalid, or an empty text."""
     rate, burst = limit.requests_per_second, limit.requests_max_burst
     for name, number in (("RequestsPerSecond", rate), ("RequestsMaxBurst", burst)):
         if not 0 <= number <= _REQUESTS_MAX:

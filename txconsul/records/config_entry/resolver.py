@@ -110,8 +110,8 @@ class ServiceResolverConfigEntry(ConfigEntry, frozen=True):
         if not self.name:
             raise InvalidRequest("Name is required")
         super().validate()
-        for name, chosen in (self.subsets or {}).items():
-            _check_subset(name, chosen.filter)
+        for name, definition in (self.subsets or {}).items():
+            _check_subset(name, definition.filter)
             yield
         if self.default_subset and not self.has_subset(self.default_subset):
             raise InvalidRequest(f"DefaultSubset {quote(self.default_subset)} is not a valid subset")
@@ -128,7 +128,7 @@ class ServiceResolverConfigEntry(ConfigEntry, frozen=True):
 
     @property
     def is_empty(self) -> bool:
-        """Whether the entry has no effect."""
+        """Return whether the entry has no effect."""
         return not (
             self.default_subset
             or self.subsets

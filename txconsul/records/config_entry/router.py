@@ -117,16 +117,16 @@ class ServiceRouterConfigEntry(ConfigEntry, frozen=True):
             raise InvalidRequest("Name is required")
         super().validate()
         for at, route in enumerate(self.routes or ()):
-            http, goal = route.match and route.match.http, route.destination
+            http, destination = route.match and route.match.http, route.destination
             if http:
                 _check_match(f"Route[{at}]", http)
-            if goal is None:
+            if destination is None:
                 continue
-            if goal.prefix_rewrite and not (http and (http.path_exact or http.path_prefix)):
+            if destination.prefix_rewrite and not (http and (http.path_exact or http.path_prefix)):
                 raise InvalidRequest(
                     f"Route[{at}] cannot make use of PrefixRewrite without configuring either PathExact or PathPrefix"
                 )
-            for condition in goal.retry_on or ():
+            for condition in destination.retry_on or ():
                 if condition not in _RETRIED:
                     raise InvalidRequest(f"Route[{at}] contains an invalid retry condition: {quote(condition)}")
 

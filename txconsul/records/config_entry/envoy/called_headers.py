@@ -101,13 +101,13 @@ def percent_warning(value: str) -> str:
 
 def _parts(value: str) -> Iterator[tuple[str, str]]:
     """Yield the parts of the format, each with its warning or an empty text."""
-    done = 0
-    while len(value) <= _VALUE_LENGTH_MAX and (at := value.find("%", done)) >= 0:
-        length, is_kept, warning = _read_percent(value, at)
-        part = value[at : at + length]
-        yield value[done:at] + (part if is_kept else part.replace("%", "%%")), warning
-        done = at + length
-    yield value[done:], ""
+    position = 0
+    while len(value) <= _VALUE_LENGTH_MAX and (percent_index := value.find("%", position)) >= 0:
+        length, is_kept, warning = _read_percent(value, percent_index)
+        part = value[percent_index : percent_index + length]
+        yield value[position:percent_index] + (part if is_kept else part.replace("%", "%%")), warning
+        position = percent_index + length
+    yield value[position:], ""
 
 
 def _read_percent(value: str, at: int) -> tuple[int, bool, str]:

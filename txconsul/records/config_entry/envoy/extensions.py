@@ -60,7 +60,7 @@ def check_extensions(extensions: Sequence[EnvoyExtension] | None) -> list[str]:
 
 
 def read_arguments(extension: EnvoyExtension) -> Record:
-    """Return the record of an extension's arguments. @raise ValueError: they are invalid, or the name is."""
+    """Return an extension's arguments as a record. @raise ValueError: the arguments or the name are invalid."""
     name, raw_arguments = extension.name, extension.arguments or {}
     kind = _KINDS.get(name)
     if kind is None:
@@ -181,17 +181,17 @@ def _remote_problems(remote: Remote) -> Iterable[str]:
         yield "SHA256 checksum is required for Remote data sources"
     if remote.retry_policy.num_retries < 0:
         yield "RetryPolicy.NumRetries must be greater than or equal to 0"
-    durations = [
+    duration_problems = [
         *_duration_problems("HttpURI.Timeout", remote.http_uri.timeout),
         *_duration_problems("RetryBackOff.BaseInterval", back_off.base_interval),
         *_duration_problems("RetryBackOff.MaxInterval", back_off.max_interval),
     ]
-    yield from durations
-    if not durations:
-        base, most = parse_duration(back_off.base_interval or "0"), parse_duration(back_off.max_interval or "0")
+    yield from duration_problems
+    if not duration_problems:
+        base, maximum = parse_duration(back_off.base_interval or "0"), parse_duration(back_off.max_interval or "0")
         if back_off.base_interval and base <= 0:
             yield f"RetryBackOff.BaseInterval {quote(back_off.base_interval)} must be greater than zero"
-        if back_off.max_interval and most < base:
+        if back_off.max_interval and maximum < base:
             text = quote(back_off.max_interval)
             yield f"RetryBackOff.MaxInterval {text} must be greater than or equal to RetryBackOff.BaseInterval"
 

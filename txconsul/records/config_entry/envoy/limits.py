@@ -21,7 +21,7 @@ _LIMITS = frozenset(
 
 
 def lower_limits(record: R) -> R:
-    """Return a record in which no limit or count, at any depth, exceeds its field."""
+    """Return the record with each limit or count, at any depth, lowered to at most L{_LIMIT_MAX}."""
     changes: dict[str, object] = {}
     for field in _fields_with_limits(type(record)):
         old = new = getattr(record, field.attribute)

@@ -67,22 +67,22 @@ def override_problems(arguments: PropertyOverride) -> Iterable[str]:
 
 
 def _check_patch(patch: Patch, debug: bool) -> None:
-    """@raise _Wrong: the patch is invalid."""
-    chosen = patch.resource_filter
-    if chosen == ResourceFilter():
+    """Validate a patch's resource filter, operation, path and value. @raise _Wrong: the patch is invalid."""
+    resource_filter = patch.resource_filter
+    if resource_filter == ResourceFilter():
         raise _Wrong("field ResourceFilter is required")
-    _check_choice("ResourceType", chosen.resource_type, RESOURCES)
-    _check_choice("TrafficDirection", chosen.traffic_direction, ("inbound", "outbound"))
-    if chosen.services and chosen.traffic_direction != "outbound":
+    _check_choice("ResourceType", resource_filter.resource_type, RESOURCES)
+    _check_choice("TrafficDirection", resource_filter.traffic_direction, ("inbound", "outbound"))
+    if resource_filter.services and resource_filter.traffic_direction != "outbound":
         raise _Wrong(
             'patch contains non-empty ResourceFilter.Services but ResourceFilter.TrafficDirection is not "outbound"'
         )
-    if any(not service.name for service in chosen.services):
+    if any(not service.name for service in resource_filter.services):
         raise _Wrong("service name is required")
     _check_choice("Op", patch.op, ("add", "remove"))
     if patch.value is not None and patch.op == "remove":
         raise _Wrong("field Value is not supported for remove operation")
-    resource = message(RESOURCES[chosen.resource_type])
+    resource = message(RESOURCES[resource_filter.resource_type])
     assert resource is not None
     if patch.path in ("", "/"):
         raise _Wrong(f"non-empty, non-root Path is required;\n{_format_field_names(resource, debug)}")
@@ -99,11 +99,11 @@ def _check_choice(field: str, value: str, known: Iterable[str]) -> None:
 
 
 def _field_at(resource: MessageType, path: str, debug: bool) -> tuple[str, str]:
-    """Name and type of the field at a path; the type is empty if it is not listed here."""
+    """Return the name and type of the field at a path; the type is empty if it is not listed here."""
     *parents, last = path.lstrip("/").split("/")
-    within: MessageType | None = resource
+    parent_type: MessageType | None = resource
     for name in parents:
-        type_ = _type_of(within, name, debug)
+        type_ = _type_of(parent_type, name, debug)
         if type_.endswith("*"):
             type_ = "repeated"
         if type_ in ("repeated", "map"):
@@ -116,8 +116,8 @@ def _field_at(resource: MessageType, path: str, debug: bool) -> tuple[str, str]:
                 " child fields"
             )
         # Google's wrapper types for numbers and booleans are messages with a value
-        within = MessageType(type_, {"value": type_}) if type_ in _SCALARS else message(type_)
-    return last, _type_of(within, last, debug)
+        parent_type = MessageType(type_, {"value": type_}) if type_ in _SCALARS else message(type_)
+    return last, _type_of(parent_type, last, debug)
 
 
 _SCALARS = ("string", "number", "bool", "enum")
@@ -136,17 +136,17 @@ def _type_of(within: MessageType | None, name: str, debug: bool) -> str:
 def _format_field_names(holder: MessageType, debug: bool) -> str:
     names = list(holder.fields)
     listed_names = names if debug else names[:_SHOWN_FIELDS]
-    more = len(names) > len(listed_names)
-    end = (
+    is_truncated = len(names) > len(listed_names)
+    hint = (
         f"First {_SHOWN_FIELDS} fields for this message included, configure with `Debug = true` to print all."
-        if more
+        if is_truncated
         else ""
     )
-    return f"available {holder.name} fields:\n" + "".join(f"{name}\n" for name in listed_names) + end
+    return f"available {holder.name} fields:\n" + "".join(f"{name}\n" for name in listed_names) + hint
 
 
 def _check_value(type_: str, value: object, field: str, debug: bool) -> None:
-    """@raise _Wrong: the value does not fit the field's type."""
+    """Raise L{_Wrong} if a patch's value does not fit the type of its field."""
     if value is None:
         raise _Wrong(
             "non-nil Value is required; use an empty map to reset all fields on a message or the 'remove' op to unset"
@@ -155,9 +155,9 @@ def _check_value(type_: str, value: object, field: str, debug: bool) -> None:
     if isinstance(value, dict) and type_ != "map":
         if type_ in _SCALARS:
             raise _Wrong(f"non-message field type '{type_}' cannot be set via a map")
-        inner = message(type_)
+        message_type = message(type_)
         for name, item in value.items():
-            of = _type_of(inner, name, debug)
+            of = _type_of(message_type, name, debug)
             if isinstance(item, dict) and of:
                 raise _Wrong(f"unsupported target field type '{of}'")
             _check_scalar(of, item)
@@ -172,9 +172,9 @@ def _check_scalar(type_: str, value: object) -> None:
     if isinstance(value, list) and not type_.endswith("*"):
         raise _Wrong(f"patch value type slice could not be applied to target field type '{type_}'")
     for item in value if isinstance(value, list) else [value]:
-        fitting = {"string": str, "*": str, "bool": bool, "number": int | float, "number*": int | float}
-        fitting |= {"enum": str | int | float, "enum*": str | int | float}
-        expected = fitting.get(type_)
+        python_types = {"string": str, "*": str, "bool": bool, "number": int | float, "number*": int | float}
+        python_types |= {"enum": str | int | float, "enum*": str | int | float}
+        expected = python_types.get(type_)
         if expected is None:
             raise _Wrong(f"unsupported target field type '{type_}'")
         if not isinstance(item, expected) or (isinstance(item, bool) and expected is not bool):

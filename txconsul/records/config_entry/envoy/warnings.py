@@ -61,18 +61,18 @@ def protocol_warnings(extensions: Sequence[EnvoyExtension], protocol: str, *, is
     """
     family = "http" if is_http else "tcp"
     shown = protocol if is_http else family
-    covered, unused = set(), []
+    running_names, ineffective = set(), []
     for at, extension in enumerate(extensions):
         wanted = _inbound_protocol(extension)
         if wanted == family:
-            covered.add(extension.name)
+            running_names.add(extension.name)
         elif wanted and extension.required:
-            unused.append((at, extension.name, wanted))
+            ineffective.append((at, extension.name, wanted))
         yield ""
-    for at, name, wanted in unused:
+    for at, name, wanted in ineffective:
         yield (
             ""
-            if name in covered
+            if name in running_names
             else (
                 f"EnvoyExtensions[{at}] ({name}) is Required, but does nothing: it is for {wanted}, and the"
                 f" service has the protocol {shown}. Set the service's Protocol."
