@@ -86,9 +86,7 @@ class PeerDialer:
         self._moving: Deferred[None] | None = None
 
     def update(self, addresses: DialAddresses, secret: str) -> None:
-        """
-        Store the peer's addresses and secret. Start a new call if they may now work, or the gateway in use is gone.
-        """
+        """Store the addresses and the secret. Call anew if they may now work, or if the stream's gateway is gone."""
         before, is_new_secret = self._addresses, secret != self._secret
         self._addresses, self._secret = addresses, secret
         if self._link.exchange is None:

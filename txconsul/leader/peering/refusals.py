@@ -52,11 +52,9 @@ class Refusals:
 
     def refused(self, nonce: str, *, may_pass: bool) -> bool:
         """
-        Record that the peer has refused the resource that was sent with C{nonce}.
+        Record that the peer has refused the resource sent with C{nonce}. Return False if that was already known.
 
-        @param may_pass: whether the error may be temporary, since it is not about the resource; for example, its disk
-            is full.
-        @return: False if the resource was already recorded as refused.
+        @param may_pass: the error is not about the resource; for example, the peer's disk is full.
         """
         resource = self._resources.get(nonce)
         if resource is None:

@@ -230,9 +230,7 @@ class AgentRemoval(StoredPhases):
         )
 
     async def _silent_voters(self, voters: list[Server]) -> list[str]:
-        """
-        Return the names of the voters that do not respond now, or an empty list as soon as a majority has responded.
-        """
+        """Return the names of the voters that do not respond now; an empty list as soon as a majority responds."""
         silent = {server.id: server.address for server in voters if server.id != self._own_id}
         tolerated = (len(voters) - 1) // 2
         majority: Deferred[None] = Deferred()

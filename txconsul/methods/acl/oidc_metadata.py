@@ -59,7 +59,7 @@ def refuse_if_used(server: ServerContext, login: PendingLogin) -> None:
 
 async def mark_as_used(server: ServerContext, login: PendingLogin) -> None:
     """
-    Store that a state is used, and delete the entries of some that have expired long ago.
+    Record that the state of a login is used, and delete some records of states that expired long ago.
 
     @raise PermissionDenied: another request was first.
     """
@@ -68,6 +68,6 @@ async def mark_as_used(server: ServerContext, login: PendingLogin) -> None:
             raise LeadershipLost()
         refuse_if_used(server, login)
         rows, before = server.store.tables.metadata.rows, server.leader.wall() // SECOND - KEEP_SECONDS
-        old = [key for key, entry in rows.items() if key.startswith(USED_STATES) and int(entry.value) < before]
-        DeferredList([_write(server, "delete", key) for key in old[:_DELETIONS_MAX]], consumeErrors=True)
+        expired_keys = [key for key, entry in rows.items() if key.startswith(USED_STATES) and int(entry.value) < before]
+        DeferredList([_write(server, "delete", key) for key in expired_keys[:_DELETIONS_MAX]], consumeErrors=True)
         await _write(server, "upsert", USED_STATES + login.id, str(login.expires))

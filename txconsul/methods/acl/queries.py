@@ -64,8 +64,8 @@ def resolve_policies(
     server: ServerContext, request: ACLPolicyBatchGetRequest, authorizer: Authorizer
 ) -> ReadResponse[list[ACLPolicy]]:
     """
-    The requested policies of the caller's token, so that another agent can check requests itself. That agent omits
-    policies of other datacenters, since its own need not be this one.
+    Return the requested policies of the caller's token, so that another agent can check requests. That agent omits
+    policies of other datacenters, since it may be in another datacenter than this server.
     """
     acl = server.store.tables.acl
     token = _request_token(server.store, request.token)
@@ -99,8 +99,8 @@ async def cached_token(
     server: ServerContext, request: ACLCachedTokenRequest, authorizer: Authorizer
 ) -> ReadResponse[ACLTokenResponse]:
     """
-    The caller's token with its roles and policies, as this server has cached it from the primary datacenter. Its age is
-    in C{last_contact}. Consul has no such method.
+    Return the caller's token with its roles and policies, as this server has cached it from the primary datacenter. The
+    copy's age is in C{last_contact}. Consul has no such method.
     """
     cache = primary_tokens_in_use(server)
     if cache is not None and request.refresh:

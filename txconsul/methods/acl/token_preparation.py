@@ -86,7 +86,7 @@ def prepare_create(
 
 
 def _expiration_time(token: ACLToken, now: int) -> bytes | None:
-    """The expiration time of a new token."""
+    """Validate the TTL or expiration time of a new token, and return when it expires; None for never."""
     ttl = token.expiration_ttl
     if ttl < 0:
         raise InvalidRequest(f"Token Expiration TTL '{format_duration(ttl)}' should be > 0")

@@ -175,7 +175,7 @@ def _token_keys(store: Store, request: ACLTokenGetRequest) -> tuple[Key, ...]:
     waits_for=_token_keys,
 )
 def token(server: ServerContext, request: ACLTokenGetRequest, authorizer: Authorizer) -> ReadResponse[ACLTokenResponse]:
-    """One token: by its accessor ID for those who may read tokens, by its secret for anyone who has that."""
+    """Return a token by its accessor ID, which needs C{acl:read}, or by its secret, which needs no permission."""
     if request.token_id_type == BY_ACCESSOR:
         authorizer.require("read", "acl")
     index, stored = server.store.acl_tokens.index, _find_token(server.store, request)
@@ -193,7 +193,7 @@ def token(server: ServerContext, request: ACLTokenGetRequest, authorizer: Author
 
 
 def _expand(server: ServerContext, token: ACLToken, response: ACLTokenResponse) -> ACLTokenResponse:
-    """The response with the policies and roles of the token."""
+    """Return the response with the token's roles and policies added, including rendered templated policies."""
     acl = server.store.acl_policies
     roles = [role for role in [acl.role(link.id)[1] for link in token.roles or ()] if role is not None]
     holders: list[ACLToken | ACLRole] = [token, *roles]
@@ -221,7 +221,7 @@ def _expand(server: ServerContext, token: ACLToken, response: ACLTokenResponse) 
     reply=ACLTokenBatchResponse,
 )
 def tokens(store: Store, request: ACLTokenBatchGetRequest, authorizer: Authorizer) -> tuple[int, ACLTokenBatchResponse]:
-    """Tokens by their accessor IDs, expired ones included, for replication to secondary datacenters."""
+    """Return tokens by their accessor IDs, including expired tokens, for replication to secondary datacenters."""
     stored = [store.acl_tokens.of(accessor)[1] for accessor in request.accessor_ids or ()]
     existing = [token for token in stored if token is not None]
     visible = [_redact_secret(token, authorizer) for token in existing] if authorizer.may("read", "acl") else []

@@ -88,7 +88,7 @@ def _find_record(find: Find, value: str, kind: str, field: str) -> ACLPolicy | A
 
 
 def merge_service_identities(identities: Iterable[ACLServiceIdentity]) -> tuple[ACLServiceIdentity, ...] | None:
-    """Each service once, with the datacenters of all its entries."""
+    """Return one identity for each service name, with the datacenters of all identities that have that name."""
     datacenters: dict[str, set[str]] = {}
     for identity in identities:
         datacenters.setdefault(identity.service_name, set()).update(identity.datacenters or ())

@@ -41,24 +41,24 @@ def content_hash(service: AgentServiceResponse) -> str:
 
 @cache
 def _layout(record: type[Record]) -> tuple[int, list[tuple[Field, int]]]:
-    """The hash of a record with default values, and the fields that can change it, with their contributions."""
-    name, lacking, fixed = _GO_STRUCTS.get(record, (record.__name__, (), {}))
-    digest = value_hash(GoStruct(name, **fixed))
-    parts = []
+    """Return the hash of a record with default values, and each variable field with its default's contribution."""
+    name, omitted_fields, fixed_fields = _GO_STRUCTS.get(record, (record.__name__, (), {}))
+    digest = value_hash(GoStruct(name, **fixed_fields))
+    field_hashes = []
     for field in fields_of(record):
-        if field.wire not in lacking and field.wire not in fixed:
-            usual = _contribution(field, field.default)
-            digest ^= usual
-            parts.append((field, usual))
-    return digest, parts
+        if field.wire not in omitted_fields and field.wire not in fixed_fields:
+            default_hash = _contribution(field, field.default)
+            digest ^= default_hash
+            field_hashes.append((field, default_hash))
+    return digest, field_hashes
 
 
 def _record_hash(record: Record) -> int:
-    digest, parts = _layout(type(record))
-    for field, usual in parts:
+    digest, field_hashes = _layout(type(record))
+    for field, default_hash in field_hashes:
         value = getattr(record, field.attribute)
         if value is not field.default:  # most fields have their defaults
-            digest ^= usual ^ _contribution(field, value)
+            digest ^= default_hash ^ _contribution(field, value)
     return digest
 
 

@@ -68,7 +68,7 @@ def _local_services(server: DoorContext) -> LocalServices:
 
 
 def to_agent_service(service: NodeService, datacenter: str) -> AgentServiceResponse:
-    """A service in the form of C{/v1/agent/services}."""
+    """Convert a service to the form that C{/v1/agent/services} returns."""
     weights = service.weights or Weights(passing=1, warning=1)
     if weights.passing <= 0:
         weights = msgspec.structs.replace(weights, passing=1)
@@ -136,7 +136,7 @@ def _service_with_hash(server: DoorContext, id: str, authorizer: Authorizer) -> 
 def service(
     server: DoorContext, request: LocalRequest, authorizer: Authorizer
 ) -> AgentServiceResponse | Deferred[AgentServiceResponse]:
-    """One service. With a hash, the call returns when the service no longer has that hash, or when the time is up."""
+    """Return one local service. If the request has a hash, wait until the service's hash differs or time is up."""
     current = _service_with_hash(server, request.id, authorizer)
     if not request.hash and (merging := server.agent.defaults_known(request.id)) is not None:
         # Envoy's bootstrap configuration is made from this response, perhaps just after the agent's start.
@@ -188,11 +188,11 @@ def aggregate_status(checks: list[HealthCheck]) -> str:
 def _health_of_instances(local: LocalServices, datacenter: str, instances: list[NodeService]) -> list[ServiceHealth]:
     results = []
     for service in instances:
-        own = [*local.checks_of(service.id), *local.checks_of("")]
+        applicable_checks = [*local.checks_of(service.id), *local.checks_of("")]
         results.append(
             ServiceHealth(
-                aggregated_status=aggregate_status(own),
-                checks=tuple(own),
+                aggregated_status=aggregate_status(applicable_checks),
+                checks=tuple(applicable_checks),
                 service=to_agent_service(service, datacenter),
             )
         )

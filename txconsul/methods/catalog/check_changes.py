@@ -34,8 +34,8 @@ async def check_changes(server: ServerContext, request: FailingRequest, authoriz
 
 
 def changed_checks(store: Store, request: FailingRequest, authorizer: Authorizer, now: int) -> Steps[ChangedChecks]:
-    """See L{check_changes}. @param now: a Unix time in ns."""
-    history, checks, since = store.check_history, store.tables.checks.rows, store.failure_times.first_entry
+    """Return the changed or flapping checks for L{check_changes}. @param now: a Unix time in ns."""
+    history, checks, first_entry = store.check_history, store.tables.checks.rows, store.failure_times.first_entry
     if request.service or request.node:
         keys = yield from _checks_of(store, request.service.lower(), request.node.lower())
     else:
@@ -51,23 +51,23 @@ def changed_checks(store: Store, request: FailingRequest, authorizer: Authorizer
     return ChangedChecks(
         checks=tuple((yield from long_reads.map_rows(_record, rows[: min(request.limit, HISTORY_ROWS_MAX)]))),
         total=len(rows),
-        since=pack_time(since[0]) if since else None,
+        since=pack_time(first_entry[0]) if first_entry else None,
     )
 
 
 def _checks_of(store: Store, service: str, node: str) -> Steps[list[Pair]]:
-    """Those of a service and of its proxies, or all of a node, or those of a service on a node."""
+    """Return the keys of the checks of a service and its proxies, of a node, or of a service on a node."""
     tables = store.tables
     if not service:
         return tables.checks_by_node.unsorted_keys(node)
     instances = tables.services_by_name.unsorted_keys(service) + tables.services_by_mesh_name.unsorted_keys(service)
-    found: dict[Pair, None] = {}
+    check_keys: dict[Pair, None] = {}
     for batch in in_steps(instances):
         for instance in batch:
             if node in ("", instance[0]):
-                found |= dict.fromkeys(tables.checks_by_instance.unsorted_keys(instance))
+                check_keys |= dict.fromkeys(tables.checks_by_instance.unsorted_keys(instance))
         yield
-    return list(found)
+    return list(check_keys)
 
 
 def _record(row: _Row) -> ChangedCheck:

@@ -50,8 +50,8 @@ def reverse_lookup(
     store: Store, request: ReverseLookupRequest, authorizer: Authorizer
 ) -> long_reads.Rows[CatalogName | None]:
     """
-    The node with an address, else the service; None if the token may read neither. As in Consul, the addresses of
-    services are compared as strings, and tagged addresses do not count.
+    Return the name of the node with an address, or else of the service; None if the token may read neither. As in
+    Consul, the addresses of services are compared as strings, and tagged addresses do not count.
     """
     tables, address = store.tables, request.address
     index = tables.index(PEER + "nodes", PEER + "services") or 1
@@ -84,8 +84,8 @@ def name_with_suffix(
     store: Store, request: NameSuffixRequest, authorizer: Authorizer
 ) -> long_reads.Rows[CatalogName | None]:
     """
-    A name with a suffix; None if there is none. A node counts if the token may read it. A prepared query can be
-    executed without a permission, so it always counts, but only the suffix is returned as its name.
+    Return the name of a node or prepared query with a suffix, or None. A node counts if the token may read it. A query
+    can be executed without a permission, so it always counts, but only the suffix is returned as its name.
     """
     tables, suffix = store.tables, request.suffix.lower()
     index = tables.index(PEER + "nodes", "prepared-queries") or 1

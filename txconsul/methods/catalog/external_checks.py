@@ -81,11 +81,11 @@ async def not_run(server: ServerContext, request: FailingRequest, authorizer: Au
 def checks_not_run(
     server: ServerContext, request: FailingRequest, authorizer: Authorizer, only_faults: bool = False
 ) -> Steps[ChecksNotRun]:
-    """See L{not_run}."""
+    """Return the readable checks that nothing runs, each with the reason, for L{not_run}."""
     if server.check_assignments is not None and server.status.is_leader:
         yield from server.check_assignments.update(server.store, server.leader.now)
     tables, service, reasons = server.store.tables, request.service.lower(), _Reasons(server)
-    found: list[CheckNotRun] = []
+    listed_checks: list[CheckNotRun] = []
     total = 0
     for names in in_steps(_node_names(tables, request.node.lower(), service)):
         for name in names:
@@ -100,10 +100,10 @@ def checks_not_run(
                 if reason and is_wanted and filters.check(authorizer, check):
                     total += 1
                     if total <= request.limit:
-                        found.append(_record(check, reason, is_fault))
+                        listed_checks.append(_record(check, reason, is_fault))
                 yield
         yield
-    return ChecksNotRun(checks=tuple(sorted(found, key=lambda row: (row.node, row.check_id))), total=total)
+    return ChecksNotRun(checks=tuple(sorted(listed_checks, key=lambda row: (row.node, row.check_id))), total=total)
 
 
 def _node_names(tables: Tables, node: str, service: str) -> list[str]:
@@ -124,7 +124,7 @@ class _Reasons:
         self._status = server.status
 
     def of(self, key: Pair, node: Node, check: HealthCheck) -> tuple[str, bool]:
-        """The reason, or an empty one, and whether that is a fault."""
+        """Return why nothing runs a check (empty if there is nothing to report), and whether that is a fault."""
         kind, is_external = external_type(node, check), has_flag(node, EXTERNAL_NODE)
         if not kind:  # programs such as consul-k8s write the status of such checks themselves
             is_check = not check.definition.session_name and not check.check_id.startswith(MAINTENANCE_IDS)

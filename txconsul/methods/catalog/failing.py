@@ -184,7 +184,7 @@ class _Search:
         self._named, self._in_mesh = named.__getitem__, in_mesh.__getitem__
 
     def find_causes(self, checks: list[Pair]) -> Steps[None]:
-        """Note those of these checks that are not passing, and that the token may read."""
+        """Record each of these checks that is not passing and that the token may read as a cause."""
         rows, shown = self._tables.checks.rows, self.shown
         for keys in in_steps(checks):
             found = [
@@ -198,8 +198,8 @@ class _Search:
             yield
 
     def checks_of(self, members: _Members) -> Steps[list[Pair]]:
-        """The checks of some instances, of their nodes and of their sidecars."""
-        of_owner = self._tables.checks_by_instance.unsorted_keys
+        """Return the keys of the checks of a service's instances, of their nodes and of their sidecars."""
+        checks_of_owner = self._tables.checks_by_instance.unsorted_keys
         seen: set[Pair] = set()
         checks: list[Pair] = []
         for keys in in_steps(members.instances):
@@ -207,7 +207,7 @@ class _Search:
                 for owner in (key, (key[0], ""), *members.sidecars.get(key, ())):
                     if owner not in seen:
                         seen.add(owner)
-                        checks += of_owner(owner)
+                        checks += checks_of_owner(owner)
             yield
         return checks
 
@@ -216,7 +216,7 @@ class _Search:
         return node is not None and filters.node(authorizer, node) and filters.service_name(authorizer, service.service)
 
     def _instances(self, keys: list[Pair]) -> Steps[dict[Pair, NodeService]]:
-        """Those of these instances that the token may read."""
+        """Return the service instances with these keys that still exist and that the token may read."""
         rows, reads_all, found = self._tables.services.rows, self._authorizer.reads_catalog, {}
         for position, key in enumerate(keys, 1):
             service = rows.get(key)
@@ -238,7 +238,7 @@ class _Search:
         return [*{*(yield from long_reads.map_rows(_listed_name, instances.values()))}]
 
     def members(self, name: str) -> Steps[_Members]:
-        """A proxy that names no instance is the sidecar of all on its node. One without any is an instance itself."""
+        """Find a service's instances and their sidecars. A proxy that serves no instance counts as an instance."""
         instances = yield from self._instances(self._named(name))
         sidecars: dict[Pair, list[Pair]] = {}
         if not (in_mesh := self._in_mesh(name)):
@@ -253,30 +253,30 @@ class _Search:
             for key, proxy in batch:
                 if proxy.kind != _PROXY or key in instances:
                     continue
-                id = proxy.proxy.destination_service_id.lower()
-                served = [one for one in ([(key[0], id)] if id else on_node[key[0]]) if one in instances]
-                for one in served:
+                id = proxy.proxy.destination_service_id.lower()  # if empty, it serves all instances on its node
+                served_instances = [one for one in ([(key[0], id)] if id else on_node[key[0]]) if one in instances]
+                for one in served_instances:
                     sidecars.setdefault(one, []).append(key)
-                if not served:
+                if not served_instances:
                     instances[key] = proxy
             yield
         return _Members(instances, sidecars)
 
     def count(self, name: str, members: _Members) -> Steps[list[_Counts]]:
-        """The numbers of a service; none if all its instances are passing."""
-        (instances, sidecars), shown = members, self.shown.get
+        """Count a service's instances by status. Return a list of the counts, which is empty if all are passing."""
+        (instances, sidecars), cause_of = members, self.shown.get
         if not instances:
             return []
         counts = _Counts(name, instances[min(instances)], len(instances))
         for position, key in enumerate(instances, 1):
-            own, of_node = shown(key), shown((key[0], ""))
-            cause = own = min(own, of_node) if own and of_node else own or of_node
+            own_cause, node_cause = cause_of(key), cause_of((key[0], ""))
+            cause = own_cause = min(own_cause, node_cause) if own_cause and node_cause else own_cause or node_cause
             for sidecar in sidecars.get(key, ()):
-                other = shown(sidecar)
+                other = cause_of(sidecar)
                 if other and (not cause or other.order < cause.order):  # an alias check only repeats the cause
                     cause = other
             if cause:
-                counts.add(cause, only_sidecar=not own)
+                counts.add(cause, only_sidecar=not own_cause)
                 if self.instances is not None:
                     self.instances.append(self._instance_record(key, cause, members))
             if position % STEP_ROWS == 0:
@@ -293,7 +293,7 @@ class _Search:
         )
 
     def node(self, cause: _Cause) -> Steps[FailingNode]:
-        """The record of a node."""
+        """Return the record of the failing node that C{cause} belongs to."""
         instances = yield from self._instances(self._tables.services_by_node.unsorted_keys(cause.key[0]))
         yield
         return FailingNode(
@@ -308,7 +308,7 @@ class _Search:
         )
 
     def services(self, only: str, node: str) -> Steps[list[_Counts]]:
-        """Find the causes, and count the instances of each service that has one. Both names may be empty."""
+        """Find the causes, and count each affected service's instances. C{only} (a service) and C{node} are filters."""
         if node:
             yield from self.limit_to_node(node)
         if only:
@@ -361,10 +361,10 @@ def require_limit(limit: int) -> None:
     reply=RowReply("Failing", Failing),
 )
 def failing(store: Store, request: FailingRequest, authorizer: Authorizer) -> long_reads.Rows[Failing]:
-    """The services and nodes that are not passing, as far as the token may read them."""
-    limit, is_whole = request.limit, not (request.service or request.node)
+    """Return the services and nodes that are not passing, as far as the token may read them."""
+    limit, is_unfiltered = request.limit, not (request.service or request.node)
     require_limit(limit)
-    index, search = store.catalog.everything_index(), _Search(store, authorizer, lists_instances=not is_whole)
+    index, search = store.catalog.everything_index(), _Search(store, authorizer, lists_instances=not is_unfiltered)
     services = yield from search.services(request.service.lower(), request.node.lower())
     services = yield from long_reads.sort_rows(services, _Counts.order)
     nodes = [cause for (_, id), cause in search.shown.items() if not id]
@@ -372,12 +372,12 @@ def failing(store: Store, request: FailingRequest, authorizer: Authorizer) -> lo
     listed_nodes = []
     for cause in nodes[:limit]:
         listed_nodes.append((yield from search.node(cause)))
-    checks = [] if is_whole else (yield from long_reads.sort_rows(search.causes, lambda cause: cause.key))
+    checks = [] if is_unfiltered else (yield from long_reads.sort_rows(search.causes, lambda cause: cause.key))
     instances = search.instances and (yield from long_reads.sort_rows(search.instances, _place))
     failing_services = sum([counts.cause is not None for counts in services])
     failing_nodes = sum([cause.status != MAINTENANCE for cause in nodes])
     maintenance_checks = sum([cause.status == MAINTENANCE for cause in search.causes])
-    has_totals = is_whole and authorizer.reads_catalog
+    has_totals = is_unfiltered and authorizer.reads_catalog
     return index, Failing(
         services=tuple((yield from long_reads.map_rows(_Counts.record, services[:limit]))),
         nodes=tuple(listed_nodes),

@@ -99,9 +99,9 @@ class FailoverRace(Generic[T]):
                 self._end()
                 self.done.callback((best + 1, results[best]))
         elif len(results) == len(self._targets):
-            last = max((at for at, result in results.items() if result is not None), default=0)
+            last_responding = max((position for position, result in results.items() if result is not None), default=0)
             self._end()
-            self.done.callback((len(results), results[last]))
+            self.done.callback((len(results), results[last_responding]))
 
     def _end(self) -> None:
         self._has_ended = True

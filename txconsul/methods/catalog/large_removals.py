@@ -34,7 +34,7 @@ def rows_of_node(tables: Tables, node: str) -> int:
 
 
 def before_deregistration(store: Store, request: DeregisterRequest) -> Commands:
-    """The next commands that make a deregistration smaller; none if it is small enough."""
+    """Return the next commands that remove a part of a large deregistration's rows; none once it is small enough."""
     tables, node = store.tables, request.node.lower()
     if request.service_id:
         return _end_sessions_of_checks(tables, tables.checks_by_instance.keys((node, request.service_id.lower())))

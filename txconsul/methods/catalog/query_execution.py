@@ -108,7 +108,7 @@ def _fail_over(
     query: PreparedQuery,
     authorizer: Authorizer,
 ) -> Execution | Deferred[Execution]:
-    """The local result or, if that is empty, a Deferred of that of the failover targets."""
+    """Return the local result if it has instances. Otherwise ask the failover targets, and return a Deferred."""
     if response.value.nodes:
         return response
     targets = failover_targets(query.service, server.other_datacenters(), server.status.datacenter)
@@ -205,9 +205,9 @@ def _run(
     server: ServerContext, query: PreparedQuery, connect: bool, limit: int, source: QuerySource, authorizer: Authorizer
 ) -> Execution | Deferred[Execution]:
     """
-    The result of a query in this datacenter; a Deferred if it takes more than one slice.
+    Run a query in this datacenter, and return the result; a Deferred if that takes more than one slice of time.
 
-    If the query has a token of its own, that one counts.
+    If the query has a stored token, its permissions replace the caller's.
     """
     service, reports_filtered = query.service, authorizer.reports_filtered
     if query.token:
@@ -319,7 +319,7 @@ async def _execute_elsewhere(
     targets: list[QueryFailoverTarget],
     response: Execution,
 ) -> Execution:
-    """The result of the first target that finds something; C{response} is the result so far."""
+    """Return the result of the first failover target that finds instances; C{response} is the result so far."""
 
     def ask(target: QueryFailoverTarget) -> Deferred[Execution | None]:
         return Deferred.fromCoroutine(_execute_at(server, request, query, authorizer, target))
@@ -328,8 +328,8 @@ async def _execute_elsewhere(
     race = FailoverRace[Execution](
         [partial(ask, target) for target in targets], lambda result: bool(result.value.nodes), server.clock, silent
     )
-    failovers, found = await race.done
-    response = response if found is None else found
+    failovers, remote_result = await race.done
+    response = response if remote_result is None else remote_result
     hidden = response.hidden and authorizer.reports_filtered  # the other datacenter may have seen the query's token
     return replace(response, value=replace(response.value, failovers=failovers), hidden=hidden)
 
@@ -341,7 +341,7 @@ async def _execute_at(
     authorizer: Authorizer,
     target: QueryFailoverTarget,
 ) -> Execution | None:
-    """The result of one failover target; None if it fails."""
+    """Run a query at one failover target, and return the result; None if that fails."""
     query = replace(query, service=replace(query.service, peer=target.peer))
     datacenter = server.status.datacenter if target.peer else target.datacenter
     try:

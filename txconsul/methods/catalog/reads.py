@@ -237,15 +237,15 @@ def _leave_out_hidden_nodes(store: Store, authorizer: Authorizer, rows: dict[str
     @param rows: the list of all services. It must be from this step, so that it matches the nodes and instances.
     """
     all_nodes, instances = store.catalog.node_rows(), store.catalog.nodes_and_tags()
-    hidden: set[str] = set()
+    hidden_nodes: set[str] = set()
     for batch in long_reads.in_steps(all_nodes):
-        hidden.update(map(str.lower, authorizer.unreadable("node", {node.node for node in batch})))
+        hidden_nodes.update(map(str.lower, authorizer.unreadable("node", {node.node for node in batch})))
         yield
     examined = 0
     for name, (nodes, tags) in instances.items():
-        if not hidden.isdisjoint(nodes):
+        if not hidden_nodes.isdisjoint(nodes):
             authorizer.filtered = True
-            if readable := [tags[at] for at, node in enumerate(nodes) if node not in hidden]:
+            if readable := [tags[position] for position, node in enumerate(nodes) if node not in hidden_nodes]:
                 # Most instances have equal tags, so equal tuples are left out first.
                 rows[name] = [*dict.fromkeys(chain.from_iterable(dict.fromkeys(readable)))]
             else:
@@ -259,7 +259,7 @@ def _leave_out_hidden_nodes(store: Store, authorizer: Authorizer, rows: dict[str
 def _filter_services(
     store: Store, request: DCSpecificRequest, authorizer: Authorizer, row_filter: Filter | None
 ) -> Steps[dict[str, list[str]]]:
-    """The services with instances that the token may read and the request selects, with the tags of those."""
+    """Return the tags by service name, of the instances that the token may read and the request selects."""
     catalog = store.catalog
     if request.node_meta_filters:
         rows = catalog.rows_on_nodes(catalog.nodes_with_meta(request.node_meta_filters))

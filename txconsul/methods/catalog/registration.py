@@ -140,9 +140,9 @@ def register(store: Store, request: RegisterRequest, authorizer: Authorizer, lea
         permissions.require_check(check)
     if service is not None:
         service = NamedPorts(store, leader).service_to_propose(request.node, service)
-    moves = _changes_locality(store, request, service) and not leader.servers_without(LIMITS_AND_LOCALITY)
+    changes_locality = _changes_locality(store, request, service) and not leader.servers_without(LIMITS_AND_LOCALITY)
     return msgspec.structs.replace(
-        request, service=service, check=None, checks=checks or None, token="", updates_locality=moves
+        request, service=service, check=None, checks=checks or None, token="", updates_locality=changes_locality
     )
 
 

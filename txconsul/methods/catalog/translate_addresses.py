@@ -32,13 +32,13 @@ def reachable_address(plain: str, tagged: Mapping[str, str] | None, far: bool, v
     """
     if not tagged:
         return plain
-    own_v4, own_v6 = tagged.get("lan_ipv4", ""), tagged.get("lan_ipv6", "")
+    tagged_v4, tagged_v6 = tagged.get("lan_ipv4", ""), tagged.get("lan_ipv6", "")
     if far:
         for tag in _WAN_TAGS[v4, v6]:
             if tagged.get(tag, "") not in ("", plain):
                 return tagged[tag]
-        own_v4, own_v6 = tagged.get("wan_ipv4", own_v4), tagged.get("wan_ipv6", own_v6)
-    return (v6 and own_v6) or (v4 and own_v4) or plain
+        tagged_v4, tagged_v6 = tagged.get("wan_ipv4", tagged_v4), tagged.get("wan_ipv6", tagged_v6)
+    return (v6 and tagged_v6) or (v4 and tagged_v4) or plain
 
 
 def reachable_instance(

@@ -40,7 +40,7 @@ _Spans = list[tuple[bytes, bytes | None]]
 
 
 def _readable_spans(store: Store, authorizer: Authorizer, prefix: bytes, start: bytes) -> Steps[tuple[int, _Spans]]:
-    """The index of a prefix, and the ranges of its keys from C{start} on that the token may read."""
+    """Return the index of a prefix, and the ranges of its keys from C{start} on that the token may read."""
     authorizer.require_key_list(prefix)
     if not store.kv.is_settled:
         yield from store.kv.settle_in_steps()
@@ -107,30 +107,30 @@ def _folder_rows(store: Store, prefix: bytes, spans: _Spans) -> Iterator[ListedK
     reply=KeyListing,
 )
 def search(store: Store, request: KeySearchRequest, authorizer: Authorizer) -> long_reads.Rows[KeyListing]:
-    """The keys with some words in their name, or a text in their value, up to a limit."""
+    """Return the keys whose names contain the request's words and whose values contain its text, up to a limit."""
     request.validate()
-    words, wanted = {*_fold(_text(request.name)).split()}, _fold(_text(request.value))
+    words, value_text = {*_fold(_text(request.name)).split()}, _fold(_text(request.value))
     index, spans = yield from _readable_spans(
         store, authorizer, request.prefix, request.after and request.after + b"\0"
     )
-    found: list[ListedKey] = []
-    last, size, size_at_pause = b"", 0, 0
+    matches: list[ListedKey] = []
+    last_key, searched_bytes, bytes_at_pause = b"", 0, 0
     for count, entry in enumerate(_entries(store, spans)):
-        if limit := _limit_reached(len(found), count, size):
-            return index, KeyListing(keys=tuple(found), after=last, limit=limit)
-        last, size = entry.key, size + len(entry.key)
+        if limit := _limit_reached(len(matches), count, searched_bytes):
+            return index, KeyListing(keys=tuple(matches), after=last_key, limit=limit)
+        last_key, searched_bytes = entry.key, searched_bytes + len(entry.key)
         name = _fold(_text(entry.key[len(request.prefix) :]))
         if all(word in name for word in words):
-            if not wanted:
-                found.append(_listed(entry))
+            if not value_text:
+                matches.append(_listed(entry))
             elif entry.value:
-                size += len(entry.value)
-                if match := _first_match(_text(entry.value), wanted):
-                    found.append(_listed(entry, match))
-        if (count + 1) % long_reads.STEP_ROWS == 0 or size - size_at_pause > _STEP_BYTES:
-            size_at_pause = size
+                searched_bytes += len(entry.value)
+                if match := _first_match(_text(entry.value), value_text):
+                    matches.append(_listed(entry, match))
+        if (count + 1) % long_reads.STEP_ROWS == 0 or searched_bytes - bytes_at_pause > _STEP_BYTES:
+            bytes_at_pause = searched_bytes
             yield
-    return index, KeyListing(keys=tuple(found))
+    return index, KeyListing(keys=tuple(matches))
 
 
 def _entries(store: Store, spans: _Spans) -> Iterator[DirEntry]:

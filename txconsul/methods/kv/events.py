@@ -36,26 +36,26 @@ class EventsDisabled(InvalidRequest):
 @server("KVS.Events", KeyRequest, Rule.READ, reply=KVEvents)
 def events(server: ServerContext, request: KeyRequest, authorizer: Authorizer) -> KVEvents | Deferred[KVEvents]:
     """
-    The events of keys with a prefix, after the index in the request's options. Without an index, the response is the
-    present one.
+    Return the events of the keys with a prefix after the index in the request's options, waiting if there are none.
+    Without an index, the response has only the present index.
     """
     feed, after = server.kv_events, request.options.min_query_index
     if feed is None:
         raise EventsDisabled()
     authorizer.require_key_list(request.key)
     try:
-        last = feed.last(after)
+        last_index = feed.last(after)
     except IndexNotReached:
         if server.status.leader_known:
             raise
         raise NotCaughtUp() from None  # this server is cut off: another one has these events
     if after <= 0:
-        return _no_events(last)
-    if after < last:
+        return _no_events(last_index)
+    if after < last_index:
         after, lines = feed.history.read(after, request.key, _key_filter(authorizer))
         if lines:
             return KVEvents(index=after, lines=lines)
-        if after < last:
+        if after < last_index:
             return _no_events(after)
     if server.closing:
         raise NoLeader()

@@ -97,12 +97,12 @@ class _Reader:
         return False
 
     def _take_changes(self, entry: Entry, events: list[tuple[bytes, bytes]]) -> Steps[None]:
-        wanted = []
-        for some in long_reads.in_steps(reversed(events)):
-            wanted += [(key, data) for key, data in some if self._is_wanted(key, data)]
+        wanted_events = []
+        for batch in long_reads.in_steps(reversed(events)):
+            wanted_events += [(key, data) for key, data in batch if self._is_wanted(key, data)]
             yield
-        self._omitted += max(0, len(wanted) - ENTRY_CHANGES_MAX)
-        for key, data in wanted[:ENTRY_CHANGES_MAX]:
+        self._omitted += max(0, len(wanted_events) - ENTRY_CHANGES_MAX)
+        for key, data in wanted_events[:ENTRY_CHANGES_MAX]:
             event = replace(json.decode_stored(KVEvent, data), key=key)  # JSON has only keys in UTF-8
             event = replace(event, old_value=None) if self._request.deletions else event
             self._changes.append(KeyChange(**asdict(event), index=entry.index, time=entry.appended_at))

@@ -44,7 +44,7 @@ _Span = tuple[bytes, bytes | None]
     reply=KeyPage,
 )
 def page(store: Store, request: KeyPageRequest, authorizer: Authorizer) -> long_reads.Rows[KeyPage]:
-    """Some of the keys with a prefix, and the number of all."""
+    """Return one page of the readable keys with a prefix, and the number of all such keys."""
     authorizer.require_key_list(request.prefix)
     if not 0 <= request.limit <= PAGE_KEYS_MAX:
         raise BadRequest(f"limit: expected a number from 0 to {PAGE_KEYS_MAX}")
@@ -62,9 +62,9 @@ def page(store: Store, request: KeyPageRequest, authorizer: Authorizer) -> long_
 
 
 def _collect(store: Store, request: KeyPageRequest, spans: tuple[_Span, ...]) -> tuple[list[DirEntry], bool]:
-    """The entries of the page, and whether others follow."""
+    """Return the entries of the requested page within C{spans}, and whether more entries follow."""
     collected: list[DirEntry] = []
-    size = 0
+    value_bytes = 0
     for lowest, above in reversed(spans) if request.reverse else spans:
         if request.after and request.reverse:
             above = request.after if above is None else min(above, request.after)
@@ -75,10 +75,10 @@ def _collect(store: Store, request: KeyPageRequest, spans: tuple[_Span, ...]) ->
         rows = store.kv.between(lowest, above)
         entries: Iterable[DirEntry] = reversed(rows) if request.reverse else rows
         for entry in entries:
-            if len(collected) == request.limit or size >= PAGE_BYTES_MAX:
+            if len(collected) == request.limit or value_bytes >= PAGE_BYTES_MAX:
                 return collected, True
             collected.append(entry)
-            size += len(entry.value or b"") if request.values else 0
+            value_bytes += len(entry.value or b"") if request.values else 0
     return collected, False
 
 

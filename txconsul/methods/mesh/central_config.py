@@ -147,7 +147,7 @@ def _with_defaults(
     """
     if not defaults:
         return own
-    merged, taken = dict(own or {}), {}
+    merged, used_defaults = dict(own or {}), {}
     own_keys = spellings(merged, name_of)
     for key, value in defaults.items():
         name = name_of(key)
@@ -157,9 +157,9 @@ def _with_defaults(
             has_users_names = name == "envoy_gateway_bind_addresses"
             merged[own_key] = _with_defaults(present, value, name_of=str if has_users_names else setting_name)
         elif not unwrap_block(present) and value is not None:
-            taken[key] = value
-    replaced = set(map(name_of, taken))
-    return {key: value for key, value in merged.items() if name_of(key) not in replaced} | taken
+            used_defaults[key] = value
+    replaced = set(map(name_of, used_defaults))
+    return {key: value for key, value in merged.items() if name_of(key) not in replaced} | used_defaults
 
 
 def _fill_empty_fields(own: Settings, defaults: Record) -> Settings:
@@ -173,10 +173,10 @@ def _fill_empty_fields(own: Settings, defaults: Record) -> Settings:
 
 def with_central_config(store: Store, index: int, rows: Iterable[R]) -> long_reads.Rows[list[R]]:
     """
-    Rows of the catalog with the central configuration of their proxies and gateways.
+    Merge the central configuration into the catalog's rows of proxies and gateways.
 
-    @param index: that of the rows.
-    @return: the higher one of that and the config entries that were used, and the rows.
+    @param index: the index at which the rows were read.
+    @return: that index, raised to the config entries' index if any row was merged, and the rows.
     """
     read, merged_index = store.config_entries.get, max(index, store.config_entries.index)
     results: list[R] = []

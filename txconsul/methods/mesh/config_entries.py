@@ -341,8 +341,8 @@ def imported_services(
     authorizer.require("read", "mesh")
     index, imports = store.peerings.index, []
     for peering in store.peerings.all():
-        changed, names = store.tables.imported_names(peering.name.lower())
-        index = max(index, changed)
+        peer_index, names = store.tables.imported_names(peering.name.lower())
+        index = max(index, peer_index)
         imports += [ImportedService(service=name, source_peer=peering.name) for name in names]
     return index or 1, sorted(imports, key=lambda one: (one.service, one.source_peer))
 

@@ -54,7 +54,7 @@ def chain_of(store: Store, request: DiscoveryChainRequest) -> CompiledDiscoveryC
     authority = store.tables.ca_config.rows.get("")
     if authority is None:
         raise NotYetWritten("no cluster ca config setup")
-    setting = ChainParameters(
+    parameters = ChainParameters(
         datacenter=request.evaluate_in_datacenter or request.datacenter,
         trust_domain=trust_domain(authority.cluster_id),
         protocol=request.override_protocol,
@@ -62,7 +62,7 @@ def chain_of(store: Store, request: DiscoveryChainRequest) -> CompiledDiscoveryC
         mesh_gateway=request.override_mesh_gateway.mode,
     )
     try:
-        chain = compile_chain(request.name, store.config_entries.get, setting)
+        chain = compile_chain(request.name, store.config_entries.get, parameters)
     except InvalidRequest as error:
         raise InvalidRequest(f"failed to compile discovery chain: {error}") from None
     chain = replace(chain, targets={id: _with_locality(store, target) for id, target in (chain.targets or {}).items()})

@@ -73,7 +73,7 @@ def _harmless_logs(logs: AccessLogsConfig) -> AccessLogsConfig:
 
 
 def _log_settings(logs: AccessLogsConfig) -> list[_Setting]:
-    """They count also while the logs are disabled, since C{proxy-defaults} can enable them."""
+    """Return the logs' customizations. Disabled logs count too, since C{proxy-defaults} can enable them."""
     if not (logs.path or logs.json_format or logs.text_format):
         return []
     harmless = _harmless_logs(logs)
@@ -94,7 +94,7 @@ def of_service(service: NodeService) -> Customizations:
 
 
 def of_entry(entry: ConfigEntry | None) -> Customizations:
-    """Those of an entry that a service's token can write. Other kinds need C{mesh:write} anyway."""
+    """Return the customizations in an entry that a service's token can write. Other kinds need C{mesh:write}."""
     if isinstance(entry, ServiceRouterConfigEntry):
         return _of_headers(entry.name, [route.destination for route in entry.routes or () if route.destination])
     if isinstance(entry, ServiceSplitterConfigEntry):
@@ -113,7 +113,7 @@ def of_entry(entry: ConfigEntry | None) -> Customizations:
 
 
 def _of_headers(service: str, destinations: Iterable[ServiceRouteDestination | ServiceSplit]) -> Customizations:
-    """Sending a stored header to another service is a change, since that service gets the value."""
+    """Return the headers with unsafe variables, each with its target service, since that service gets the value."""
     settings: list[_Setting] = []
     for to in destinations:
         for field, changes in (("RequestHeaders", to.request_headers), ("ResponseHeaders", to.response_headers)):

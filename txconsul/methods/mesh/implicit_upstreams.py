@@ -74,7 +74,7 @@ def _allowed(
     belongs: Callable[[str], bool],
 ) -> long_reads.Rows[list[ServiceName]]:
     """
-    The names that the service may reach, and the token may read.
+    Return the index, and the names that the request's service may connect to and the token may read.
 
     @param names: the candidates if the service may reach those that its intentions do not name.
     @param belongs: otherwise: whether the destination of an intention is a candidate.

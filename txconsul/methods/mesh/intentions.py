@@ -273,7 +273,7 @@ def _mutation_for_upsert(store: Store, intention: Intention, permissions: WriteP
 
 
 def _mutation_for_delete(store: Store, intention: Intention, permissions: WritePermissions) -> IntentionMutation | None:
-    """@return: None if there is nothing to delete."""
+    """Authorize the deletion of an intention, and return its mutation; None if there is nothing to delete."""
     if intention.id:
         existing = store.intentions.with_id(intention.id)
         if existing is None:
@@ -420,16 +420,16 @@ def match(
             authorizer.require("read", "intention", entry.name)
     if query.type not in ("source", "destination"):
         raise InvalidRequest(f"invalid intention match type: {query.type}")
-    about = store.intentions.for_source if query.type == "source" else store.intentions.for_destination
+    intentions_for = store.intentions.for_source if query.type == "source" else store.intentions.for_destination
     index, count, matches = store.config_entries.index, 0, list[list[Intention]]()
     for entry in entries:
         if count > MATCHES_MAX:
             raise BadRequest(f"The names match more than {MATCHES_MAX} intentions. Ask for fewer names at once")
         if matches:
             yield
-        found = about(entry.name)
-        count += len(found)
-        matches.append(found if entry.name else readable_intentions(found, authorizer))
+        matching = intentions_for(entry.name)
+        count += len(matching)
+        matches.append(matching if entry.name else readable_intentions(matching, authorizer))
     return index, matches
 
 

@@ -31,7 +31,7 @@ def log_unused_fields(entry: ConfigEntry) -> None:
 
 
 def _unused_fields(entry: ConfigEntry) -> Iterator[tuple[str, str]]:
-    """Yield their paths and values."""
+    """Yield the path and value of each field of an entry that is accepted but never used."""
     if isinstance(entry, ServiceRouterConfigEntry):
         for route in entry.routes or ():
             yield from _tenancy("Routes.Destination", route.destination or ServiceRouteDestination())

@@ -92,10 +92,10 @@ def _check_clocks(examination: Examination) -> Iterator[Finding]:
     clocks = examination.clocks
     if not clocks:
         return
-    middle = sorted(clocks.values())[(len(clocks) - 1) // 2]
-    reference = next(node for node, ahead in clocks.items() if ahead == middle)
+    median = sorted(clocks.values())[(len(clocks) - 1) // 2]
+    reference = next(node for node, ahead in clocks.items() if ahead == median)
     for report in examination.reports:
-        ahead = clocks.get(report.node, middle) - middle
+        ahead = clocks.get(report.node, median) - median
         if abs(ahead) > CLOCK_MAX:
             direction = "ahead of" if ahead > 0 else "behind"
             yield Finding(
@@ -191,14 +191,14 @@ def _check_permissions(report: AgentReport, datacenter: str) -> Iterator[Finding
     for job in report.jobs or ():
         if job.name in _WITH_AGENT_TOKEN and job.is_failing and is_acl_not_found(job.last_error):
             refused.setdefault(f"node={report.node}", job.last_error)
-    of_node = [about for about in refused if about.startswith("node=")]
-    for subjects in (of_node, [about for about in refused if about not in of_node]):
+    node_subjects = [subject for subject in refused if subject.startswith("node=")]
+    for subjects in (node_subjects, [subject for subject in refused if subject not in node_subjects]):
         if not subjects:
             continue
         error = plain_error(refused[subjects[0]])
-        token = [conditions.token(report.node)] if subjects is of_node else []
+        token = [conditions.token(report.node)] if subjects is node_subjects else []
         more = f" {len(subjects) - 1} more were refused." if len(subjects) > 1 else ""
-        if subjects is of_node:
+        if subjects is node_subjects:
             title, (action, commands) = f"The token of {report.node}", _agent_token_advice(report, datacenter, error)
         else:
             title, (action, commands) = f"The token of a service or check at {report.node}", service_token_advice()

@@ -84,10 +84,10 @@ def agreed_time(examination: Examination) -> int:
     The time is from the clock of the agent that ran the doctor, corrected if the other agents' clocks show that clock
     to be wrong.
     """
-    ahead = sorted(examination.clocks.values())
+    clock_offsets = sorted(examination.clocks.values())
     # If at least three clocks are known, and their median is far from this agent's clock, the median is used.
-    middle = ahead[(len(ahead) - 1) // 2] if len(ahead) > 2 else 0
-    return examination.reports[0].time + (middle if abs(middle) > CLOCK_MAX else 0)
+    median = clock_offsets[(len(clock_offsets) - 1) // 2] if len(clock_offsets) > 2 else 0
+    return examination.reports[0].time + (median if abs(median) > CLOCK_MAX else 0)
 
 
 def summarize_certificates(examination: Examination) -> list[CertificateSummary]:

@@ -150,11 +150,11 @@ def with_member_findings(findings: Sequence[Finding], examination: Examination, 
 
     If C{findings} already covers the same kind of problem, the two findings may be linked as cause and consequence.
     """
-    own, result, added = examination.reports[0], list(findings), list[Finding]()
+    own_report, result, added = examination.reports[0], list(findings), list[Finding]()
     for group in merge_groups(examination):
         if group.code == FAILING_REQUESTS:  # it has a rule of its own
             continue
-        new = _to_finding(group, own.time, datacenter)
+        new = _to_finding(group, own_report.time, datacenter)
         if group.code in (codes.REFUSED_CERTIFICATE, codes.UNREACHABLE_SERVERS):  # the servers may be at fault
             servers = [report.node for report in examination.reports if report.address]
             links = [conditions.link(new.subject, server) for server in servers]
@@ -163,12 +163,12 @@ def with_member_findings(findings: Sequence[Finding], examination: Examination, 
         for index, old in enumerate(findings):
             if not _is_same_kind(old, new):
                 continue
-            if old.nodes != (own.node,) or own.address:
+            if old.nodes != (own_report.node,) or own_report.address:
                 # The new finding is a consequence of a finding about a job or a certificate of servers.
                 if old.job or old.area == CERTIFICATES:
                     result[index] = replace(result[index], breaks=(*result[index].breaks, kind))
                     new = replace(new, needs=(*new.needs, kind))
-            elif group.count == 1 and group.nodes in ((), (own.node,)):
+            elif group.count == 1 and group.nodes in ((), (own_report.node,)):
                 break
             else:
                 # The old finding is only about the client agent that was asked. It becomes a part of the new one.
@@ -177,9 +177,9 @@ def with_member_findings(findings: Sequence[Finding], examination: Examination, 
         else:
             added.append(new)
     # A refused certificate and a failed member explain each other, and the first is taken for the cause.
-    first = [finding for finding in added if finding.problem == codes.REFUSED_CERTIFICATE]
+    refusals = [finding for finding in added if finding.problem == codes.REFUSED_CERTIFICATE]
     obstacles = [finding for report in examination.reports for finding in check_obstacle(report)]
-    return [*first, *result, *[finding for finding in added if finding not in first], *obstacles]
+    return [*refusals, *result, *[finding for finding in added if finding not in refusals], *obstacles]
 
 
 def _is_same_kind(one: Finding, other: Finding) -> bool:
@@ -206,8 +206,8 @@ def check_cut_off_agent(report: AgentReport) -> Iterator[Finding]:
             ends = pack_time(life.ends * SECOND)
             expired = CertificateSummary(name=life.name, nodes=(report.node,), ends=ends, expiring=True)
             for finding in check_certificates([expired], report.time):
-                found = replace(finding, breaks=(conditions.reachable(report.node),))
-                yield replace(found, action=_RENEW, commands=()) if life.name == ISSUED_CERTIFICATE else found
+                blocking = replace(finding, breaks=(conditions.reachable(report.node),))
+                yield replace(blocking, action=_RENEW, commands=()) if life.name == ISSUED_CERTIFICATE else blocking
         elif life.name in OF_AGENTS and is_early(life.begins, report.time / SECOND):
             yield early_certificate(life.name, (report.node,), life.begins - report.time // SECOND)
     yield from check_obstacle(report)
@@ -221,24 +221,24 @@ def merge_groups(examination: Examination) -> list[ProblemGroup]:
     A group is left out if all its members have already reported that problem to the doctor themselves.
     """
     merged: dict[tuple[str, str], ProblemGroup] = {}
-    named = {(report.obstacle, report.node) for report in examination.reports}
+    self_reported = {(report.obstacle, report.node) for report in examination.reports}
     for report in witnesses_of_clients(examination):
         for group in report.members.groups if report.members else ():
-            if group.count == len(group.nodes) and all((group.code, node) in named for node in group.nodes):
+            if group.count == len(group.nodes) and all((group.code, node) in self_reported for node in group.nodes):
                 continue
             # The lists overlap, since client agents report to every server. Only a server that has just started lacks
             # some reports.
-            other = merged.get((group.code, group.name), group)
-            nodes = sorted({*group.nodes, *other.nodes})
+            earlier = merged.get((group.code, group.name), group)
+            nodes = sorted({*group.nodes, *earlier.nodes})
             merged[group.code, group.name] = replace(
                 group,
                 nodes=tuple(nodes[:GROUP_NAMES_MAX]),
-                count=max(group.count, other.count, len(nodes)),
-                services=tuple(sorted({*group.services, *other.services})[:GROUP_NAMES_MAX]),
-                addresses=tuple(sorted({*group.addresses, *other.addresses})[:GROUP_NAMES_MAX]),
-                settings=tuple(sorted({*group.settings, *other.settings})[:GROUP_NAMES_MAX]),
-                figure=worst_figure(group.code, group.figure, other.figure),
-                since=min(group.since or other.since, other.since or group.since),
+                count=max(group.count, earlier.count, len(nodes)),
+                services=tuple(sorted({*group.services, *earlier.services})[:GROUP_NAMES_MAX]),
+                addresses=tuple(sorted({*group.addresses, *earlier.addresses})[:GROUP_NAMES_MAX]),
+                settings=tuple(sorted({*group.settings, *earlier.settings})[:GROUP_NAMES_MAX]),
+                figure=worst_figure(group.code, group.figure, earlier.figure),
+                since=min(group.since or earlier.since, earlier.since or group.since),
             )
     return list(merged.values())
 
@@ -290,9 +290,9 @@ def _certificate(group: ProblemGroup, names: str, now: int) -> Finding:
     if group.code == codes.EARLY_CERTIFICATE:
         return early_certificate(purpose, (names,), group.figure - now // SECOND)
     [finding] = check_certificates([CertificateSummary(name=purpose, nodes=(names,), ends=ends, expiring=True)], now)
-    first = " That is the earliest end." if group.count > 1 else ""
+    earliest_note = " That is the earliest end." if group.count > 1 else ""
     breaks = tuple(map(conditions.reachable, group.nodes)) if finding.breaks else ()
-    return replace(finding, cause=finding.cause + first, breaks=breaks)
+    return replace(finding, cause=finding.cause + earliest_note, breaks=breaks)
 
 
 def _token(group: ProblemGroup, who: str, names: str, identity: str) -> Finding:

@@ -69,12 +69,12 @@ def _adapt(finding: Finding) -> Finding:
 
 def _with_commands(finding: Finding, commands: Sequence[str]) -> str:
     """Return the action with other commands. One name may be the start of another, so they are replaced in order."""
-    done, rest = "", finding.action
+    rewritten, remaining = "", finding.action
     for old, new in zip(finding.commands, commands, strict=True):
-        before, found, after = rest.partition(old)
+        before, found, after = remaining.partition(old)
         if found:
-            done, rest = done + before + new, after
-    return done + rest
+            rewritten, remaining = rewritten + before + new, after
+    return rewritten + remaining
 
 
 def _forget_datacenter(finding: Finding) -> Finding:
