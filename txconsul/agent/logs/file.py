@@ -82,17 +82,17 @@ class LogFile:
             raise CannotLog(f"{self._setting} {self.path}: {getattr(error, 'strerror', None) or error}") from error
 
     def _open(self) -> None:
-        file = os.open(self.path, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o640)
+        descriptor = os.open(self.path, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o640)
         try:
-            status = os.fstat(file)
+            status = os.fstat(descriptor)
             # C{/dev/stdout} may be a file, but it must not be renamed
             self._is_file = stat.S_ISREG(status.st_mode) and not self.path.startswith(("/dev/", "/proc/"))
             if self._mode is not None and self._is_file and stat.S_IMODE(status.st_mode) != self._mode:
-                os.fchmod(file, self._mode)
+                os.fchmod(descriptor, self._mode)
         except OSError:  # the file may be another user's, or append-only
-            os.close(file)
+            os.close(descriptor)
             raise
-        self._file = file
+        self._file = descriptor
         self._since = self._now_ns()
         self._written = status.st_size
 
@@ -105,29 +105,29 @@ class LogFile:
         """
         Write whole lines. Rotate the file first, if it is too large or too old.
 
-        @raise OSError: the disk is full, for example, and none of them is in the file.
+        @raise OSError: the disk is full, for example, and none of the lines is in the file.
         @raise CannotLog: the file cannot be opened.
         """
         self.open()
         age = (self._now_ns() - self._since) / 1e9
         if self._is_file and ((0 < self._rotate_bytes <= self._written) or age >= self._rotate_seconds):
             self._rotate()
-        done = 0
+        bytes_written = 0
         try:
-            while done < len(lines):
-                done += os.write(self._file, lines[done:])
+            while bytes_written < len(lines):
+                bytes_written += os.write(self._file, lines[bytes_written:])
         except OSError:
-            if done and self._is_file:
-                os.ftruncate(self._file, os.fstat(self._file).st_size - done)
+            if bytes_written and self._is_file:
+                os.ftruncate(self._file, os.fstat(self._file).st_size - bytes_written)
             raise
-        self._written += done
+        self._written += bytes_written
 
     def flush(self) -> None:
         """Nothing: there is no buffer."""
 
     def reopen(self) -> None:
         """
-        If the file was moved or deleted, as logrotate does, continue with the one that has its path.
+        If the file was moved or deleted, as logrotate does, continue with a new file at the same path.
 
         @raise OSError: it cannot be opened, and the old file is still used.
         """
@@ -138,9 +138,9 @@ class LogFile:
             with suppress(FileNotFoundError):
                 if os.path.samestat(os.stat(self.path), os.fstat(self._file)):
                     return
-            old = self._file
+            old_descriptor = self._file
             self._open()
-            os.close(old)
+            os.close(old_descriptor)
 
     def close(self) -> None:
         """Close the file, if it is open."""
@@ -149,7 +149,7 @@ class LogFile:
 
     def _rotate(self) -> None:
         stem, extension = os.path.splitext(self.path)
-        old = self._file
+        old_descriptor = self._file
         try:
             os.rename(self.path, f"{stem}-{self._now_ns()}{extension or '.log'}")
             self._remove_archives()
@@ -159,7 +159,7 @@ class LogFile:
             self._open()
         except OSError:  # the disk is full: continue with the old file
             return
-        os.close(old)
+        os.close(old_descriptor)
         self._written = 0  # also if it could not be renamed
 
     def _remove_archives(self) -> None:

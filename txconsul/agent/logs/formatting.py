@@ -171,9 +171,9 @@ def start_logging(
     @return: a function that changes the log level, and the threads that write, by the names of their destinations.
     """
     threshold = LogLevelFilterPredicate(defaultLogLevel=LEVELS[level.lower()])
-    outs: dict[str, Out | None] = {"standard output": sys.stdout, "log_file": file}
-    line = json_line if json else text_line
-    writers = {name: BackgroundLines(out, line) for name, out in outs.items() if out is not None}
+    outputs: dict[str, Out | None] = {"standard output": sys.stdout, "log_file": file}
+    format_line = json_line if json else text_line
+    writers = {name: BackgroundLines(out, format_line) for name, out in outputs.items() if out is not None}
     observers: list[ILogObserver] = [*writers.values()]
     destinations: dict[str, LogDestination] = {name: writer.thread for name, writer in writers.items()}
     if syslog is not None:

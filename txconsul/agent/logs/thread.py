@@ -103,7 +103,7 @@ class LogThread:
         return not (self._queued or self._writing)
 
     def _write_queued(self) -> None:
-        unreported = 0
+        lost_count = 0
         while True:
             with self._changed:
                 self._writing = False
@@ -113,14 +113,14 @@ class LogThread:
                 if not self._queued:
                     return
                 self._progress_at = self._seconds()
-                lines, unreported = self._queued, unreported + self._dropped
+                lines, lost_count = self._queued, lost_count + self._dropped
                 self._queued, self._size, self._dropped, self._writing = [], 0, 0, True
             error = ""
             for line in lines:
                 if error := self._attempt(self._out.write, line):
-                    unreported += bool(line)
-            if unreported and not (error := self._attempt(self._out.write, self._describe_loss(unreported))):
-                unreported = 0
+                    lost_count += bool(line)
+            if lost_count and not (error := self._attempt(self._out.write, self._describe_loss(lost_count))):
+                lost_count = 0
             self.error = self._attempt(self._out.flush) or error
 
     def _attempt(self, call: Callable[..., object], *arguments: str) -> str:

@@ -60,7 +60,7 @@ class BlockingWatch(Generic[T]):
         return response.index
 
     def _record_failure(self, error: TxconsulError) -> None:
-        """Store and report the first error of an outage. Those that discard the value count apart."""
+        """Store and report the first error of an outage, and any error that discards the value or ends a denial."""
         is_refusal = isinstance(error, PermissionDenied)
         is_dropped = isinstance(error, StoredDataDropped) and self.value is not None
         if self.error is not None and is_refusal == isinstance(self.error, PermissionDenied) and not is_dropped:

@@ -24,7 +24,7 @@ from txconsul.xds.proxy_config import BOOTSTRAP_JSON
 
 
 def envoy_api_for(queries: Queries, service: NodeService) -> EnvoyAPI:
-    """Return the definitions, as far as a proxy needs them and they are loaded."""
+    """Return Envoy's message definitions if a proxy's settings need them. The first call starts loading them."""
     extensions, settings = of_service(service)
     if any(extension.name == "builtin/property-override" for extension in extensions) or any(
         is_json_setting(name) and name.lower() not in BOOTSTRAP_JSON for name, _, _ in settings
@@ -83,8 +83,8 @@ class _LoadedAPI(EnvoyAPI):
             self._json.ParseDict({name: value}, message)
         except (self._json.ParseError, AttributeError, OverflowError, TypeError, ValueError) as error:
             raise BadSetting(f"{describe((*place, name))}: {str(error).splitlines()[0]:.300}") from None
-        real = [field.name for field in message.DESCRIPTOR.fields if name in (field.name, field.json_name)]
-        return (real or [name])[0], message.SerializeToString(deterministic=True)
+        field_names = [field.name for field in message.DESCRIPTOR.fields if name in (field.name, field.json_name)]
+        return (field_names or [name])[0], message.SerializeToString(deterministic=True)
 
     def patch_field(self, place: Place, data: bytes, path: Sequence[str], value: object) -> bytes:
         message = self._new_message(place)
@@ -98,31 +98,31 @@ class _LoadedAPI(EnvoyAPI):
 
 
 def _patch(message: Any, path: Sequence[str], value: Any) -> None:
-    name, *rest = path
+    name, *inner_path = path
     field = message.DESCRIPTOR.fields_by_name.get(name)
     if field is None:
         raise BadSetting(f"{message.DESCRIPTOR.name} has no field {name}")
-    inner = field.message_type
-    if rest:
-        if inner is None or field.is_repeated or inner.full_name == "google.protobuf.Any":
+    message_type = field.message_type
+    if inner_path:
+        if message_type is None or field.is_repeated or message_type.full_name == "google.protobuf.Any":
             raise BadSetting(f"a path cannot lead into {name}")
         if value is not None or message.HasField(name):
-            _patch(getattr(message, name), rest, value)
+            _patch(getattr(message, name), inner_path, value)
         return
     message.ClearField(name)
     if value is None:
         return
-    if inner is None and field.is_repeated:
+    if message_type is None and field.is_repeated:
         getattr(message, name).extend(
             [_scalar(field, item) for item in (value if isinstance(value, list) else [value])]
         )
-    elif inner is None:
+    elif message_type is None:
         setattr(message, name, _scalar(field, value))
     elif not field.is_repeated and isinstance(value, dict):
         getattr(message, name).SetInParent()
         for key, item in value.items():
             _patch(getattr(message, name), [key], item)
-    elif inner.file.name == "google/protobuf/wrappers.proto":
+    elif message_type.file.name == "google/protobuf/wrappers.proto":
         _patch(getattr(message, name), ["value"], value)
     else:
         raise BadSetting(f"{name} cannot be set to {value!r:.60}")

@@ -11,7 +11,7 @@ from txconsul.xds.builders.locality import first_locality, locality_of, order_by
 
 
 def failover_orders(queries: Queries, chain: CompiledDiscoveryChain) -> dict[str, tuple[str, ...]]:
-    """The ids of the failover targets in the order in which they are used, for each target with this policy."""
+    """Return the IDs of the failover targets in their order of use, for each target with C{order-by-locality}."""
     orders = {}
     for node in (chain.nodes or {}).values():
         resolver = node.resolver
@@ -23,7 +23,7 @@ def failover_orders(queries: Queries, chain: CompiledDiscoveryChain) -> dict[str
 
 
 def _regions(queries: Queries, target: DiscoveryTarget) -> set[str]:
-    """For a peer, that of its servers. Otherwise those of the instances, or else of their datacenter's gateways."""
+    """Return a target's regions: those of a peer's servers, or of the instances, or else of their mesh gateways."""
     if target.peer:
         return {first_locality(target.locality).region}
     nodes = service_instances(queries, target.service, target.subset, target.datacenter).nodes

@@ -41,17 +41,17 @@ _HIDDEN = _Listing((), -1)
 def mesh_gateways(queries: Queries, datacenter: str) -> tuple[CheckServiceNode, ...] | None:
     """Return the mesh gateways of a datacenter; None while they are unknown."""
     catalog, states = _watch_catalog(queries, datacenter), _watch_states(queries)
-    in_state = tuple((states.value or {}).get(datacenter, ()))
+    state_gateways = tuple((states.value or {}).get(datacenter, ()))
     if catalog.value is None or catalog.value is _HIDDEN:
-        is_known = in_state or (states.value is not None and catalog.version)
-        return in_state if is_known else None
+        is_known = state_gateways or (states.value is not None and catalog.version)
+        return state_gateways if is_known else None
     if datacenter == queries.datacenter:
         return catalog.value.gateways
     # Without the primary the states do not change, so a failed read must not bring back a replaced gateway.
     may_have_missed_change = catalog.error is not None and states.changed_at > catalog.changed_at
     # Only the response's index shows a removal; those of its remaining gateways do not.
-    is_behind = any(_modify_index(gateway) > catalog.value.raft_index for gateway in in_state)
-    return in_state if may_have_missed_change or is_behind else catalog.value.gateways
+    is_behind = any(_modify_index(gateway) > catalog.value.raft_index for gateway in state_gateways)
+    return state_gateways if may_have_missed_change or is_behind else catalog.value.gateways
 
 
 def remote_mesh_gateways(queries: Queries) -> dict[str, Sequence[CheckServiceNode]]:

@@ -41,7 +41,7 @@ class KeptData:
             self._needs |= moved
 
     def keep_only(self, needed: set[Need]) -> Steps[None]:
-        """Release everything else, in the agent cache and in the data directory."""
+        """Release the responses and certificates that are not C{needed}, in the cache and the data directory."""
         for need in self._needs - needed:
             is_last = self._discard(need)
             if not isinstance(need, str):

@@ -188,14 +188,14 @@ class LeafCertificates(Service):
 
     def _gauges(self) -> Iterator[Gauge]:
         """Of several certificates for one service, that which expires first is reported."""
-        first: dict[tuple[str, str], tuple[int, _CachedLeaf]] = {}
+        earliest_by_service: dict[tuple[str, str], tuple[int, _CachedLeaf]] = {}
         for subject, leaf in self._cached.items():
             if leaf.issued is not None and not leaf.is_abandoned:
                 key = subject.service, "mesh-gateway" if subject.is_mesh_gateway else ""
                 end = unpack_time(leaf.issued.valid_before)
-                if key not in first or end < first[key][0]:
-                    first[key] = end, leaf
-        for (service, kind), (end, leaf) in first.items():
+                if key not in earliest_by_service or end < earliest_by_service[key][0]:
+                    earliest_by_service[key] = end, leaf
+        for (service, kind), (end, leaf) in earliest_by_service.items():
             labels = (("datacenter", self._datacenter), ("service", service), ("kind", kind))
             yield Gauge("leaf-certs.cert_expiry", int(end / SECOND - self._signing_context.now()), labels)
             reason = ("reason", leaf.failure)
@@ -248,11 +248,11 @@ class LeafCertificates(Service):
 
     def _adjust_to_wall_clock(self) -> None:
         offset = self._clock_offset()
-        set_by = offset - self._offset
-        if abs(set_by) >= CLOCK_SET_SECONDS:
+        clock_jump = offset - self._offset
+        if abs(clock_jump) >= CLOCK_SET_SECONDS:
             self._offset = offset
             for leaf in self._cached.values():
-                leaf.life.moved(-set_by, self._clock.seconds())
+                leaf.life.moved(-clock_jump, self._clock.seconds())
                 leaf.driver.schedule_drain()
 
     # ---- queries ----
@@ -280,12 +280,12 @@ class LeafCertificates(Service):
         leaf.used_at, leaf.was_read = now, True
         if leaf.is_postponed:
             self._request(subject, leaf)
-        valid = leaf.life.valid(now)
+        is_valid = leaf.life.valid(now)
         index = 0 if leaf.issued is None else leaf.issued.modify_index
-        if valid and min_index and (index > min_index or min_index == leaf.replaced_index != index):
+        if is_valid and min_index and (index > min_index or min_index == leaf.replaced_index != index):
             return self._response(leaf, CacheStatus(True, now - leaf.issued_at))
         seconds = seconds or (self._wait if min_index else FIRST_VALUE_SECONDS)
-        if not min_index or not (valid or leaf.life.came_expired):
+        if not min_index or not (is_valid or leaf.life.came_expired):
             leaf.life.want(now)
             leaf.driver.schedule_drain()
             if leaf.issued is not None and leaf.life.good(now):
@@ -428,12 +428,12 @@ class LeafCertificates(Service):
             self._skip_if_abandoned(subject, leaf)
             roots = await call_method(self._cache.call, ca.roots, request, context)
             id = subject.id(roots.value.trust_domain, self._datacenter)
-            csr, pem = await self._signing_context.worker.run(
+            csr, key_pem = await self._signing_context.worker.run(
                 key_and_request, id, subject, self._signing_context.entropy
             )
             signing_request = CASignRequest(csr=csr, datacenter=self._datacenter)
             issued = await call_method(self._cache.call, ca.sign, signing_request, context)
-        return replace(issued, private_key_pem=pem)
+        return replace(issued, private_key_pem=key_pem)
 
     def _skip_if_abandoned(self, subject: Subject, leaf: _CachedLeaf) -> None:
         """
@@ -453,22 +453,22 @@ class LeafCertificates(Service):
         self._save(subject, leaf, is_new=True)
 
     def _use(self, leaf: _CachedLeaf, issued: IssuedCert) -> None:
-        """Use a new certificate."""
+        """Store a new certificate in C{leaf}, schedule its renewal, and respond to the queries that wait for it."""
         leaf.replaced_index = 0 if leaf.issued is None else leaf.issued.modify_index
         self._adjust_to_wall_clock()
-        clock = self._clock.seconds()
-        starts, ends = (
+        now = self._clock.seconds()
+        valid_from, valid_until = (
             unpack_time(moment) / SECOND - self._offset for moment in (issued.valid_after, issued.valid_before)
         )
         leaf.signer = authority_key_id(read_certificate(issued.cert_pem))
         if self._signer not in ("", leaf.signer) and not _is_of(issued, self._roots.trust_domain):
-            leaf.life.root(leaf.signer, clock)  # the roots of another cluster are no reason to renew it early
-        leaf.life.signed(leaf.signer, starts, ends, clock)
+            leaf.life.root(leaf.signer, now)  # the roots of another cluster are no reason to renew it early
+        leaf.life.signed(leaf.signer, valid_from, valid_until, now)
         leaf.driver.schedule_drain()
         if leaf.issued is not None:
             self._renewed.add()
         leaf.failure, leaf.rate_limited = "", 0
-        leaf.issued, leaf.issued_at = issued, clock
+        leaf.issued, leaf.issued_at = issued, now
         self._failing.discard(leaf)
         if not self._failing:
             self._job.succeeded()
@@ -486,17 +486,17 @@ class LeafCertificates(Service):
             leaf.is_refused, leaf.was_read = True, False
             if self._stored is not None:
                 self._stored.delete(subject)
-        is_busy = isinstance(error, ca.SigningTooOften)
+        is_rate_limited = isinstance(error, ca.SigningTooOften)
         if leaf.issued is not None:
             if self._is_in_use(leaf) or not leaf.is_abandoned:
-                (self._rate_limited if is_busy else self._not_renewed).add()
-            leaf.failure = "rate_limited" if is_busy else "signing_error"
-            leaf.rate_limited = leaf.rate_limited + 1 if is_busy else 0
-        leaf.life.failed(now, busy=is_busy)
+                (self._rate_limited if is_rate_limited else self._not_renewed).add()
+            leaf.failure = "rate_limited" if is_rate_limited else "signing_error"
+            leaf.rate_limited = leaf.rate_limited + 1 if is_rate_limited else 0
+        leaf.life.failed(now, busy=is_rate_limited)
         leaf.driver.schedule_drain()
-        valid = leaf.life.valid(now)
+        is_valid = leaf.life.valid(now)
         self._log.debug("Cannot get a leaf certificate: {error}", error=error)
-        if leaf.issued is not None and self._is_in_use(leaf) and not is_busy:
+        if leaf.issued is not None and self._is_in_use(leaf) and not is_rate_limited:
             if leaf not in self._failing:
                 text = "Cannot renew a certificate: service={service} error={error}"
                 self._log.warn(text, service=subject.service, error=error)
@@ -505,7 +505,7 @@ class LeafCertificates(Service):
         if leaf.issued is None and self._cached.get(subject) is leaf:
             self._drop(subject)  # the next query requests it again, also if it comes from a client that gets this error
         for done, (min_index, _) in list(leaf.waiting.items()):
-            if not valid:
+            if not is_valid:
                 self._remove_waiter(leaf, done)
                 done.errback(error)
             elif not min_index:

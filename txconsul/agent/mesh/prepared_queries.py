@@ -55,9 +55,9 @@ def query_upstream(
     resolve_target: Callable[[Queries, DiscoveryTarget, str], UpstreamTarget],
 ) -> ResolvedUpstream:
     """
-    Return the upstream; without instances while the query has no result. Its cluster keeps its name after a failover,
-    but has the identity of the service in the datacenter that has responded. As in Consul, the server name (SNI) is the
-    cluster's. Terminating gateways do not know that one, and get the service's.
+    Return the upstream for a prepared query; without instances while the query has no result. Its cluster keeps its
+    name after a failover, but has the identity of the service in the datacenter that has responded. As in Consul, the
+    server name (SNI) is the cluster's. Terminating gateways do not know that one, and get the service's.
 
     @param resolve_target: for a failover to a peer, which is reached through its gateways.
     """
@@ -68,16 +68,16 @@ def query_upstream(
     if result is _NOT_FOUND:
         settings = settings._replace(problems=[*settings.problems, "there is no such prepared query"])
     result = result or _NOT_FOUND
-    service, found_in = _service_name(result) or name, result.datacenter or datacenter
-    target = DiscoveryTarget(id=name, service=service, datacenter=found_in)
+    service, result_datacenter = _service_name(result) or name, result.datacenter or datacenter
+    target = DiscoveryTarget(id=name, service=service, datacenter=result_datacenter)
     cluster = f"{name}.default.{datacenter}.query.{trust_domain}"
     if result.peer_name and result.nodes:
         imported = replace(target, peer=result.peer_name, mesh_gateway=upstream.mesh_gateway)
         resolved = resolve_target(queries, imported, trust_domain)
     else:
-        instances = Instances(nodes=result.nodes or (), use_wan=found_in != queries.datacenter)
+        instances = Instances(nodes=result.nodes or (), use_wan=result_datacenter != queries.datacenter)
         has_gateway = any(node.service and node.service.kind == TERMINATING for node in instances.nodes)
-        sni = internal_server_name(trust_domain, found_in, service) if has_gateway else cluster
+        sni = internal_server_name(trust_domain, result_datacenter, service) if has_gateway else cluster
         resolved = service_target(trust_domain, replace(target, sni=sni), instances)
     # The chain is part of the listener, which must not change with the result.
     chain = single_target_chain(DiscoveryTarget(id=name, service=name), settings.protocol, settings.connect_timeout)
@@ -85,17 +85,17 @@ def query_upstream(
 
 
 def _service_name(result: PreparedQueryExecuteResponse) -> str:
-    """The name in the certificates. A query finds its service whatever the case of its name."""
+    """Return the service's name as its certificates spell it. A query finds its service in any letter case."""
     for instance in (result.nodes or ())[:1]:
         assert instance.service is not None
-        registered = instance.service.proxy.destination_service_name or instance.service.service
-        if registered.lower() == result.service.lower():
-            return registered
+        registered_name = instance.service.proxy.destination_service_name or instance.service.service
+        if registered_name.lower() == result.service.lower():
+            return registered_name
     return result.service
 
 
 def polled_result(queries: Queries, request: PreparedQueryExecuteRequest) -> PreparedQueryExecuteResponse | None:
-    """The latest result of a prepared query, with only what changes the proxy's configuration."""
+    """Poll a prepared query, and return its latest result with only the fields that a proxy's configuration uses."""
     call, clock = queries.sources.door.call, queries.sources.clock
     context = Context(token=queries.token, source=PROXY_SOURCE)
     is_local = queries.sources.has_state_of(request.datacenter)

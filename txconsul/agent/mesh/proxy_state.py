@@ -84,7 +84,7 @@ class ProxyState:
 
 
 def _central_config(queries: Queries, service: NodeService) -> ServiceConfigResponse | None:
-    """The agent merges its registrations too, but with their own tokens, which may have been deleted since."""
+    """Read a proxy's defaults. The agent's own merge uses the registration's token, which may have been deleted."""
     request = replace(
         service_config_request(service.service, service.kind, service.proxy), datacenter=queries.datacenter
     )

@@ -276,7 +276,7 @@ class Queries:
         self, compute: Callable[Concatenate[Queries, P], T], key: Hashable, /, *arguments: P.args, **keywords: P.kwargs
     ) -> T:
         """
-        Call a function with this object, unless its arguments and the results of its queries are as in the last update.
+        Return the result of C{compute}. Reuse the last one if its arguments and its queries' results are unchanged.
 
         @param key: tells apart the calls of one function.
         """
@@ -287,13 +287,13 @@ class Queries:
             or any(watch.version != version for watch, version in cached.used.items())
             or not self._subscribed.issuperset(cached.used)
         ):
-            outer = self._used, self._needs
+            callers_state = self._used, self._needs
             self._used, self._needs = {}, set()
             try:
                 value = compute(self, *arguments, **keywords)
                 cached = _Cached((arguments, keywords), self._used, self._needs, value)
             finally:
-                self._used, self._needs = outer
+                self._used, self._needs = callers_state
         self._cached[compute, key] = cached
         self._needs |= cached.needs
         for watch, version in cached.used.items():
@@ -334,14 +334,14 @@ class Queries:
         It is infinite if the update lacks a list of services, or a result that has arrived since. It is minus infinite
         if the update has no pending query. Certificates that Envoy has do not count.
         """
-        latest, is_pending = -inf, False
+        latest_progress, is_pending = -inf, False
         for watch, version in self._used.items():
             if self._secrets.get(watch) in self.envoys_secrets:
                 continue
             if version < watch.first_result or (watch.is_list and watch.may_get_result):
                 return inf
-            latest, is_pending = max(latest, watch.progressed_at), is_pending or not version
-        return latest if is_pending else -inf
+            latest_progress, is_pending = max(latest_progress, watch.progressed_at), is_pending or not version
+        return latest_progress if is_pending else -inf
 
     def stop_waiting(self) -> None:
         """Count the pending queries as failed. They continue."""

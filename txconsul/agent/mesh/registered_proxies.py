@@ -150,13 +150,13 @@ class RegisteredProxies(Service):
             self._running.pop(id).stop(self._streams[id][-1] if is_kept and id in self._streams else None)
 
     def _tokens_of(self, id: str) -> list[tuple[str, bool]]:
-        """The tokens to try for a proxy, each with whether it is a built-in one."""
-        last = self._last_tokens.get(id)
-        own = registration_token(self._local.services[id], self._tokens) if self._sources.uses_tokens else ""
-        self._proxy_tokens.add(id, own, "registration")
+        """Return the tokens to try for a proxy, each with whether the proxy is a built-in one."""
+        last_used = self._last_tokens.get(id)
+        own_token = registration_token(self._local.services[id], self._tokens) if self._sources.uses_tokens else ""
+        self._proxy_tokens.add(id, own_token, "registration")
         if self._local.services[id].service.kind not in KINDS:
-            return [(own, True)]
-        return [(own, False)] if last is None else [last, (own, last[1])]
+            return [(own_token, True)]
+        return [(own_token, False)] if last_used is None else [last_used, (own_token, last_used[1])]
 
 
 class _ProxyQueries:
@@ -222,11 +222,11 @@ class _ProxyQueries:
             self.schedule_update()
 
     def _run_queries(self) -> Steps[None]:
-        sources, tried = self._watches.sources, []
+        sources, tried_tokens = self._watches.sources, []
         registration = registered_proxy(sources, self._id)
         assert registration is not None
         for token, is_builtin in self._tokens():
-            tried.append(token)
+            tried_tokens.append(token)
             if token in self._refused:
                 continue
             try:
@@ -239,7 +239,7 @@ class _ProxyQueries:
                     error.known.addCallbacks(
                         lambda _: self.schedule_update(), self._on_token_error, errbackArgs=(token,)
                     )
-                self._watch_only(tried)
+                self._watch_only(tried_tokens)
                 return
             queries, state = self._queries_with(token)
             queries.begin(authorizer)
@@ -259,7 +259,7 @@ class _ProxyQueries:
             break
         else:
             self._replace_queries()
-        self._watch_only(tried)
+        self._watch_only(tried_tokens)
         self._stop_replaced()
 
     def _note_missing_gateway(self, snapshot: ConfigSnapshot | None) -> Steps[None]:

@@ -37,7 +37,7 @@ Entry = TypeVar("Entry", bound=ConfigEntry)
 def leaf_certificate(
     queries: Queries, name: str, dns_names: tuple[str, ...] = (), *, secret: str = LEAF, required: bool = False
 ) -> IssuedCert | None:
-    """The certificate of a service; see L{or_envoys_own}."""
+    """Return the certificate of a service, or its substitute from L{or_envoys_own} while it is not signed."""
     leaves, token = queries.sources.leaves, queries.token
     issued = queries.result(
         f"the certificate of {name}",
@@ -64,8 +64,8 @@ def host_certificate(
         return None
     issued = leaf_certificate(queries, name, hosts, secret=secret)
     is_unsigned = issued is None or issued is KEPT_BY_ENVOY
-    if is_unsigned and (former := queries.sources.leaves.last_dns_names(name, queries.token)):
-        issued = leaf_certificate(queries, name, former, secret=secret)
+    if is_unsigned and (former_hosts := queries.sources.leaves.last_dns_names(name, queries.token)):
+        issued = leaf_certificate(queries, name, former_hosts, secret=secret)
     return issued or (None if leaf is KEPT_BY_ENVOY else leaf)
 
 
@@ -96,7 +96,7 @@ def intentions_for(queries: Queries, name: str, *, required: bool = False) -> Se
 def config_entry(
     queries: Queries, type_: type[Entry], name: str, *, required: bool = False, is_list: bool = False
 ) -> Entry | None:
-    """A config entry; an empty one if it does not exist."""
+    """Return a config entry: an empty one if it does not exist, and None while it is unknown."""
     is_bound = type_.KIND == config_entries.ONLY_CONTROLLERS
     request = ConfigEntryQuery(
         datacenter=queries.datacenter, kind=type_.KIND, name=name, knows_gateway_settings=is_bound
@@ -197,9 +197,9 @@ def _instances_request(
 def service_subsets(
     queries: Queries, name: str, resolver: ServiceResolverConfigEntry, *, connect: bool
 ) -> ServiceSubsets:
-    """A service of this datacenter with all its subsets. Its name alone stands for the default subset."""
-    named = resolver.subsets or {}
-    subsets = {"": named.get(resolver.default_subset) or ServiceResolverSubset(), **named}
+    """Return a local service with the instances of each subset. The empty name stands for the default subset."""
+    named_subsets = resolver.subsets or {}
+    subsets = {"": named_subsets.get(resolver.default_subset) or ServiceResolverSubset(), **named_subsets}
     instances = [
         (key, service_instances(queries, name, subset, queries.datacenter, connect=connect))
         for key, subset in subsets.items()

@@ -95,7 +95,7 @@ class StoredLeaves:
         Store a certificate with the permissions of its token, if a local service needs it.
 
         @param is_new: a server has just signed it. Otherwise it may have got an owner, or its root has become known.
-        @param was_stored: if it is not any more, it was too old, or its token was deleted. That is not undone.
+        @param was_stored: it was stored earlier. Its deletion, for its age or a deleted token, is not undone.
         @return: whether it is stored.
         """
         owners = self._owners_of(subject)
@@ -105,14 +105,14 @@ class StoredLeaves:
         item = self._stored.get(_KIND, key)
         if item is None and was_stored and not is_new and not self._is_current(subject.token):
             return False
-        before = set() if item is None else set(filter(self._owners.is_registered, item.owners))
-        owners |= before  # a gateway may not have connected since the restart
+        earlier_owners = set() if item is None else set(filter(self._owners.is_registered, item.owners))
+        owners |= earlier_owners  # a gateway may not have connected since the restart
         if not is_new:
             self._stored.set_owners(_KIND, key, owners)
         data = msgspec.msgpack.encode(_StoredLeaf(issued, signer))
         if owners and (item is None or item.data != data):
             self._stored.put(_KIND, key, data, owners, from_server=is_new)
-        if item is None or is_new or owners != before:
+        if item is None or is_new or owners != earlier_owners:
             for id in owners:
                 self._owners.add_token(id, subject.token)
         return bool(owners)
@@ -138,11 +138,11 @@ class StoredLeaves:
     def remove_link(self, gateway_id: str, name: str) -> None:
         """Delete a terminating gateway's certificates for a former service, unless another local service needs them."""
         self._owners.remove_link(gateway_id, name)
-        start = f"[{json.dumps(name)},"
+        key_prefix = f"[{json.dumps(name)},"
         for key in self._stored.keys(_KIND):
-            if key.startswith(start) and (item := self._stored.get(_KIND, key)) is not None:
-                if others := item.owners - {gateway_id}:
-                    self._stored.set_owners(_KIND, key, others)
+            if key.startswith(key_prefix) and (item := self._stored.get(_KIND, key)) is not None:
+                if other_owners := item.owners - {gateway_id}:
+                    self._stored.set_owners(_KIND, key, other_owners)
                 else:
                     self._stored.delete(_KIND, key)
 
@@ -160,7 +160,7 @@ class StoredLeaves:
             return None
 
     def _owners_of(self, subject: Subject) -> set[str]:
-        """A terminating gateway has the certificates of its linked services, if they are for its token."""
+        """Return the IDs of the local services that need a certificate, including gateways that use its token."""
         owners = self._owners
         if subject.is_mesh_gateway:
             return owners.of_kind("mesh-gateway")

@@ -156,9 +156,9 @@ class _Stream(Iterator["bytes | Deferred[bytes]"]):
 
     def _on_value(self, number: int, value: SubscribedValue) -> None:
         digest = blake2b(value.text, digest_size=12).hexdigest()
-        sent, was_stored = self._sent[number]
+        sent_digest, was_stored = self._sent[number]
         # The program may have ignored a stored value, so it gets the same one again when a server confirms it.
-        if digest != sent or (was_stored and not value.is_stored):
+        if digest != sent_digest or (was_stored and not value.is_stored):
             self._sent[number] = digest, value.is_stored
             self._pauses[number] = len(value.text) * PAUSE_SECONDS_PER_BYTE
             head = json.encode({"ID": number, "Digest": digest, "Index": value.index, "Stored": value.is_stored})

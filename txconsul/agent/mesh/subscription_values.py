@@ -99,25 +99,25 @@ class SubscriptionReader:
         self, wanted: MeshSubscription, options: QueryOptions
     ) -> tuple[Method[Any, ReadResponse[Any]], object, Callable[[Any], Steps[bytes]]]:
         """Return the method and the request for a subscription, and the function that encodes its result."""
-        here, name = self._datacenter, wanted.name
+        datacenter, name = self._datacenter, wanted.name
         match wanted.kind:
             case kinds.ROOTS:
-                return ca.roots, DCSpecificRequest(datacenter=here, options=options), _encode
+                return ca.roots, DCSpecificRequest(datacenter=datacenter, options=options), _encode
             case kinds.LEAF:
                 leaf = LeafRequest(service=name, proxy_id=wanted.proxy_id, token=self._token, options=options)
                 return ca.leaf, leaf, _encode
             case kinds.INTENTIONS:
                 match = IntentionQueryMatch(entries=(IntentionMatchEntry(name=name),), type="destination")
-                matching = IntentionQueryRequest(datacenter=here, match=match, options=options)
+                matching = IntentionQueryRequest(datacenter=datacenter, match=match, options=options)
                 return intentions.match, matching, lambda matches: _encode_list(matches[0], list)
             case kinds.CHAIN:
                 chain = DiscoveryChainRequest(
-                    datacenter=here, name=name, evaluate_in_datacenter=wanted.datacenter, options=options
+                    datacenter=datacenter, name=name, evaluate_in_datacenter=wanted.datacenter, options=options
                 )
                 return discovery_chain.get, chain, lambda chains: _encode(chains[0])
             case kinds.INSTANCES:
                 return reads.health_service_nodes, self._health_request(wanted, options), self._rows_of(wanted)
-        entry = ConfigEntryQuery(datacenter=here, kind=wanted.kind, name=name, options=options)
+        entry = ConfigEntryQuery(datacenter=datacenter, kind=wanted.kind, name=name, options=options)
         return config_entries.get, entry, lambda found: _encode(found or {})
 
     def _health_request(self, wanted: MeshSubscription, options: QueryOptions) -> ServiceSpecificRequest:

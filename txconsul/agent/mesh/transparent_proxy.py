@@ -36,11 +36,11 @@ def collect_outbound(queries: Queries, proxy: Proxy) -> Steps[Outbound | None]:
     source = config.destination_service_name
     request = IntentionUpstreamsRequest(datacenter=datacenter, service_name=source)
     services = queries.read(f"the upstreams of {source}", implicit_upstreams.intention_upstreams, request, is_list=True)
-    outside = queries.read(
+    external_services = queries.read(
         f"the destinations of {source}", implicit_upstreams.intention_destinations, request, is_list=True
     )
-    everything = PartitionSpecificRequest(datacenter=datacenter)
-    imported = queries.read("the imported services", implicit_upstreams.peered_upstreams, everything, is_list=True)
+    imports_request = PartitionSpecificRequest(datacenter=datacenter)
+    imported = queries.read("the imported services", implicit_upstreams.peered_upstreams, imports_request, is_list=True)
 
     configured = _configured_upstreams(config.upstreams or (), datacenter)
     defaults = configured.get(("", ANY))
@@ -59,7 +59,7 @@ def collect_outbound(queries: Queries, proxy: Proxy) -> Steps[Outbound | None]:
             continue
         if upstream := queries.cached(_upstream, key, *key, settings, proxy.roots.trust_domain, config.mesh_gateway):
             upstreams.append(upstream)
-    for name in sorted([destination.name for destination in outside or ()]):
+    for name in sorted([destination.name for destination in external_services or ()]):
         yield
         if destination := queries.cached(_destination, name, name, configured.get(("", name), defaults)):
             destinations.append(destination)
@@ -92,10 +92,10 @@ def _upstream(
 
 def _destination(queries: Queries, name: str, configured: Upstream | None) -> ExternalDestination | None:
     defaults = config_entry(queries, ServiceConfigEntry, name)
-    linked = ServiceSpecificRequest(
+    gateways_request = ServiceSpecificRequest(
         datacenter=queries.datacenter, service_name=name, service_kind="terminating-gateway"
     )
-    nodes = queries.read(f"the gateways of {name}", gateways.service_gateways, linked)
+    gateway_nodes = queries.read(f"the gateways of {name}", gateways.service_gateways, gateways_request)
     if defaults is None or defaults.destination is None:
         return None
     resolver = config_entry(queries, ServiceResolverConfigEntry, name) if defaults.protocol in HTTP_LIKE else None
@@ -104,6 +104,6 @@ def _destination(queries: Queries, name: str, configured: Upstream | None) -> Ex
         config=defaults.destination,
         protocol=defaults.protocol or "tcp",
         settings=upstream_settings(None if configured is None else configured.config),
-        gateways=Instances(nodes=nodes or ()),
+        gateways=Instances(nodes=gateway_nodes or ()),
         request_timeout=0 if resolver is None else resolver.request_timeout,
     )

@@ -38,27 +38,27 @@ _NO_LIMITS = UpstreamLimits()
 
 
 def collect(queries: Queries, proxy: Proxy) -> Steps[APIGateway | None]:
-    """Return the snapshot; None without the gateway's certificate of the mesh."""
+    """Collect the data for an API gateway's configuration; None without the gateway's certificate for the mesh."""
     name = proxy.service.service
     leaf = leaf_certificate(queries, name, required=True)
     entry = config_entry(queries, APIGatewayConfigEntry, name, is_list=True) or APIGatewayConfigEntry()
     bound = config_entry(queries, BoundAPIGatewayConfigEntry, name, is_list=True) or BoundAPIGatewayConfigEntry()
     references = {listener.name: listener.routes or () for listener in bound.listeners or ()}
     domains = [domain for domain in (queries.sources.domain, queries.sources.alt_domain) if domain]
-    lookups = [f"*.api-gateway.{end}" for domain in domains for end in (domain, f"{queries.datacenter}.{domain}")]
+    lookup_names = [f"*.api-gateway.{end}" for domain in domains for end in (domain, f"{queries.datacenter}.{domain}")]
     ports = []
     for listeners in listeners_by_port(entry).values():
         kind: type[Route] = TCPRouteConfigEntry if listeners[0].protocol == "tcp" else HTTPRouteConfigEntry
-        names = [
+        route_names = [
             one.name for listener in listeners for one in references.get(listener.name, ()) if one.kind == kind.KIND
         ]
         routes = []
-        for route_name in dict.fromkeys(names):
+        for route_name in dict.fromkeys(route_names):
             yield
             route = config_entry(queries, kind, route_name, is_list=True)
             if route is not None and route.name:
                 routes.append(route)
-        ports.append(GatewayPort(listeners=listeners, routes=_by_age(routes), tls=entry.tls, lookup_names=lookups))
+        ports.append(GatewayPort(listeners=listeners, routes=_by_age(routes), tls=entry.tls, lookup_names=lookup_names))
     limits: dict[str, list[UpstreamLimits]] = {}
     for route in _by_age(route for port in ports for route in port.routes):
         for destination in route.destinations:
@@ -91,10 +91,10 @@ def _by_age(routes: Iterable[Route]) -> list[Route]:
 
 def _upstream_config(own: Sequence[UpstreamLimits], defaults: UpstreamLimits) -> dict[str, object]:
     """
-    The limits of a service in the format of an upstream's configuration. All its routes share its connections, so the
-    lowest limit applies, and the first passive health check.
+    Return a service's limits as an upstream's configuration. All its routes share its connections, so the lowest limit
+    applies, and the first passive health check.
 
-    @param own: what each of its routes sets.
+    @param own: the limits that each of the service's routes sets.
     """
     limits = {
         name: min(filter(None, (getattr(one, name) or getattr(defaults, name) for one in own)), default=None)

@@ -19,7 +19,7 @@ from txconsul.xds.builders.upstreams import PREPARED_QUERY
 
 
 def collect(queries: Queries, proxy: NodeService) -> Steps[None]:
-    """Start or continue the queries."""
+    """Start or continue the queries whose cached results a built-in proxy reads."""
     service = proxy.proxy.destination_service_name or proxy.service  # a native service is its own proxy
     queries.read("the CA's roots", ca.roots, DCSpecificRequest(datacenter=queries.datacenter))
     leaf_certificate(queries, service)

@@ -28,7 +28,7 @@ from txconsul.xds.kinds.ingress_tls import INGRESS_LEAF, leaf_names, listener_tl
 
 
 def collect(queries: Queries, proxy: Proxy) -> Steps[IngressGateway | None]:
-    """Return the snapshot; None without the certificate."""
+    """Collect the data for an ingress gateway's configuration; None without the gateway's certificate."""
     name = proxy.service.service
     leaf = leaf_certificate(queries, name, required=True)
     entry = config_entry(queries, IngressGatewayConfigEntry, name, is_list=True) or IngressGatewayConfigEntry()

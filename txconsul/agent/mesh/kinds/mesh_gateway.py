@@ -28,14 +28,14 @@ _NO_RESOLVER = ServiceResolverConfigEntry()
 
 
 def collect(queries: Queries, proxy: Proxy) -> Steps[MeshGateway]:
-    """Return the snapshot."""
-    names = queries.read(
+    """Collect the data for a mesh gateway's configuration."""
+    service_names = queries.read(
         "the list of services", reads.services, DCSpecificRequest(datacenter=queries.datacenter), is_list=True
     )
     request = ConfigEntryQuery(datacenter=queries.datacenter, kind=ServiceResolverConfigEntry.KIND)
     entries = queries.read("the list of resolvers", config_entries.list_, request, is_list=True)
     resolvers = {entry.name: entry for entry in entries or () if isinstance(entry, ServiceResolverConfigEntry)}
-    services = yield from _services(queries, names or {}, resolvers)
+    services = yield from _services(queries, service_names or {}, resolvers)
     limits = _limits(queries, proxy.service.service)
     return MeshGateway(
         proxy=proxy,

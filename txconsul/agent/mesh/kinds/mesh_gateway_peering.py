@@ -35,13 +35,13 @@ _SERVER_NAME = re.compile(r"server\.[a-z0-9_-]+\.peering\.[a-z0-9-]+\.consul")
 
 
 def collect_peering(queries: Queries, proxy: Proxy, limits: dict[str, int]) -> Steps[GatewayPeering]:
-    """@param limits: for the clusters of exported services."""
-    trust, mesh = proxy.roots.trust_domain, proxy.options.mesh
-    peers = trusted_peers(trust, peers_of_service(queries, proxy.service.service, proxy.service.kind))
+    """Collect a mesh gateway's data about peers. @param limits: for the clusters of exported services."""
+    trust_domain, mesh = proxy.roots.trust_domain, proxy.options.mesh
+    peers = trusted_peers(trust_domain, peers_of_service(queries, proxy.service.service, proxy.service.kind))
     exported = []
     for name, consumers in queries.cached(_consumers, None).items():
         yield
-        if chain := queries.cached(_exported_chain, name, name, consumers, trust, limits):
+        if chain := queries.cached(_exported_chain, name, name, consumers, trust_domain, limits):
             exported.append(chain)
     imported: dict[str, Instances] = {}
     peers_by_name = {peer.name: peer for peer in peers}
@@ -58,12 +58,12 @@ def collect_peering(queries: Queries, proxy: Proxy, limits: dict[str, int]) -> S
         leaf=_certificate(queries) if any(chain.is_http for chain in exported) else None,
         imported=imported,
         own_servers=queries.cached(_own_servers, None) if carries_servers else None,
-        peer_servers=queries.cached(_peer_servers, None, trust) if carries_servers else {},
+        peer_servers=queries.cached(_peer_servers, None, trust_domain) if carries_servers else {},
     )
 
 
 def _consumers(queries: Queries) -> dict[str, list[str]]:
-    """The peers of each exported service."""
+    """Return the names of the peers to which each service is exported."""
     by_peer = queries.read(
         "the exported services", exported_chains, DCSpecificRequest(datacenter=queries.datacenter), is_list=True
     )
@@ -77,7 +77,7 @@ def _consumers(queries: Queries) -> dict[str, list[str]]:
 def _exported_chain(
     queries: Queries, name: str, peers: Sequence[str], trust: str, limits: dict[str, int]
 ) -> ExportedChain | None:
-    """Targets in other datacenters and of peers get no instances: a peer reaches only this datacenter."""
+    """Return an exported service's chain. Only local targets get instances: a peer reaches only this datacenter."""
     chain = compiled_chain(queries, Upstream(destination_name=name))
     if chain is None:
         return None
@@ -101,7 +101,7 @@ def _certificate(queries: Queries) -> IssuedCert | None:
 
 
 def _imported(queries: Queries, name: str, peer: PeerTrust) -> dict[str, Instances]:
-    """The peer's gateways for a service. The peer chooses the server name, but only within its own trust domain."""
+    """Return a peer's gateways for a service, by the server name. That must be in the peer's own trust domain."""
     nodes = imported_instances(queries, name, peer.name)
     meta = peer_metadata(peer, nodes)
     sni = meta.sni[0] if meta is not None and meta.sni else ""
@@ -111,7 +111,7 @@ def _imported(queries: Queries, name: str, peer: PeerTrust) -> dict[str, Instanc
 
 
 def _own_servers(queries: Queries) -> Instances:
-    """The ports for peers of the servers that can become the leader."""
+    """Return the servers that can become the leader, each with its port for peers."""
     nodes = []
     for server in service_instances(
         queries, "consul", ServiceResolverSubset(), queries.datacenter, connect=False
@@ -124,12 +124,12 @@ def _own_servers(queries: Queries) -> Instances:
 
 
 def _peer_servers(queries: Queries, trust: str) -> dict[str, Instances]:
-    """Of several peerings with one cluster, the latest has the addresses."""
-    own = server_name(queries.datacenter, trust)
+    """Return the servers of the peers that this cluster dials. Of several peerings with one, the latest counts."""
+    own_server_name = server_name(queries.datacenter, trust)
     return {
         name: Instances(nodes=[node for address in sorted(addresses) for node in _instance_at(address)])
         for name, addresses in sorted(dict(dialed_peers(queries)).items())
-        if _SERVER_NAME.fullmatch(name) and name != own
+        if _SERVER_NAME.fullmatch(name) and name != own_server_name
     }
 
 

@@ -13,7 +13,7 @@ from txconsul.xds.kinds.sidecar import Sidecar
 
 
 def collect(queries: Queries, proxy: Proxy) -> Steps[Sidecar | None]:
-    """Return the snapshot; None without the certificate."""
+    """Collect the data for a sidecar's configuration; None without its certificate."""
     config = proxy.service.proxy
     leaf = leaf_certificate(queries, config.destination_service_name, required=True)
     intentions = intentions_for(queries, config.destination_service_name, required=True)

@@ -26,23 +26,23 @@ from txconsul.xds.kinds.terminating_gateway import RepresentedService, Terminati
 
 
 def collect(queries: Queries, proxy: Proxy) -> Steps[TerminatingGateway]:
-    """Return the snapshot."""
-    linked, refused = {}, []
+    """Collect the data for a terminating gateway's configuration."""
+    linked_services, refused_names = {}, []
     for link in gateway_services(queries, proxy.service.service):
         yield
         name = link.service.name
         # The agent keeps a certificate until it expires, also if the token has lost its permission.
         if not queries.authorizer.may("write", "service", name):
-            refused.append(name)
+            refused_names.append(name)
             continue
         service = queries.cached(_linked_service, name, link)
         if service is not None and may_serve(queries, name, service.jwt_providers):
-            linked[name] = service
-    return TerminatingGateway(proxy=proxy, linked=linked, refused=refused)
+            linked_services[name] = service
+    return TerminatingGateway(proxy=proxy, linked=linked_services, refused=refused_names)
 
 
 def _linked_service(queries: Queries, link: GatewayService) -> RepresentedService | None:
-    """Return one service; None without the data that protects it."""
+    """Return the data of one service behind the gateway; None while the data that protects it is missing."""
     name = link.service.name
     queries.keep_certificate(name)
     leaf, intentions = leaf_certificate(queries, name, secret=linked_leaf_name(name)), intentions_for(queries, name)
