@@ -75,7 +75,7 @@ def release_failures() -> None:
         if type(referrer) is defer.DebugInfo:
             _debug_infos[id(referrer)] = referrer
         elif type(referrer) is Failure and hasattr(referrer, "tb"):  # another thread may be creating it
-            referrer.frames = referrer.frames
+            referrer.frames = referrer.frames  # reading the property converts the traceback
             drop_frames(referrer)
 
 

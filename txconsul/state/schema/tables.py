@@ -197,8 +197,8 @@ class Tables:
             "coordinates", journal, indexes=(self.coordinates_by_node,), touches=_coordinate_watch_keys
         )
 
-        #: By C{(peer, service)}.
         self.virtual_ips_by_manual: Index[Pair, ServiceVirtualIP] = Index(lambda key, row: row.manual_ips or ())
+        #: By C{(peer, service)}.
         self.virtual_ips: Table[Pair, ServiceVirtualIP] = Table(
             "service-virtual-ips", journal, indexes=(self.virtual_ips_by_manual,), touches=_virtual_ip_watch_keys
         )
@@ -282,9 +282,9 @@ class Tables:
         #: The parsed metadata of a secured cluster; see L{txconsul.state.secure}.
         self.secure: object = None
         self.acl = ACLTables(journal)
-        #: By the digits of their ids.
         self.peerings_by_name: Index[str, Peering] = Index(lambda key, row: (row.name.lower(),))
         self.peerings_by_role: Index[str, Peering] = Index(lambda key, row: (row.role,))
+        #: By the digits of their ids.
         self.peerings: Table[str, Peering] = Table(
             "peering",
             journal,
