@@ -568,8 +568,8 @@ class Reporter:
 
     def _refused_writes(self, authorizer: Authorizer) -> dict[str, str]:
         """
-        Return the refused registrations that a token may read. They name services and checks by their IDs, which ACL
-        rules do not match.
+        Return the refused registrations, or one placeholder for a token that may not read all services. They name
+        services and checks by their IDs, which ACL rules do not match.
         """
         refused = dict(islice(self._refused.items(), ROWS_MAX))
         if authorizer.reads_every("service") or all(about.startswith("node=") for about in refused):
