@@ -28,8 +28,8 @@ CONSUL = """
 acl/auth-method ACL.AuthMethodSet
 acl/auth-method/ ACL.AuthMethodRead ACL.AuthMethodSet ACL.AuthMethodDelete
 acl/auth-methods ACL.AuthMethodList
-acl/binding-rule ACL.BindingRuleSet ACL.AuthMethodRead
-acl/binding-rule/ ACL.BindingRuleRead ACL.BindingRuleSet ACL.BindingRuleDelete ACL.AuthMethodRead
+acl/binding-rule ACL.BindingRuleSet
+acl/binding-rule/ ACL.BindingRuleRead ACL.BindingRuleSet ACL.BindingRuleDelete
 acl/binding-rules ACL.BindingRuleList
 acl/bootstrap ACL.BootstrapTokens
 acl/login ACL.Login
