@@ -42,8 +42,8 @@ CACHED_BODIES_SHARE = 1 / 8
 CACHED_BODY_BYTES_MAX = 4096
 #: The memory of a call, and how many times the bytes of its body it keeps, with the value that this was made from.
 _CALL_BYTES, _BODY_FACTOR = 1000, 4
-#: The default of zlib, and of Go.
-GZIP_LEVEL = 6
+#: The fastest level. Consul's level, 6, saves few bytes for much more time; see benchmarks/RESULTS.md.
+GZIP_LEVEL = 1
 GZIP = b"Content-Encoding: gzip\r\n"
 #: The same for compressed bodies. A body that many clients read is compressed once.
 CACHED_GZIP_SHARE = 1 / 32

@@ -232,7 +232,7 @@ def _leave_out_hidden_nodes(store: Store, authorizer: Authorizer, rows: dict[str
     Remove from the list of services the names and tags that exist only on nodes which the token may not read.
 
     Watches repeat this read after each change of the catalog. So the tags are collected again only for the services
-    that have an instance on such a node.
+    that have an instance on such a node, and whose instances have different tags.
 
     @param rows: the list of all services. It must be from this step, so that it matches the nodes and instances.
     """
@@ -241,15 +241,16 @@ def _leave_out_hidden_nodes(store: Store, authorizer: Authorizer, rows: dict[str
     for batch in long_reads.in_steps(all_nodes):
         hidden_nodes.update(map(str.lower, authorizer.unreadable("node", {node.node for node in batch})))
         yield
-    examined = 0
-    for name, (nodes, tags) in instances.items():
-        if not hidden_nodes.isdisjoint(nodes):
-            authorizer.filtered = True
-            if readable := [tags[position] for position, node in enumerate(nodes) if node not in hidden_nodes]:
-                # Most instances have equal tags, so equal tuples are left out first.
-                rows[name] = [*dict.fromkeys(chain.from_iterable(dict.fromkeys(readable)))]
-            else:
+    examined, is_filtered = 0, False
+    for name, (nodes, differing_tags) in instances.items():
+        is_row_complete = not differing_tags and nodes[0] not in hidden_nodes
+        if not (is_row_complete and is_filtered) and not hidden_nodes.isdisjoint(nodes):
+            authorizer.filtered = is_filtered = True
+            if hidden_nodes.issuperset(nodes):
                 del rows[name]
+            elif differing_tags:
+                readable = [differing_tags[at] for at, node in enumerate(nodes) if node not in hidden_nodes]
+                rows[name] = [*dict.fromkeys(chain.from_iterable(dict.fromkeys(readable)))]
         examined += len(nodes)
         if examined >= service_tags.STEP_ROWS:
             examined = 0

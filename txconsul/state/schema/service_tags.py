@@ -15,6 +15,7 @@ from txconsul.steps import Steps, finish
 
 Pair = tuple[str, str]
 #: The instances of one service as two parallel tuples: the names of their nodes in lower case, and their tags.
+#: The second is empty if all instances have equal tags.
 NodesAndTags = tuple[tuple[str, ...], tuple[tuple[str, ...], ...]]
 
 #: Instances whose tags are read in one step: a few hundred microseconds of work.
@@ -98,7 +99,8 @@ class ServiceTags:
                     return
         self._set(name, tags)
         for spelling, (nodes, tags_of_each) in instances.items():
-            self._nodes_and_tags[spelling] = tuple(nodes), tuple(tags_of_each)
+            are_equal = tags_of_each.count(tags_of_each[0]) == len(nodes)
+            self._nodes_and_tags[spelling] = tuple(nodes), () if are_equal else tuple(tags_of_each)
 
     def _set(self, name: str, tags: dict[str, dict[str, None]]) -> None:
         """Store the tags of each spelling of a name that has changed."""
