@@ -29,6 +29,7 @@ class Load(NamedTuple):
     @ivar cpu_seconds: of each measured process.
     @ivar rate: requests per second; zero if it was not measured.
     @ivar p99_ms: the 99th percentile of the latency; zero if it was not measured.
+    @ivar response_bytes: of the responses' bodies, for each request; zero if they were not measured.
     """
 
     requests: int
@@ -36,6 +37,7 @@ class Load(NamedTuple):
     cpu_seconds: Sequence[float]
     rate: float = 0.0
     p99_ms: float = 0.0
+    response_bytes: float = 0.0
 
     @property
     def cpu_us(self) -> float:

@@ -6,7 +6,8 @@ CPU time of every route that Consul also has, of each form of DNS name, and of e
 Requests go over eight connections to a client agent, with TLS between the agents and ACLs. The figure is the CPU time
 of that agent, of its server and of a second datacenter's server. Each --beside adds a cluster of another program, and
 three columns. The clusters run at once and take turns, so that a change of the machine's speed concerns them all. The
-exit status is 1 if a request failed.
+last column has the size of the HTTP bodies that each program sends for one operation. The exit status is 1 if a request
+failed.
 
 No workload may pay for the data or the background queries that another one has left. So each gets new processes with a
 copy of the same data. Only consecutive workloads that do nothing but read share their processes, to save time. With
@@ -42,12 +43,13 @@ async def run_round(cluster: ProcessCluster, workload: Workload, numbers: range)
     """Run one operation for each number."""
     async with workload.prepare(cluster, numbers) as run:
         await asyncio.sleep(TRAILING_SECONDS)
-        before, started = cluster.cpu_seconds(), time.monotonic()
+        before, started, received = cluster.cpu_seconds(), time.monotonic(), cluster.received_bytes
         await run()
         rate = len(numbers) / (time.monotonic() - started)
+        response_bytes = (cluster.received_bytes - received) / len(numbers)
         await asyncio.sleep(REPLICATION_SECONDS if workload.is_replicated else TRAILING_SECONDS)
         used = [now - earlier for now, earlier in zip(cluster.cpu_seconds(), before, strict=True)]
-    return Load(len(numbers), 0, used, rate)
+    return Load(len(numbers), 0, used, rate, response_bytes=response_bytes)
 
 
 async def measure(clusters: Sequence[ProcessCluster], workload: Workload, first: int, rounds: int) -> list[list[Load]]:
@@ -82,7 +84,7 @@ async def measure_all(clusters: Sequence[ProcessCluster], chosen: Sequence[Workl
     for cluster in clusters:
         cluster.stop_and_save()
     compared = ("the other program", "ratio", "range") * len(clusters[1:])
-    print_header("work", "CPU µs", *compared, "server + far server + client agent")
+    print_header("work", "CPU µs", *compared, "server + far server + client agent", "bytes of responses")
     ratios_by_program: list[list[list[float]]] = [[] for _ in clusters[1:]]
     failed = 0
     for position, workload in enumerate(chosen):
@@ -101,12 +103,13 @@ async def measure_all(clusters: Sequence[ProcessCluster], chosen: Sequence[Workl
         for theirs, ratios in zip(others, ratios_by_program, strict=True):
             ratios.append([other.cpu_us / own.cpu_us for own, other in zip(ours, theirs, strict=True)])
             cells += [f"{median(load.cpu_us for load in theirs):,.0f}", *format_spread(ratios[-1])]
-        print_row(f"`{workload.name}`", f"{middle.cpu_us:,.0f}", *cells, middle.format_shares())
+        sizes = " / ".join(f"{median(load.response_bytes for load in loads):,.0f}" for loads in (ours, *others))
+        print_row(f"`{workload.name}`", f"{middle.cpu_us:,.0f}", *cells, middle.format_shares(), sizes)
     for name, average in {"geometric mean": geometric_mean, "median": median}.items() if any(ratios_by_program) else ():
         cells = []
         for ratios in ratios_by_program:
             cells += ["", *format_spread([average(of_round) for of_round in zip(*ratios, strict=True)])]
-        print_row(f"**{name} of {len(chosen) - failed}**", "", *cells, "")
+        print_row(f"**{name} of {len(chosen) - failed}**", "", *cells, "", "")
     return failed
 
 

@@ -52,17 +52,23 @@ class Client:
     An HTTP connection. It does little for each request, because it shares the cores with the agents.
 
     @ivar index: the C{X-Consul-Index} of the last response.
+    @ivar accepts_gzip: whether it asks for gzip, as Go's clients do. It returns such bodies as they arrive.
     """
 
-    def __init__(self, reader: asyncio.StreamReader, writer: Writer, token: str) -> None:
-        self._reader, self._writer, self._token = reader, writer, token
+    def __init__(
+        self, reader: asyncio.StreamReader, writer: Writer, token: str, count_bytes: Callable[[int], object]
+    ) -> None:
+        """@param count_bytes: gets the size of each response's body."""
+        self._reader, self._writer, self._token, self._count_bytes = reader, writer, token, count_bytes
         self.index = 0
+        self.accepts_gzip = False
 
     def send(self, method: str, target: str, body: object = b"", token: str = "") -> None:
         """Send a request. A body that is neither text nor bytes is sent as JSON."""
         data = body if isinstance(body, bytes) else (body if isinstance(body, str) else json.dumps(body)).encode()
         self._line = f"{method} {path(target)}"
         head = f"{self._line} HTTP/1.1\r\nHost: agent\r\nX-Consul-Token: {token or self._token}\r\n"
+        head += "Accept-Encoding: gzip\r\n" if self.accepts_gzip else ""
         head += "\r\n" if method == "GET" else f"Content-Length: {len(data)}\r\n\r\n"
         self._writer.write(head.encode() + data)
 
@@ -76,6 +82,7 @@ class Client:
         if head[9:12] != b"200":
             raise RequestFailed(f"{self._line}: {head[9:12].decode()} {body[:200]!r}")
         self.index = int(found[1]) if (found := re.search(rb"x-consul-index: (\d+)", head)) else 0
+        self._count_bytes(len(body))
         return body
 
     async def _read_body(self, head: bytes) -> bytes:
@@ -136,6 +143,7 @@ class Cluster(ABC):
     @ivar server: its address, like C{client} and C{far_server}.
     @ivar token: the secret of the token that measured requests have.
     @ivar copies: how often the data of the samples exists, with other names.
+    @ivar received_bytes: of the bodies of all HTTP responses so far.
     """
 
     def __init__(self, addresses: Iterable[str], management: str, keys: int, services: int, copies: int) -> None:
@@ -143,6 +151,7 @@ class Cluster(ABC):
         self.keys, self.services, self.copies = keys, services, copies
         self.nodes = max(INSTANCES, services // 2)
         self.management = management
+        self.received_bytes = 0
         self.token = "5ec2e700-0000-4000-8000-00000000a991"
         self._variables = {**signing_variables(), "$LIMITED": self.token}
 
@@ -156,7 +165,10 @@ class Cluster(ABC):
 
     async def connect(self, agent: str, token: str, count: int = CONNECTIONS) -> list[Client]:
         """Open HTTP connections."""
-        return [Client(*await self.open_connection(agent, HTTP_PORT), token) for _ in range(count)]
+        return [Client(*await self.open_connection(agent, HTTP_PORT), token, self._count_bytes) for _ in range(count)]
+
+    def _count_bytes(self, size: int) -> None:
+        self.received_bytes += size
 
     async def prepare(self, agent: str, operation: Operation, numbers: Iterable[int]) -> None:
         """Run operations that are not measured, with the management token."""

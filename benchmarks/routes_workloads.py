@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import gzip
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, closing, suppress
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, closing
 from typing import NamedTuple
 
 from benchmarks.agents import DEADLINE_SECONDS
@@ -49,6 +50,7 @@ REPLICATION_SECONDS = 0.7
 _REPLICATED = ("acl/token", "acl/policy", "acl/role", "config", "connect/intentions")
 #: Rules that hide some nodes and services of the samples' data.
 _HIDING_RULES = 'node_prefix "hidden" { policy = "deny" }\nservice_prefix "db" { policy = "deny" }\n'
+_GZIP_MAGIC = b"\x1f\x8b"
 _A, _PTR, _SOA, _TXT, _SRV = 1, 12, 6, 16, 33
 
 #: Runs the measured operations.
@@ -208,32 +210,49 @@ async def _service_cycle(api: Client, number: int) -> None:
 
 
 def _watched_services(name: str, rules: str) -> Workload:
-    """Services come and go while a token with these rules watches the list of services, as Prometheus does."""
+    """
+    A service comes or goes while a token with these rules watches the list of services, as Prometheus does.
 
-    async def watch(api: Client) -> None:
-        while True:
-            await api.request("GET", f"catalog/services?stale&index={api.index}")
+    The next change waits until the watcher has the new list. Otherwise a slower program would send fewer lists.
+    """
 
     @asynccontextmanager
     async def prepare(cluster: Cluster, numbers: range) -> AsyncIterator[Run]:
         (api,) = await cluster.connect(cluster.server, cluster.management, 1)
-        with closing(api):
-            policy = await api.json("PUT", "acl/policy", {"Name": f"watcher{numbers.start}", "Rules": rules})
-            token = await api.json("PUT", "acl/token", {"Policies": [{"ID": policy["ID"]}]})
+        policy = await api.json("PUT", "acl/policy", {"Name": f"watcher{numbers.start}", "Rules": rules})
+        token = await api.json("PUT", "acl/token", {"Policies": [{"ID": policy["ID"]}]})
         await asyncio.sleep(REPLICATION_SECONDS)
         (watcher,) = await cluster.connect(cluster.client, token["SecretID"], 1)
-        with closing(watcher):
+        watcher.accepts_gzip = True
+
+        async def change(service: str, comes: bool) -> None:
+            watcher.send("GET", f"catalog/services?stale&index={watcher.index}")
+            if comes:
+                registration = {"Node": "host0", "SkipNodeUpdate": True, "Service": {"Service": service}}
+                await api.request("PUT", "catalog/register", registration)
+            else:
+                await api.request("PUT", "catalog/deregister", {"Node": "host0", "ServiceID": service})
+            while (f'"{service}"'.encode() in _unzipped(await watcher.receive())) != comes:
+                watcher.send("GET", f"catalog/services?stale&index={watcher.index}")
+
+        async def run() -> None:
+            for at in range(len(numbers)):
+                await change(f"svc-job{numbers.start + at // 2}", comes=at % 2 == 0)
+
+        with closing(api), closing(watcher):
             await watcher.request("GET", "catalog/services")
-            watching = asyncio.create_task(watch(watcher))
-            try:
-                async with _measured(cluster, _service_cycle, numbers) as run:
-                    yield run
-            finally:
-                watching.cancel()
-                with suppress(asyncio.CancelledError):
-                    await watching  # raises the error if the watch has failed
+            yield run
 
     return Workload(name, prepare)
+
+
+def _unzipped(body: bytes) -> bytes:
+    return gzip.decompress(body) if body.startswith(_GZIP_MAGIC) else body
+
+
+async def _scrape(api: Client, number: int) -> None:
+    api.accepts_gzip = True
+    await api.request("GET", "agent/metrics?format=prometheus")
 
 
 async def _token_cycle(api: Client, number: int) -> None:
@@ -369,11 +388,7 @@ def workloads() -> list[Workload]:
         _repeated("metrics at the server", lambda api, _: api.request("GET", "agent/metrics"), at_server=True)._replace(
             only_reads=True
         ),
-        _repeated(
-            "metrics at the server, for Prometheus",
-            lambda api, _: api.request("GET", "agent/metrics?format=prometheus"),
-            at_server=True,
-        ),
+        _repeated("metrics at the server, for Prometheus", _scrape, at_server=True),
         _repeated("a new leaf certificate", lambda api, n: api.request("GET", f"agent/connect/ca/leaf/web-new{n}")),
         _watches("a change reaches one of 1,000 health watches", "health/service/svc%d?passing", _change_check),
         _watches("a change reaches one of 1,000 key prefix watches", "kv/app/watched/%d/?recurse", _change_key),
@@ -385,6 +400,6 @@ def workloads() -> list[Workload]:
         Workload("the first configuration of a proxy", _proxies, 24),
         *_of_samples(reads=False),
         Workload(f"the first cached read of {SIDECARS} sidecars", _sidecars, 24),
-        _watched_services("a service comes and goes in a watched list", READ_CATALOG),
-        _watched_services("a service comes and goes in a watched list, partly hidden", READ_CATALOG + _HIDING_RULES),
+        _watched_services("one change of a watched list of services", READ_CATALOG),
+        _watched_services("one change of a watched list of services, partly hidden", READ_CATALOG + _HIDING_RULES),
     ]
