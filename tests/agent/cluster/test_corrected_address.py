@@ -13,8 +13,9 @@ class CorrectedAddressTests(SynchronousTestCase):
         self.addCleanup(cluster.stop)
         self.server, self.client = cluster["server1"], cluster["client1"]
         self.client.configuration |= {"services": [{"name": "shop"}], "advertise_addr": "10.0.7.7"}
-        cluster.start().advance(33)
-        self.client.kill()
+        cluster.start().advance(20)
+        self.client.kill()  # before it can join again, and so count as alive for some seconds
+        cluster.advance(13)
         self.server.ask("PUT", "/v1/agent/force-leave/client1")
         del self.client.configuration["advertise_addr"]
         self.client.start()
