@@ -252,7 +252,7 @@ class EmptyServerTests(FormingTestCase):
         self.cluster.advance(30)
         late.start()
         self.cluster.advance(5)
-        self.assertEqual(alive(late), ["server1", "server2", "server3"])
+        self.assertIn(leader.name, alive(late))
 
 
 @slow

@@ -560,7 +560,7 @@ class OwnDatacenterTests(SilenceTestCase):
         A client agent keeps its stale blocking query at its server while no server has a leader. Once the other servers
         elect one, it leaves the server that is still cut off.
         """
-        cluster = self.start(3, 1)
+        cluster = self.start(3, 1, disable_coordinates=True)  # a failed update would make the agent leave too
         client = cluster["client1"]
         watch = client.request("GET", "/v1/kv/key?stale&index=99999")
         cluster.part(*([one.name] for one in cluster.servers))
