@@ -39,7 +39,13 @@ def settings_tables() -> str:
             unused.setdefault(block, []).append(f"`{name}`")
     lines = ["| key and flag | effect | default |", "|---|---|---|"]
     lines += [f"| {', '.join(names)} | {effect} | {default} |" for (effect, default), names in rows.items()]
-    lines += ["", "## Settings without effect", "", "A warning names those that would change something in Consul.", ""]
+    lines += [
+        "",
+        "## Settings without effect",
+        "",
+        "The agent accepts these keys, but ignores them. It warns about each that would change something in Consul.",
+        "",
+    ]
     lines += [
         f"- `{block}`: {', '.join(names)}" if block else f"- {', '.join(names)}" for block, names in unused.items()
     ]
