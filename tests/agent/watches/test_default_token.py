@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+
 from twisted.internet.defer import succeed
 
 from tests.agent.cluster.secured import ROOT, LoggingTestCase, acl, ask
@@ -19,7 +21,7 @@ class LateDefaultTokenTests(LoggingTestCase):
         self.results.clear()
 
     def handle(self, change):
-        self.results.append([node["Node"] for node in change.data])
+        self.results.append([node["Node"] for node in json.loads(change.line)])
         return succeed(True)
 
     def test_setByHTTP(self):
