@@ -35,7 +35,7 @@ class DefaultTokenTests(SynchronousTestCase):
     def test_toldOfHiddenKeys(self):
         """
         A key that is missing from the list counts as absent if the agent's default token is global, or is local and
-        reads its own datacenter. Such a token would be told if the key were only hidden.
+        reads its own datacenter. The response to such a token would say if the key were only hidden.
         """
         self.successResultOf(self.watch(dc="dc2")("a"))
         self.successResultOf(self.watch(local=True)("a"))

@@ -238,7 +238,7 @@ class ConfiguredAddressTests(ConfigurationTestCase):
 
     def test_serverThatJoinsNobody(self) -> None:
         """
-        A server that joins nobody advertises its default interface, else the first private one, else loopback, and
+        A server that joins no agent advertises its default interface, else the first private one, else loopback, and
         warns of its choice. A server that expects others is refused if it has several private addresses.
         """
         several = tuple(

@@ -35,7 +35,7 @@ class MeasuredTests(SynchronousTestCase):
 
     def test_written(self) -> None:
         """
-        The C{measured} callback is called for an append to the snapshot file and for a rewrite, and is told which it
+        The C{measured} callback is called for an append to the snapshot file and for a rewrite, and learns which it
         was.
         """
         clock, took = Clock(), Counter[bool]()

@@ -368,7 +368,7 @@ class LimitTests(Case):
             self.assertEqual(client.transport.taken()[-4:], ErrorCode.ENHANCE_YOUR_CALM.to_bytes(4))
 
     def test_steadyPingsAreNoFlood(self) -> None:
-        """A client that sends 15 pings a second, with a flood limit of 20 frames, is not told to disconnect."""
+        """A client that sends 15 pings a second, with a flood limit of 20 frames, is not asked to disconnect."""
         self.patch(http2_connection, "IDLE_FRAMES_MAX", 20)
         client = Client(self)
         client.ask("/wait")

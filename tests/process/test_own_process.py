@@ -203,7 +203,7 @@ class RotationTests(SynchronousTestCase):
                 file.write("one\n")
 
     def test_mode(self) -> None:
-        """A log file gets exactly the given permissions, whatever the umask is."""
+        """A log file gets exactly the given permissions, regardless of the umask."""
         path = Path(self.mktemp())
         file = LogFile(str(path), mode=0o622)
         file.open()

@@ -93,7 +93,7 @@ class OperatorTests(Refusals):
         self.both("Raw is empty", False, True)
 
     def test_maps(self) -> None:
-        """A filter can test whether a map has a key or is empty, whatever the type of its values."""
+        """A filter can test whether a map has a key or is empty, regardless of the type of its values."""
         self.both("zone in Meta", True, False)
         self.both("Meta contains zone", True, False)
         self.both("zone not in Meta", False, True)

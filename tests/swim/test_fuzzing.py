@@ -73,7 +73,7 @@ class BoundTests(SynchronousTestCase):
         self.target.packet(self.target.wrapping.seal(message))
 
     def test_members(self) -> None:
-        """A node that is told about 40 new members stores no more than C{MEMBERS_MAX}, which is 20 here."""
+        """A node that hears of 40 new members stores no more than C{MEMBERS_MAX}, which is 20 here."""
         self.patch(membership_state, "MEMBERS_MAX", 20)
         for number in range(40):
             self.hear(write_message(Alive(addr=bytes(4), incarnation=1, node=f"made-up-{number}", port=1, vsn=VSN)))

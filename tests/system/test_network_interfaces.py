@@ -33,7 +33,7 @@ class DefaultInterfaceTests(SynchronousTestCase):
         self.assertEqual(default_interface(HEADER + ipv4("b", 0) + ipv4("a", 0), ""), "b")
 
     def test_gatewayFirst(self) -> None:
-        """A route with a gateway wins against one without, whatever their metrics."""
+        """A route with a gateway wins against one without, regardless of their metrics."""
         self.assertEqual(default_interface(HEADER + ipv4("tun0", 0, DIRECT) + ipv4("eth0", 100), ""), "eth0")
 
     def test_ipv4First(self) -> None:

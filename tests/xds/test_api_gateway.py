@@ -131,7 +131,7 @@ class RouteTests(SynchronousTestCase):
         self.assertEqual(retried_services(route(*rules)), {"a", "b"})
 
     def test_olderFirst(self) -> None:
-        """Of two routes with the same match, the older one comes first in Envoy's routes, whatever their names."""
+        """Of two routes with the same match, the older one comes first in Envoy's routes, regardless of their names."""
         older = replace(route({"Services": [{"Name": "b"}]}, name="z"), create_index=1)
         routes = routes_of(gateway(replace(route(TO_A), create_index=2), older))
         self.assertEqual([cluster[0] for cluster in found(routes, "cluster")], ["b", "a"])

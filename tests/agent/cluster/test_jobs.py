@@ -139,7 +139,7 @@ class DatacenterTests(JobsTestCase):
 
     def test_historyAndSink(self) -> None:
         """
-        C{kv_history} is failing while its disk is full, and C{metric_sink} while nobody listens at the statsite
+        C{kv_history} is failing while its disk is full, and C{metric_sink} while nothing listens at the statsite
         address. The former recovers when the disk has room.
         """
         self.begin(1, kv_events={"enabled": True}, telemetry={"statsite_address": "127.0.0.1:8125"})
@@ -221,7 +221,7 @@ class DatacenterTests(JobsTestCase):
         self.cluster.until(lambda: not self.failing(), SHOWN_SECONDS)
 
     def test_retryJoin(self) -> None:
-        """The job C{retry_join} for the WAN is failing if nobody responds at the configured address."""
+        """The job C{retry_join} for the WAN is failing if no agent responds at the configured address."""
         self.begin(1, retry_join_wan=["10.9.9.9"])
         self.cluster.until(lambda: bool(self.failing()), 60)
         self.assertEqual([*self.failing()], [("server1", "retry_join", "WAN")])

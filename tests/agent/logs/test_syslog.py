@@ -90,8 +90,8 @@ class SyslogTests(SynchronousTestCase):
 
     def test_bounded(self) -> None:
         """
-        Lines beyond C{BACKLOG_BYTES_MAX} are dropped while syslog does not read. Once it reads again, it is told that a
-        log line was lost.
+        Lines beyond C{BACKLOG_BYTES_MAX} are dropped while syslog does not read. Once it reads again, it gets a notice
+        that a log line was lost.
         """
         self.patch(unix_sender, "BACKLOG_BYTES_MAX", 10_000)
         listening = self.listen()

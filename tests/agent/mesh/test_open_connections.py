@@ -147,7 +147,7 @@ class EqualRulesTests(MeshTestCase):
 
 @slow
 class ReplacedListenerTests(MeshTestCase):
-    """An ingress gateway has a TCP listener for C{blue}. Its Envoy accepts no further cluster until it is told to."""
+    """An ingress gateway has a TCP listener for C{blue}. Its Envoy accepts no new cluster until a test allows it."""
 
     def setUp(self) -> None:
         self.start()

@@ -446,8 +446,8 @@ class SecondaryTests(_ResolverTestCase):
 
     def test_passedOn(self):
         """
-        The other servers are told to refresh a token that is new, changed or deleted, and an unchanged one after
-        C{SHARE_SECONDS}. They are not told of an invented token.
+        The other servers are asked to refresh a token that is new, changed or deleted, and an unchanged one after
+        C{SHARE_SECONDS}. They get no message about an invented token.
         """
         self.server()
         changed = replace(TOKEN, description="changed")

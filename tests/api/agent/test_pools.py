@@ -59,7 +59,7 @@ class PoolsTests(SynchronousTestCase):
             self.assertEqual(self.pools.asked.pop(), wanted)
 
     def test_forceLeave(self) -> None:
-        """C{force-leave} treats C{?wan} and C{?prune} as true whenever they are present, whatever their value."""
+        """C{force-leave} treats C{?wan} and C{?prune} as true whenever they are present, regardless of their value."""
         for path, wanted in (
             ("a", ("a", False, False)),
             ("a?prune", ("a", False, True)),

@@ -127,7 +127,7 @@ class CatalogTests(SynchronousTestCase):
 
     def test_servers(self) -> None:
         """
-        Peers are told each server's gRPC TLS port at its WAN address, or else at its LAN address. A server without that
+        Peers receive each server's gRPC TLS port at its WAN address, or else at its LAN address. A server without that
         port is left out.
         """
         it = Driven()

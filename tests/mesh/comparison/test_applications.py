@@ -272,7 +272,8 @@ class WebSocketTests(ComparisonTestCase):
 
     def test_lostCaller(self):
         """
-        When a caller drops a WebSocket without closing it, the application is told the same natively as behind Envoy.
+        When a caller drops a WebSocket without closing it, the application gets the same event natively as behind
+        Envoy.
         """
 
         def look(caller):

@@ -36,7 +36,7 @@ class PolicyComparison:
             self._warnings.remove(MISSING_INTENTION_POLICY)
 
     def compare(self, servers_policy: str) -> None:
-        """Start or end the warning, given the policy that a server has just told."""
+        """Start or end the warning, given the policy in a server's latest reply."""
         if self.is_needed and servers_policy == "deny":
             self._warnings.add(
                 MISSING_INTENTION_POLICY,

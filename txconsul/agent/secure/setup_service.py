@@ -173,7 +173,7 @@ class SetupService(Service):
         return () if node is None else node.members
 
     def _is_of_other_datacenter(self, caller: SetupCaller) -> bool:
-        """Verify the caller's chain for only the first other datacenter that it names, since anybody can cause this."""
+        """Verify the caller's chain for only the first other datacenter that it names, as any caller can cause this."""
         cluster = self.writer.state.cluster
         if cluster is None or not caller.chain:
             return False

@@ -2,7 +2,7 @@
 Finds the parts of a valid config entry that do not do what their author probably means.
 
 The response to a write and the doctor both use L{entry_warnings}. To add a warning, yield it in a function of
-L{_CHECKS}, or in L{txconsul.records.config_entry.envoy.warnings}. Everybody who may read the entry sees the text, so it
+L{_CHECKS}, or in L{txconsul.records.config_entry.envoy.warnings}. Each reader of the entry sees the text, so it
 must not have a value that can be a secret.
 """
 

@@ -2,7 +2,7 @@
 Finds claims that a selector names, but that no mapping provides.
 
 Such a claim is missing in every login, so a condition that excludes by it, such as C{"guests" not in list.grups},
-excludes nobody. The response to a write, the doctor and the agent's start all use these functions.
+excludes no login. The response to a write, the doctor and the agent's start all use these functions.
 """
 
 from __future__ import annotations

@@ -45,7 +45,7 @@ def check_object_warnings(examination: Examination) -> Iterator[Finding]:
             problem="reference-as-secret",
             title="A token's secret is an unexpanded reference",
             cause="A server has started without -config-expand, so the text of a reference to a file or variable has"
-            " become the secret of a token. Everybody who knows or guesses that text can use the token. "
+            " become the secret of a token. Anyone who knows or guesses that text can use the token. "
             + _describe(found.tokens, "Accessor ID {}."),
             action="Start every server with -config-expand, and make sure that you have another management token. Then"
             " delete this one with txconsul acl token delete -accessor-id ID, and look for unknown tokens.",
