@@ -8,6 +8,7 @@ from collections.abc import MutableMapping
 from pathlib import Path
 
 from txconsul.storage.file_system import DiskErrors, Files, open_descriptor, replace_file
+from txconsul.system.umask import mode_by_umask
 
 
 class NamedFiles(typing.Protocol):
@@ -41,7 +42,7 @@ class FilesInDirectory:
         with DiskErrors(str(path)):
             if not files.is_directory(str(path.parent)):
                 files.make_directory(str(path.parent))
-                self._set_mode(path.parent, 0o755)
+                self._set_mode(path.parent, 0o755 & mode_by_umask())
                 files.sync_directory(self._directory)
             replace_file(files, str(path), data)
             if is_public:
