@@ -18,6 +18,7 @@ from txconsul.xds.access_logs import LogSearch
 from txconsul.xds.delta import Deltas, read_request
 from txconsul.xds.envoy_protobuf import LISTENER, encode_message
 from txconsul.xds.kinds.sidecar import Sidecar
+from txconsul.xds.resource import encode_resource
 
 PUBLIC = "public_listener:0.0.0.0:20000"
 
@@ -81,6 +82,11 @@ class OpenTelemetryTests(SynchronousTestCase):
         listeners = generated(extended(log))[LISTENER]
         self.assertEqual(sorted(found(found(listeners, "access_log"), "string_value")), ["0", "1", "1.5", "true"])
         self.assertEqual([*map(int, found(listeners, "int_value"))], [2])
+
+    def test_text(self) -> None:
+        """Text in the body and in the attributes reaches Envoy unchanged."""
+        listeners = generated(extended(otel("a", Body="%PROTOCOL%", Attributes={"a": 'a "b"'})))[LISTENER]
+        self.assertEqual(found(found(listeners, "access_log"), "string_value"), ["%PROTOCOL%", 'a "b"'])
 
     def test_skipped(self) -> None:
         """
@@ -169,3 +175,17 @@ class RejectionTests(SynchronousTestCase):
         """C{rejected_logs} is empty if Envoy rejects a listener with an OpenTelemetry log for another cause."""
         self.update(extended(otel("a")), "rules")
         self.assertEqual(self.deltas.rejected_logs(), [])
+
+    def test_oneAttempt(self) -> None:
+        """A listener whose only log is that of an extension is sent again once, if Envoy keeps rejecting it."""
+        self.assertEqual(self.update(extended(otel("a")), "rules"), 2)
+
+    def test_logOfOtherDirection(self) -> None:
+        """An outbound log causes no further attempts with a rejected public listener."""
+        outbound = otel("b")
+        outbound = replace(outbound, arguments={**outbound.arguments, "ListenerType": "outbound"})
+        self.assertEqual(self.update(extended(otel("a"), outbound), "rules"), 2)
+
+    def test_namedLikeLog(self) -> None:
+        """A rejected listener without logs is not sent again, even if it has the name of a log."""
+        self.assertFalse(LogSearch(encode_resource(LISTENER, {"name": "Consul Listener Log"})).try_next())

@@ -369,3 +369,71 @@ class DeltasTests(SynchronousTestCase):
         except BadRequest:
             return
         Deltas().handle_request(request)
+
+
+OLD, NEW = "old:1.2.3.4:5", "new:1.2.3.4:5"
+
+
+def at_one_port(*names: str) -> dict[str, Resource]:
+    """Return listeners that all have the address C{1.2.3.4:5}."""
+    address = {"socket_address": {"address": "1.2.3.4", "port_value": 5}}
+    return {name: encode_resource(LISTENER, {"name": name, "address": address}) for name in names}
+
+
+class ReplacedListenerTests(SynchronousTestCase):
+    """A gateway's listener is removed, and another one gets its address."""
+
+    def setUp(self) -> None:
+        """Create the state of a gateway's Envoy."""
+        self.deltas = Deltas()
+        self.deltas.keeps_ports_open = True
+
+    def change_with_cluster(self, before: dict[str, Resource], after: dict[str, Resource]) -> bytes:
+        """Change Envoy's listeners and add a cluster. Return the response with that cluster, which Envoy lacks yet."""
+        self.envoy = talking(self.deltas)
+        self.deltas.change({LISTENER: before})
+        listen(self.envoy, self.deltas)
+        self.deltas.change({**configuration({"a": 1}, {}), LISTENER: after})
+        response = self.deltas.next()
+        self.assertEqual(pieces(response)[0], CLUSTER)
+        return response
+
+    def test_oneResponse(self) -> None:
+        """The removal waits for the new listener's cluster, and comes in one response with that listener."""
+        clusters = self.change_with_cluster(at_one_port(OLD), at_one_port(NEW))
+        self.assertIsNone(self.deltas.next())
+        self.envoy.hear(clusters)
+        self.envoy.hear(self.deltas.next())  # the endpoints
+        _, found, gone, _ = pieces(self.deltas.next())
+        self.assertEqual(([*found], gone), ([NEW], [OLD]))
+
+    def test_sidecar(self) -> None:
+        """A sidecar's listener is removed at once, even if a new one gets its address."""
+        self.deltas.keeps_ports_open = False
+        self.change_with_cluster(at_one_port(OLD), at_one_port(NEW))
+        self.assertEqual(pieces(self.deltas.next())[1:3], ({}, [OLD]))
+
+    def test_alreadySent(self) -> None:
+        """A removal does not wait if the other listener with that address has already been sent."""
+        self.change_with_cluster(at_one_port(OLD, NEW), at_one_port(NEW))
+        self.assertEqual(pieces(self.deltas.next())[1:3], ({}, [OLD]))
+
+    def test_withoutAddress(self) -> None:
+        """A removal does not wait for a listener without a port, even if the removed name ends with a colon."""
+        self.change_with_cluster(at_one_port("old:"), {"new": encode_resource(LISTENER, {"name": "new"})})
+        self.assertEqual(pieces(self.deltas.next())[1:3], ({}, ["old:"]))
+
+    def test_beforeSubscription(self) -> None:
+        """No listener waits to be replaced before Envoy has subscribed to listeners."""
+        self.deltas.change({LISTENER: at_one_port(NEW)})
+        self.assertEqual(self.deltas.replaced_listeners(), set())
+
+    def test_subscribedByName(self) -> None:
+        """No listener waits to be replaced once a client that subscribes only to the old one has got its removal."""
+        request = encode_message("DeltaDiscoveryRequest", type_url=LISTENER, resource_names_subscribe=[OLD])
+        self.deltas.handle_request(read_request(request))
+        self.deltas.change({LISTENER: at_one_port(NEW)})
+        _, _, gone, nonce = pieces(self.deltas.next())
+        request = encode_message("DeltaDiscoveryRequest", type_url=LISTENER, response_nonce=nonce)
+        self.deltas.handle_request(read_request(request))
+        self.assertEqual((gone, self.deltas.next(), self.deltas.replaced_listeners()), ([OLD], None, set()))

@@ -20,6 +20,7 @@ from txconsul.records.config_entry.envoy.fields import message as api_message
 from txconsul.records.peering import PeerTrust
 from txconsul.xds.envoy_json import JSON_CHARACTERS_MAX, NOT_INSTALLED, EnvoyAPI, parse_json
 from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, ROUTE, URLS, encode
+from txconsul.xds.extensions.required_script import refusing_on_errors
 from txconsul.xds.extensions.versions import satisfies
 from txconsul.xds.kinds.sidecar import Sidecar
 from txconsul.xds.kinds.transparent_proxy import Outbound
@@ -134,6 +135,16 @@ class FilterTests(SynchronousTestCase):
         script = extension("lua", ProxyType="api-gateway", Listener="outbound", Script="x")
         self.assertEqual(generated(sidecar(script)), generated(sidecar()))
 
+    def test_optionalScript(self) -> None:
+        """A script that is not required reaches Envoy unchanged, so its errors refuse no request."""
+        listener = generated(sidecar(extension("lua", Listener="inbound", Script="run()")))[LISTENER][PUBLIC]
+        self.assertEqual(found(listener, "default_source_code"), [{"inline_string": "run()"}])
+
+    def test_requiredScript(self) -> None:
+        """A required script reaches Envoy inside the code that refuses a request after an error."""
+        listener = generated(sidecar(extension("lua", True, Listener="inbound", Script="run()")))[LISTENER][PUBLIC]
+        self.assertEqual(found(listener, "default_source_code"), [{"inline_string": refusing_on_errors("run()")}])
+
     def test_twoTargets(self) -> None:
         """Two C{ext-authz} extensions with different target ports each get their own cluster, with that port."""
         both = [extension("ext-authz", Config={"HttpService": {"Target": {"URI": f":{port}"}}}) for port in (1, 2)]
@@ -160,6 +171,13 @@ class FilterTests(SynchronousTestCase):
             chain = compiled("db", HTTP, {"Kind": "service-splitter", "Name": "db", "Splits": splits}, *more)
             listener = generated(known(reach(chain), envoy_extensions=(authz,)))[LISTENER][PUBLIC]
             self.assertEqual([name.partition(".")[0] for name in found(listener, "cluster_name")], [expected], weights)
+
+    def test_twoRoutesToOneTarget(self) -> None:
+        """An C{ext-authz} service gets the authorization requests also if two of its routes lead to one target."""
+        router = {"Kind": "service-router", "Name": "db", "Routes": [{"Match": {"HTTP": {"PathPrefix": "/slow"}}}]}
+        authz = extension("ext-authz", Config={"GrpcService": {"Target": {"Service": {"Name": "db"}}}})
+        listeners = generated(known(reach(compiled("db", HTTP, router)), envoy_extensions=(authz,)))[LISTENER]
+        self.assertEqual(found(listeners, "cluster_name"), [DB])
 
     def test_arguments(self) -> None:
         """
@@ -277,6 +295,13 @@ class PropertyOverrideTests(SynchronousTestCase):
             snapshot = sidecar(extension("property-override", Patches=patches))
             self.assertEqual(generated(snapshot), generated(sidecar()))
             self.assertIn("cannot remove the header", str(configuration(snapshot)))
+
+    def test_removableHeaders(self) -> None:
+        """A patch can remove other headers, also those whose names contain C{host}."""
+        headers = ["cookie", "x-forwarded-host", "hostname"]
+        patches = [patch("route", "/request_headers_to_remove", headers, "inbound")]
+        listener = generated(sidecar(extension("property-override", Patches=patches)))[LISTENER][PUBLIC]
+        self.assertEqual(found(listener, "route_config")[0]["request_headers_to_remove"], headers)
 
     def test_otherFields(self) -> None:
         """

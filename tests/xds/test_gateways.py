@@ -77,6 +77,18 @@ class IngressTests(SynchronousTestCase):
             lines = configuration(self.gateway(*ports)).missing
             self.assertEqual([line.partition(" and the")[0] for line in lines], expected)
 
+    def test_limitsAtFirstPort(self) -> None:
+        """If only the first of a service's two ports has limits, the log says that the second gets them too."""
+        ports = [
+            IngressPort(
+                listener=IngressListener(port=port, protocol="tcp"),
+                services=[(IngressService(name="db"), reach(compiled("db"), config=config))],
+            )
+            for port, config in ((1, {"limits": {"max_connections": 5}}), (2, {}))
+        ]
+        (line,) = configuration(self.gateway(*ports)).missing
+        self.assertIn("db at port 2 gets the limits and the passive health check of port 1,", line)
+
     def test_names(self) -> None:
         """Services with HTTP share a port: the host name selects one, with or without the port."""
         api, two = (reach(compiled(name, HTTP)) for name in ("api", "two"))
