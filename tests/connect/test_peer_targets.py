@@ -51,6 +51,14 @@ class PeerTargetTests(SynchronousTestCase):
         target = (compiled("db", local).targets or {})[AT_PEER]
         self.assertEqual((target.service_subset, target.subset.only_passing), ("", False))
 
+    def test_noFailoverToItself(self) -> None:
+        """The peer's target does not fail over to itself, although the local failover lists that peer."""
+        local = resolver("db", Failover={"*": {"Targets": [{"Peer": "east"}, {"Peer": "north"}]}})
+        node = (compiled("db-east", TO_PEER, local).nodes or {})[f"resolver:{AT_PEER}"]
+        assert node.resolver
+        assert node.resolver.failover
+        self.assertEqual(node.resolver.failover.targets, ("db.default.default.external.north",))
+
     def test_validation(self) -> None:
         """Validation refuses a cycle through the local resolver, as Consul does."""
         local = resolver("db", Redirect={"Service": "db-east"})
@@ -70,3 +78,19 @@ class PeerTargetTests(SynchronousTestCase):
         ):
             compiled("db-east", TO_PEER, *entries, setting=ANYWHERE)
             self.assertEqual(list(compiled("db-east", TO_PEER, *entries).targets or ()), [AT_PEER])
+
+
+class LocalTargetTests(SynchronousTestCase):
+    """The local C{db} is subject to the checks that are skipped for a peer's."""
+
+    def test_failoverToMissingSubset(self) -> None:
+        """A local service's failover to a missing subset is refused."""
+        local = resolver("db", Failover={"*": {"Service": "spare", "ServiceSubset": "missing"}})
+        error = self.assertRaises(InvalidRequest, compiled, "db", local)
+        self.assertIn('does not have a subset named "missing"', str(error))
+
+    def test_externalWithSubsets(self) -> None:
+        """A local service with an external SNI is refused if it has subsets."""
+        external = {"Kind": "service-defaults", "Name": "db", "ExternalSNI": "db.example"}
+        error = self.assertRaises(InvalidRequest, compiled, "db", resolver("db", **SUBSET), external)
+        self.assertIn("cannot define subsets for external services", str(error))

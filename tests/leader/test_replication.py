@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from msgspec.structs import replace
-from twisted.internet.defer import maybeDeferred
+from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.leader.restricting import restrict
@@ -22,8 +22,10 @@ from txconsul.leader.replication import (
     ReplicationSource,
     Replicator,
 )
+from txconsul.metrics.jobs import GRACE_SECONDS
 from txconsul.records.config_entry.requests import ConfigEntryRequest
 from txconsul.records.mesh.federation import FederationState, FederationStateRequest
+from txconsul.records.operator.jobs import FAILING, OK
 from txconsul.records.query import ITSELF, Context
 from txconsul.testing import MemoryCluster
 
@@ -224,6 +226,56 @@ class ReplicatorTests(SynchronousTestCase):
             self.wait()
         self.same()
         self.assertEqual(duty.omission, "")
+
+    def test_gaugesAfterLeadership(self) -> None:
+        """A former leader has no replication gauges, since a status of 0 would mean a failure."""
+        self.copy_once()
+        self.assertEqual(self.here.context.metrics.document()["Gauges"], [])
+
+    def test_needsToken(self) -> None:
+        """Records of a type that needs a replication token are not requested without one."""
+        copied = ReplicatedConfigEntries(self.here.context)
+        copied.needs_token = True
+        self.follow(copied)
+        self.assertEqual(self.asked, 0)
+
+    def state_after_new_token(self) -> str:
+        """Start the replication, and set a token whose first request gets no response. Return the job's state."""
+        listeners: list[Any] = []
+        self.here.context.acl.listen_to_tokens = listeners.append
+        duty = self.follow(ReplicatedConfigEntries(self.here.context))
+        self.here.context.ask = lambda method, request, context: Deferred()
+        self.here.context.acl.replication_token = lambda: "new"
+        for listener in listeners:
+            listener()
+        self.here.clock.pump([0, GRACE_SECONDS + 1])
+        return duty.jobs[0].status(0).state
+
+    def test_newTokenKeepsFailure(self) -> None:
+        """The job of a failed replication is still failing while the first round with a new token has no result."""
+        self.lost = True
+        self.assertEqual(self.state_after_new_token(), FAILING)
+
+    def test_newTokenIsNoFailure(self) -> None:
+        """The job of a working replication stays healthy while the first round with a new token has no result."""
+        self.assertEqual(self.state_after_new_token(), OK)
+
+    def test_responseAfterLeadership(self) -> None:
+        """A former leader reports no round, even if its cancelled query ends with a response."""
+        self.write(HTTP)
+        self.copy_once()
+
+        def respond_when_cancelled(*arguments: Any) -> Deferred[Any]:
+            return Deferred(lambda query: query.callback(self.successResultOf(self.ask(*arguments))))
+
+        context, reports = self.here.context, []
+        context.ask = respond_when_cancelled
+        duty = Replicator(
+            context, ReplicatedConfigEntries(context), ReplicationSource(), lambda index, error: reports.append(index)
+        )
+        duty.startService()
+        duty.stopService()
+        self.assertEqual(reports, [])
 
     def test_atOnce(self) -> None:
         """With few entries, a change does not wait for a pause after the one before."""

@@ -349,6 +349,11 @@ class KeyReplicatorTests(SynchronousTestCase):
         self.assertEqual({*self.keys()}, {"g/b"})
         self.assertEqual(self.gauges(), {"kv.replication.status": 1, "kv.replication.lag": 0})
 
+    def test_gaugesAfterLeadership(self) -> None:
+        """A former leader has no replication gauges, since a status of 0 would mean a failure."""
+        self.follow().stopService()
+        self.assertEqual(self.here.context.metrics.document()["Gauges"], [])
+
     def gauges(self) -> dict[str, float]:
         """The metrics of the only replication."""
         found = [one for make in self.here.context.metrics._gauges for one in make() if isinstance(one, Gauge)]

@@ -13,11 +13,12 @@ from tests.leader.mesh.two_authorities import TwoAuthoritiesTestCase
 from txconsul.connect import root_records
 from txconsul.connect.certificate_parsing import read_certificate
 from txconsul.connect.signing import sign
-from txconsul.errors import InvalidRequest
+from txconsul.errors import InvalidRequest, PermissionDenied
 from txconsul.leader.mesh import secondary_ca
 from txconsul.leader.mesh.ca import CHECK_SECONDS, CLOCK_CHECK_SECONDS, RETRY_SECONDS
 from txconsul.methods.mesh.ca import NotInitialized, NotPrimaryDatacenter
 from txconsul.records.mesh.certificate_requests import CASignRequest
+from txconsul.records.query import Context
 
 
 class SecondaryTests(TwoAuthoritiesTestCase):
@@ -55,6 +56,20 @@ class SecondaryTests(TwoAuthoritiesTestCase):
         self.is_cut = True
         self.make(3).startService()
         self.check_leaf()
+
+    def test_tokenDuringRequest(self) -> None:
+        """A replication token that arrives while the primary refuses to sign is used without a pause."""
+        ask_primary = self.ask_primary
+
+        def require_token(method: str, request: Any, context: Context) -> Any:
+            if method == "ConnectCA.SignIntermediate" and not context.token:
+                self.replication_token = "new"
+                raise PermissionDenied()
+            return ask_primary(method, request, context)
+
+        self.patch(self, "ask_primary", require_token)
+        self.make(3).startService()
+        self.successResultOf(self.sign())
 
     def test_rotation(self) -> None:
         """

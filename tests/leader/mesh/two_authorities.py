@@ -37,6 +37,7 @@ class TwoAuthoritiesTestCase(SynchronousTestCase):
         self.served.context.primary = "dc1"
         self.served.context.status = self.served.context.status._replace(datacenter="dc2")
         self.is_cut = False
+        self.replication_token = ""
         self.ahead = {"dc1": 0.0, "dc2": 0.0}
         self.asked: list[str] = []
         self.first = self.primary.context.authority = CertificateAuthority(
@@ -67,7 +68,7 @@ class TwoAuthoritiesTestCase(SynchronousTestCase):
         made = served.context.authority = SecondaryAuthority(
             self.ask_primary,
             "dc1",
-            lambda: "",
+            lambda: self.replication_token,
             served.store,
             served.consensus.propose,
             check_role=lambda: None,
