@@ -3,6 +3,7 @@
 import errno
 import os
 import shutil
+from contextlib import chdir
 from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
@@ -210,6 +211,38 @@ class DirectoryTests(SynchronousTestCase):
         stable.store(7, "b")
         self.assertEqual(StableStore(str(self.raft / "vote")).load(), (7, "b"))
 
+    def test_voteReplacedInPlace(self):
+        """If only the vote file is replaced by a copy, the copy gets the next vote, and is not renamed."""
+        vote = self.raft / "vote"
+        stable = StableStore(str(vote), files=self.files)
+        stable.store(2, "a")
+        shutil.copy(vote.rename(self.data / "vote.old"), vote)
+        stable.store(7, "b")
+        self.assertEqual((self.votes(), StableStore(str(vote)).load()), (["vote"], (7, "b")))
+
+    def test_noDescriptor(self):
+        """A directory does not count as missing because the process has no file descriptor left."""
+
+        def refuse(files, path, flags):
+            raise OSError(errno.EMFILE, "Too many open files")
+
+        self.patch(Files, "open", refuse)
+        self.assertTrue(self.files.is_directory(str(self.raft / "snapshots")))
+
+    def test_mountedSnapshots(self):
+        """A snapshot is stored if the directory of the snapshots is on a file system of its own."""
+        mount_point, stat = str(self.raft / "snapshots"), os.stat
+
+        def with_mount_point(path, **options):
+            mode, inode, device, *rest = status = stat(path, **options)
+            is_mounted = str(path).startswith((mount_point, os.path.realpath(mount_point)))
+            return os.stat_result((mode, inode, device + 1, *rest)) if is_mounted else status
+
+        self.patch(os, "stat", with_mount_point)
+        snapshots = SnapshotStore(mount_point, Inline(), files=self.files)
+        self.successResultOf(snapshots.create(1, 1, Configuration(), 1).finish())
+        self.assertEqual([meta.index for meta in snapshots.list()], [1])
+
     def test_otherFileSystem(self):
         """
         After the data directory's file system is unmounted, writes of the log, of snapshots and of other files fail,
@@ -241,6 +274,36 @@ class DirectoryTests(SynchronousTestCase):
         )
         self.data.mkdir()
         self.assertEqual(self.successResultOf(self.add_segment()), 2)
+
+    def test_noRoomForDirectory(self):
+        """If the disk has no room for a deleted directory, the error does not tell the operator to create it."""
+        shutil.rmtree(self.data)
+
+        def refuse(files, path):
+            raise OSError(errno.ENOSPC, "No space left on device")
+
+        self.patch(Files, "make_directory", refuse)
+        message = str(self.failureResultOf(self.add_segment(), DiskFull).value)
+        self.assertIn(DiskFull.text, message)
+        self.assertNotIn("Create it", message)
+
+    def test_madeByOtherThread(self):
+        """A write succeeds if another thread makes the deleted directory just before this write tries to."""
+        shutil.rmtree(self.data)
+        make_directory = Files.make_directory
+
+        def come_second(files, path):
+            os.mkdir(path)
+            make_directory(files, path)
+
+        self.patch(Files, "make_directory", come_second)
+        self.assertEqual(self.successResultOf(self.add_segment()), 1)
+
+    def test_relativePath(self):
+        """A file with a relative path is written even if all directories in that path are missing."""
+        with chdir(self.data):
+            self.successResultOf(FileWriter().write({Path("new/services/web"): Content(b"text")}))
+        self.assertEqual((self.data / "new/services/web").read_bytes(), b"text")
 
     def test_deletedDuringWrite(self):
         """A deletion while a segment is created refuses only that write."""

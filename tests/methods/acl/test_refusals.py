@@ -16,7 +16,7 @@ from txconsul.language.duration import MINUTE
 from txconsul.language.go.time import pack_time
 from txconsul.methods.acl import login, objects, oidc_metadata, redirects
 from txconsul.methods.acl.binding_rule_evaluation import apply_binding_rules
-from txconsul.methods.acl.tokens import MAY_RETURN
+from txconsul.methods.acl.tokens import INITIAL_DESCRIPTION, MAY_RETURN
 from txconsul.methods.all_methods import METHODS
 from txconsul.records.acl.builtin_policies import ANONYMOUS, ANONYMOUS_SECRET, BUILTIN_POLICIES, MANAGEMENT
 from txconsul.records.acl.objects import (
@@ -48,7 +48,7 @@ from txconsul.records.acl.requests import (
     ACLTokenSetRequest,
 )
 from txconsul.records.command import Command
-from txconsul.records.raft.log import NO_TIME
+from txconsul.records.raft.log import NO_TIME, Configuration, Server
 
 #: The IDs of a global and of a local token from a login, and an ID that nothing has.
 GLOBAL, LOCAL, UNKNOWN = an_id(11), an_id(12), an_id(99)
@@ -590,9 +590,9 @@ class LoginTests(_ACLTestCase):
 class ReturningTokenTests(_ACLTestCase):
     """The deletion of a token whose secret is in C{acl.tokens.initial_management}."""
 
-    def may_return(self, secret):
+    def may_return(self, secret, **fields):
         self.server.acl.initial_token = "initial"
-        self.served.token(secret, 12, local=True)
+        self.served.token(secret, 12, local=True, **fields)
         return self.call("ACL.TokenDelete", token_id=LOCAL).endswith(MAY_RETURN)
 
     def test_primary(self):
@@ -600,6 +600,15 @@ class ReturningTokenTests(_ACLTestCase):
         The reply to a token's deletion warns that the token may return only if its secret is C{initial_management}.
         """
         self.assertEqual([self.may_return(secret) for secret in ("initial", "other")], [True, False])
+
+    def test_otherServers(self):
+        """
+        With several servers, the deletion of a token with another secret warns only if the token has the description
+        of an initial management token, since another server may have that secret in its settings.
+        """
+        self.server.consensus.configuration = Configuration(servers=(Server(id="a"), Server(id="b")))
+        warnings = [self.may_return("other", description=text) for text in (INITIAL_DESCRIPTION, "for backups")]
+        self.assertEqual(warnings, [True, False])
 
     def test_secondary(self):
         """

@@ -1,6 +1,17 @@
 """A write of one intention cannot set the JWT requirement of its destination, and does not pretend to."""
 
 from tests.agent.cluster.memory_mesh import MeshTestCase
+from tests.methods.acl.permitted import EndpointTestCase
+from txconsul.records.command import Command
+from txconsul.records.config_entry.intentions import (
+    IntentionJWTProvider,
+    IntentionJWTRequirement,
+    ServiceIntentionsConfigEntry,
+    SourceIntention,
+)
+from txconsul.records.config_entry.requests import ConfigEntryRequest
+from txconsul.records.mesh.intentions import Intention
+from txconsul.state.mesh.intentions import Intentions
 
 ADMIN = {"Name": "login", "VerifyClaims": [{"Path": ["role"], "Value": "admin"}]}
 STORED = {"Providers": [ADMIN, {"Name": "other"}]}
@@ -39,3 +50,17 @@ class IntentionJWTTests(MeshTestCase):
             self.ask("PUT", EXACT, ALLOW | {"JWT": jwt})
             stored = self.ask("GET", EXACT).json()
             self.assertEqual((stored["Action"], stored["JWT"]), ("allow", STORED))
+
+
+class DeletionTests(EndpointTestCase):
+    """Deletions over RPC, where the request has a whole intention."""
+
+    def test_outdatedRequirement(self):
+        """An intention is deleted even if the request has a JWT requirement that is not stored."""
+        self.patch(Intentions, "in_entries", True)
+        entry = ServiceIntentionsConfigEntry(name="api", sources=(SourceIntention(name="web", action="allow"),))
+        self.served.write(Command.CONFIG_ENTRY, ConfigEntryRequest(op="upsert", entry=entry.normalize()))
+        jwt = IntentionJWTRequirement(providers=(IntentionJWTProvider(name="login"),))
+        intention = Intention(source_name="web", destination_name="api", jwt=jwt)
+        self.served.write(Command.INTENTION, self.call("Intention.Apply", op="delete", intention=intention))
+        self.assertIsNone(self.store.intentions.of("web", "api"))
