@@ -29,6 +29,7 @@ PACKAGES = {
         "metrics",
         "errors",
         "basics",
+        "remedies",
         "steps",
     ],
     1: ["raft", "serf", "swim", "state", "acl", "caching", "watches", "connect", "xds"],

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import re
-import shlex
 from collections.abc import Sequence
+
+from txconsul.remedies.wording import with_name
 
 DAY = 86400
 #: The most names in one sentence.
@@ -43,14 +44,6 @@ def force_leave(node: str) -> str:
     ("txconsul force-leave 'a; b'", 'txconsul force-leave -- -wan')
     """
     return with_name("txconsul force-leave", node)
-
-
-def with_name(command: str, name: str) -> str:
-    """
-    Return the command line C{command} with C{name} as its last argument. The name is quoted for the shell. If it begins
-    with a dash, C{--} comes before it, so that the command does not read it as a flag.
-    """
-    return f"{command} {'-- ' if name.startswith('-') else ''}{shlex.quote(name)}"
 
 
 def plain_error(message: str) -> str:

@@ -11,9 +11,10 @@ from collections.abc import Mapping, Sequence
 
 from msgspec.structs import replace
 
-from txconsul.methods.operator.doctor.wording import SET_AGENT_TOKEN, force_leave, with_name
+from txconsul.methods.operator.doctor.wording import SET_AGENT_TOKEN, force_leave
 from txconsul.records.operator import client_problems as codes
 from txconsul.records.operator.doctor import AgentReport, Finding
+from txconsul.remedies.wording import with_name
 
 _REMOVE = "txconsul operator remove-agent"
 _INVITE_AGAIN = f"remove it with {_REMOVE}, and start it with an empty data directory and a new invitation."
