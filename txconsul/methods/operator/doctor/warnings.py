@@ -12,6 +12,8 @@ from txconsul.methods.operator.doctor.separate_clusters import WAY_OUT
 from txconsul.methods.operator.doctor.wording import join_names
 from txconsul.records.operator import client_problems as codes
 from txconsul.records.operator.doctor import AGENT, CRITICAL, WARNING, AgentReport, Finding
+from txconsul.remedies.settings import enable_acls
+from txconsul.remedies.tokens import replace_management_default
 from txconsul.serf.rejoining import FOLLOW_SECONDS
 
 
@@ -79,14 +81,14 @@ WARNINGS: Mapping[str, WarningWords] = {
         "Requests without a token get a management token at {}",
         "The default token or the dns token at {} is a management token: it has acl:write. Anyone who reaches such an "
         "agent uses that token.",
-        "Replace it with 'txconsul acl set-agent-token', and remove it from acl.tokens. The log there says which one.",
+        replace_management_default(),
         CRITICAL,
     ),
     codes.ACLS_OFF: WarningWords(
         "ACLs are off at {}",
         "ACLs are off at {}, although servers have them. Anyone who reaches such an agent can control it, and a server "
         "without ACLs gives all data to anyone.",
-        "Set acl.enabled = true there, and restart the agent.",
+        enable_acls(),
         CRITICAL,
     ),
     codes.ACLS_NOT_ENABLED: WarningWords(
