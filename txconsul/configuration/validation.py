@@ -28,6 +28,7 @@ from txconsul.language.go.quote import quote
 from txconsul.records.catalog.metadata_validation import node_metadata_problem
 from txconsul.records.operator.client_problems import ACLS_NOT_ENABLED
 from txconsul.records.operator.feature_gates import GATES
+from txconsul.remedies.settings import enable_configured_acls
 
 _NAME = re.compile(r"[a-z0-9_-]+")
 _X509_NAME = re.compile(r"[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?")
@@ -502,7 +503,7 @@ def _warn_of_omitted_acl_enabled(configuration: AgentConfiguration, values: Merg
     values.warn_if(
         keys,
         f"acl.enabled is not set, so ACLs are off and everyone may write, despite {' and '.join(keys)}."
-        " Set acl.enabled = true. If ACLs are meant to be off, acl.enabled = false ends this warning",
+        f" {enable_configured_acls()}",
         ACLS_NOT_ENABLED,
     )
 

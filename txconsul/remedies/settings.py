@@ -1,4 +1,4 @@
-"""Remedies that change a setting which must agree among agents."""
+"""Remedies that switch on access control or encryption, whose settings must agree among agents."""
 
 from __future__ import annotations
 
@@ -8,7 +8,42 @@ from txconsul.remedies.wording import manual
 def enable_acls() -> str:
     """Return the steps for an agent without ACLs in a cluster whose servers have them."""
     return (
-        "Set acl.enabled = true at that agent, with the acl.default_policy of the servers: without that setting, it "
-        "still allows everything. Give it a token with its -node-identity in acl.tokens.agent, and restart it. "
-        f"Its services and DNS then need tokens too; see {manual('acl.md', 'Tokens of an agent')}."
+        "Set acl.enabled = true at such an agent, with the acl.default_policy of the servers: without that setting, it"
+        " still allows everything. Put a token with its -node-identity into acl.tokens.agent, and restart it. Its"
+        " services and clients then need tokens, and a secondary datacenter's servers a replication token; see"
+        f" {manual('acl.md', 'Give each agent a token')}."
+    )
+
+
+def enable_configured_acls() -> str:
+    """Return the steps for an agent whose C{acl} block suggests access control, but lacks C{acl.enabled}."""
+    return (
+        'Set acl.enabled = true and acl.default_policy = "deny" at every agent, and restart them. That locks out each'
+        f" program without a token, so in a datacenter that is in use, follow {manual('acl.md', 'Switch it on')}."
+        " If ACLs are meant to be off, as when you only want a default for intentions, acl.enabled = false and a reload"
+        " end this warning."
+    )
+
+
+def deny_connections_by_default() -> str:
+    """Return the steps for an agent whose proxies allow the connections that the servers deny by default."""
+    return 'Set default_intention_policy = "deny" at such an agent, and restart it.'
+
+
+def encrypt_calls() -> str:
+    """Return the advice for RPC between datacenters that has no TLS."""
+    steps = manual("tls.md", "Switch TLS on in a running datacenter")
+    return (
+        f"For calls, give all agents of all datacenters certificates of one CA, and follow {steps}. Setting"
+        " verify_incoming at the servers first would cut off their client agents and the other datacenters."
+    )
+
+
+def encrypt_gossip() -> str:
+    """Return the steps for gossip between datacenters that is not encrypted."""
+    return (
+        "For gossip, all agents of all datacenters need one key from txconsul keygen: a key at the servers alone cuts"
+        " off their client agents. Restart all agents one by one, in three rounds, and skip those that are done. First"
+        " set encrypt to the key, with encrypt_verify_incoming = false and encrypt_verify_outgoing = false. Then set"
+        " encrypt_verify_outgoing = true. Then set encrypt_verify_incoming = true."
     )

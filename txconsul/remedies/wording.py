@@ -3,6 +3,14 @@
 from __future__ import annotations
 
 import shlex
+from typing import NamedTuple
+
+
+class Steps(NamedTuple):
+    """The text of a remedy, and the command lines in that text, which the doctor also lists separately."""
+
+    text: str
+    commands: tuple[str, ...] = ()
 
 
 def manual(page: str, heading: str) -> str:

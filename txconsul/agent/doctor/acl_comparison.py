@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from txconsul.agent.agent_warnings import AgentWarnings
 from txconsul.records.operator.client_problems import ACLS_OFF
+from txconsul.remedies.settings import enable_acls
 from txconsul.serf.outputs import Event, EventKind, MemberEvent
 
 
@@ -38,5 +39,5 @@ class ServersWithACLs:
             self._warnings.add(
                 ACLS_OFF,
                 f"acl.enabled is true at server {member.name}, and false here: this agent asks for no tokens."
-                " Set it here too, and restart the agent",
+                f" {enable_acls()}",
             )

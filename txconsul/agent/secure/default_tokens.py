@@ -34,6 +34,7 @@ from txconsul.records.acl.requests import (
 )
 from txconsul.records.operator.client_problems import MANAGEMENT_BY_DEFAULT
 from txconsul.records.query import Context, QueryOptions
+from txconsul.remedies.tokens import replace_management_default
 
 #: The pauses before the servers are asked again about the tokens in use, until they have found them harmless.
 RECHECK = Backoff(1.0, 60.0)
@@ -159,8 +160,7 @@ class DefaultTokenGuard(Service):
             MANAGEMENT_BY_DEFAULT,
             " ".join(
                 f"This agent's {kind} token is a management token: it has acl:write, and requests without a token get"
-                f" it. Replace it with 'txconsul acl set-agent-token {kind} TOKEN', and remove it from"
-                f" acl.tokens.{kind} if it is there."
+                f" it. {replace_management_default(kind)}"
                 for kind in found
             ),
         )

@@ -21,10 +21,11 @@ from txconsul.records.acl.requests import (
     ACLTokenResponse,
     ACLTokenSetRequest,
 )
+from txconsul.remedies.tokens import delete_initial_management_token
 
 _RETURN_WARNING = (
     "A server that has this token's secret in acl.tokens.initial_management creates the token again when it becomes"
-    " the leader. Remove that setting from all servers and restart them, then check that the token is gone."
+    f" the leader. {delete_initial_management_token()}"
 )
 
 

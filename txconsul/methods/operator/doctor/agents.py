@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Iterator
 
 from txconsul.errors import is_acl_not_found
@@ -10,7 +9,6 @@ from txconsul.language.duration import SECOND
 from txconsul.methods.operator.doctor import conditions
 from txconsul.methods.operator.doctor.wording import (
     NODES_MAX,
-    SET_AGENT_TOKEN,
     format_age,
     format_size,
     join_names,
@@ -28,6 +26,7 @@ from txconsul.records.operator.doctor import (
     Examination,
     Finding,
 )
+from txconsul.remedies import tokens
 
 #: A healthy disk syncs in a few milliseconds, a busy hard disk in some ten.
 SLOW_SYNC = SECOND // 10
@@ -199,15 +198,19 @@ def _check_permissions(report: AgentReport, datacenter: str) -> Iterator[Finding
         token = [conditions.token(report.node)] if subjects is node_subjects else []
         more = f" {len(subjects) - 1} more were refused." if len(subjects) > 1 else ""
         if subjects is node_subjects:
-            title, (action, commands) = f"The token of {report.node}", _agent_token_advice(report, datacenter, error)
+            title = f"The token of {report.node}"
+            has_token = not is_acl_not_found(error) and not error.partition(": ")[2].startswith("anonymous token")
+            steps = tokens.give_agent_token(report.node, datacenter, is_secured=report.is_secured, has_token=has_token)
         else:
-            title, (action, commands) = f"The token of a service or check at {report.node}", service_token_advice()
+            title = f"The token of a service or check at {report.node}"
+            has_check = any(subject.startswith("check=") for subject in subjects)
+            steps = tokens.give_registration_token(report.node, datacenter, may_be_of_node=has_check)
         yield Finding(
             problem="missing-permission",
             title=f"{title} {'does not exist' if is_acl_not_found(error) else 'lacks a permission'}",
             cause=f"{report.node} may not write {subjects[0]} to the catalog: {error}.{more}",
-            action=action,
-            commands=commands,
+            action=steps.text,
+            commands=steps.commands,
             severity=WARNING,
             area=_area(report),
             subject=report.node,
@@ -217,25 +220,9 @@ def _check_permissions(report: AgentReport, datacenter: str) -> Iterator[Finding
         )
 
 
-def _agent_token_advice(report: AgentReport, datacenter: str, error: str) -> tuple[str, tuple[str, ...]]:
-    """Return the advice for a refused agent token, and the commands in the advice."""
-    use = SET_AGENT_TOKEN
-    if not is_acl_not_found(error) and not error.partition(": ")[2].startswith("anonymous token"):
-        return f"Give the agent's token this permission, or the agent another token: {use}", (use,)
-    create = f"txconsul acl token create -node-identity {shlex.quote(f'{report.node}:{datacenter}')}"
-    return f"Create a token with {create}, then run on {report.node}: {use}", (create, use)
-
-
 def service_token_advice() -> tuple[str, tuple[str, ...]]:
     """Return the advice for a service or check whose token is refused, and the commands that the advice names."""
-    create = "txconsul acl token create -service-identity SERVICE"
-    register = "txconsul services register -token SECRET_ID FILE"
-    return (
-        f"A service or check is written with the token of its registration. Create a token with {create}, then "
-        f"register it again at its agent: {register}. If it is in the agent's configuration, change its token there, "
-        "and reload.",
-        (create, register),
-    )
+    return tokens.give_registration_token("", "DATACENTER", may_be_of_node=True)
 
 
 def _check_ignored_settings(examination: Examination) -> Iterator[Finding]:

@@ -30,6 +30,7 @@ from txconsul.records.operator.doctor import ALIVE, CRITICAL, REMOVED, SERVERS, 
 from txconsul.records.operator.jobs import OK, REPLICATION, JobStatus
 from txconsul.records.operator.probes import DATACENTER, PROBE_FAILED, PROBE_OK, ProbeResult
 from txconsul.records.raft.log import NO_TIME
+from txconsul.remedies import tokens
 
 _NO_RESULT = "there is no result yet"
 
@@ -190,14 +191,15 @@ def check_replication(examination: Examination, datacenter: str) -> Iterator[Fin
     """
     for link in _secondaries(examination, datacenter):
         if link.replication.state == NOT_COPYING:
-            title, command = f"Datacenter {link.name} does not replicate", "txconsul acl set-agent-token replication"
+            title = f"Datacenter {link.name} does not replicate"
+            steps = tokens.give_replication_token(is_secured=examination.reports[0].is_secured)
             yield Finding(
                 problem="not-replicating",
                 title=title,
                 cause=f"{title}: {link.replication.error}.",
-                action=f"The doctor of {link.name} has the details. Its servers must reach this datacenter, and need a "
-                f"token with acl:write and mesh:write. To set one, run at each of them: {command} SECRET_ID",
-                commands=(f"{command} SECRET_ID",),
+                action=f"The doctor of {link.name} has the details. Its servers must reach this datacenter. "
+                + steps.text,
+                commands=steps.commands,
                 severity=CRITICAL,
                 area=REPLICATION,
                 since=link.replication.since,

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Iterator, Sequence
 
 from txconsul.language.duration import SECOND
@@ -43,6 +42,8 @@ from txconsul.records.operator.entrances import (
     SIGNING,
     EntranceFailure,
 )
+from txconsul.remedies import objects, tokens
+from txconsul.remedies.wording import Steps
 
 #: The problem of a finding whose cause is a limit.
 RATE_LIMITED = "rate-limited"
@@ -80,10 +81,7 @@ _CAUSES = {
         "a setting refuses them",
         "If these requests are wanted, correct that setting, and restart the agent. Otherwise stop their client.",
     ),
-    OWN_TOKEN: (
-        "the agent's {token} token is refused",
-        "Create a token with the permissions that it needs, then run on that agent: {command}",
-    ),
+    OWN_TOKEN: ("the agent's {token} token is refused", ""),
     NO_FILES: (
         "the agent has no file descriptors left for them",
         "Stop the client that holds the connections, or raise the agent's limit of open files and restart it.",
@@ -139,7 +137,8 @@ def _failing_requests(
     what, advice = _ENTRANCES[entrance]
     why, advice = _CAUSES.get(cause, ("", advice))
     token = "dns" if entrance == DNS else "default"
-    command = f"txconsul acl set-agent-token {token} SECRET_ID"
+    is_secured = examination.reports[0].is_secured
+    steps = tokens.give_default_token(token, is_secured=is_secured) if cause == OWN_TOKEN else Steps(advice)
     why = why and f": {why.format(token=token)}"
     if reported:
         evidence = _evidence(*max(reported, key=lambda one: one[1].percentage))
@@ -157,8 +156,8 @@ def _failing_requests(
         problem=RATE_LIMITED if cause in (LIMIT, OVERLOAD) else FAILING_REQUESTS,
         title=f"{what} fail at {only or counted}",
         cause=f"{what} fail at {names}{why}. {evidence}",
-        action=advice.format(command=command),
-        commands=(command,) if cause == OWN_TOKEN else (),
+        action=steps.text,
+        commands=steps.commands,
         severity=CRITICAL if most_fail and cause not in (SETTING, OVERLOAD, EXTENSION) else WARNING,
         area=MESH if entrance == PROXIES else SERVERS if has_server else NODES,
         subject=only,
@@ -214,7 +213,7 @@ def _refusing_entries(examination: Examination, has_outage: bool) -> Iterator[Fi
                 servers_by_limit.setdefault(limit, []).append(report.node)
     for limit, names in servers_by_limit.items():
         entry = f"{limit.kind}/{limit.name}"
-        delete = f"txconsul config delete -kind {limit.kind} -name {shlex.quote(limit.name)}"
+        steps = objects.lift_rate_limit(limit.kind, limit.name)
         if limit.zero_rates:
             cause = f"The config entry {entry} has 0 for {join_names(limit.zero_rates)}, which refuses all of these."
         else:
@@ -223,9 +222,8 @@ def _refusing_entries(examination: Examination, has_outage: bool) -> Iterator[Fi
             problem=RATE_LIMITED,
             title="A rate limit refuses requests",
             cause=cause,
-            action="The log of each server names the tokens and addresses. If the limit is too low, raise it, or "
-            f"delete it with {delete}",
-            commands=(delete,),
+            action=f"The log of each server names the tokens and addresses. {steps.text}",
+            commands=steps.commands,
             severity=CRITICAL if limit.zero_rates else WARNING,
             area=SERVERS,
             breaks=(_WITHIN_LIMITS,),

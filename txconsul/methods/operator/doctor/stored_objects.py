@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from txconsul.language.go.quote import quote
 from txconsul.records.operator.doctor import CRITICAL, MESH, SERVERS, WARNING, Examination, Finding
 from txconsul.records.operator.object_problems import WarnedObjects
+from txconsul.remedies import objects, tokens
 
 
 def check_restored_objects(examination: Examination) -> Iterator[Finding]:
@@ -24,7 +25,7 @@ def check_restored_objects(examination: Examination) -> Iterator[Finding]:
         problem="broken-objects",
         title="Restored objects do not work",
         cause=" ".join([f"A restored snapshot has objects that do not work ({counts}).", *examples]),
-        action="Correct or delete them. With a management token, txconsul migrate check lists all, with what to do.",
+        action=objects.correct_restored_objects(),
         severity=WARNING,
         area=SERVERS,
     )
@@ -47,8 +48,7 @@ def check_object_warnings(examination: Examination) -> Iterator[Finding]:
             cause="A server has started without -config-expand, so the text of a reference to a file or variable has"
             " become the secret of a token. Anyone who knows or guesses that text can use the token. "
             + _describe(found.tokens, "Accessor ID {}."),
-            action="Start every server with -config-expand, and make sure that you have another management token. Then"
-            " delete this one with txconsul acl token delete -accessor-id ID, and look for unknown tokens.",
+            action=tokens.delete_guessable_token(),
             severity=CRITICAL if found.has_guessable_token else WARNING,
             area=SERVERS,
         )
@@ -57,8 +57,7 @@ def check_object_warnings(examination: Examination) -> Iterator[Finding]:
             problem="unmapped-claim",
             title="A binding rule names a claim that is not mapped",
             cause=f"Binding rules name claims without a mapping. {_describe(found.binding_rules)}",
-            action="Correct the rule with txconsul acl binding-rule update, or the mappings with txconsul acl"
-            " auth-method update. Tokens that the rule has already given stay valid.",
+            action=objects.correct_binding_rule(),
             severity=WARNING,
             area=SERVERS,
         )
@@ -67,16 +66,16 @@ def check_object_warnings(examination: Examination) -> Iterator[Finding]:
             problem="config-entry-warning",
             title="A config entry has a probable mistake",
             cause=f"Config entries have probable mistakes. {_describe(found.config_entries)}",
-            action="Correct the entry, and write it again with txconsul config write.",
+            action=objects.correct_config_entry(),
             severity=WARNING,
             area=MESH,
         )
 
 
-def _describe(objects: WarnedObjects, form: str = "{}") -> str:
+def _describe(warned: WarnedObjects, form: str = "{}") -> str:
     """Return the texts about the named objects, each in C{form}, and the number of the others."""
-    sentences = [form.format(text) for text in objects.texts]
-    if others := objects.count - len(objects.texts):
+    sentences = [form.format(text) for text in warned.texts]
+    if others := warned.count - len(warned.texts):
         subject = f"{others}{' more' if sentences else ''} {'is' if others == 1 else 'are'}"
         sentences.append(f"{subject} not named, because your token lacks the permission or the list is too long.")
     return " ".join(sentences)
