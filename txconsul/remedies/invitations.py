@@ -1,0 +1,76 @@
+"""Remedies that admit an agent to a secured cluster again, or end what a removed one could still do."""
+
+from __future__ import annotations
+
+from txconsul.remedies.data_directory import AgentFacts, start_empty
+from txconsul.remedies.membership import removal_command
+from txconsul.remedies.wording import manual
+
+
+def invite_again(name: str = "NAME", *, is_removed: bool = False) -> str:
+    """
+    Return the steps that give an agent new credentials. They are sentences about "it".
+
+    The removal comes first: a running server may be needed for the quorum, and its removal deletes all invitations.
+
+    @param is_removed: the agent was removed already.
+    """
+    removal = "" if is_removed else f"'{removal_command(name, is_secured=True)}', and then "
+    return (
+        f"At another agent, run {removal}'txconsul invite create', for a server with -server. Stop it, and move its "
+        "data directory to a safe place. Start it with the new invitation in -invitation-file, and without -secure, "
+        "which founds a second cluster."
+    )
+
+
+def replace_agent_file() -> str:
+    """Return the steps for an agent whose C{secure/agent.json} is missing or damaged."""
+    return (
+        f"Put back a copy of that file. Without one, the agent must be invited again. {invite_again()} Only if it is "
+        "the only server, start it with -secure and an empty directory instead, and restore a snapshot."
+    )
+
+
+def join_as_second_founder() -> str:
+    """Return the steps for a server that has founded a secured cluster, although it should have joined one."""
+    steps = start_empty(AgentFacts(is_secured=True))
+    return f"It can join the other cluster only without its present data. {steps}"
+
+
+def free_name(name: str) -> str:
+    """Return the steps for a new agent whose name an admitted agent has. That one may still run."""
+    command = removal_command(name, is_secured=True)
+    return f'choose another with -node, or shut that agent out with "{command}", which frees the name'
+
+
+def replace_known_secrets(datacenter: str, *, is_server: bool) -> str:
+    """Return the list of the secrets that a removed agent knew, each with the commands that replace it."""
+    if not is_server:
+        return f"""\
+That machine also knew the following. If it is lost, replace them:
+  - The gossip key of {datacenter}:
+        txconsul operator rotate-gossip-key -local-only -datacenter={datacenter}
+  - The tokens of its services, and all tokens that were sent to its HTTP API:
+        txconsul acl token list, txconsul acl token delete
+  - The mesh certificates of its services, which end by themselves after LeafCertTTL (72 hours by default).
+  - Any invitation that was copied to it, and that it has not used:
+        txconsul invite list -datacenter={datacenter}"""
+    return f"""\
+That machine also knew the following. If it is lost, replace them:
+  - Every ACL token. First replace the management token and others with acl:write, since they can invite it again:
+        txconsul acl token list, txconsul acl token clone, txconsul acl token delete
+    The replication token is replaced by itself. Do not delete an agent's token, which can write only that agent's
+    node; to replace it, remove the agent and invite it again.
+  - The gossip keys of {datacenter} and of the WAN:
+        txconsul operator rotate-gossip-key
+  - The key of the mesh's certificate authority, unless a provider such as Vault has it. The old key still signs until
+    its root is dropped; see {manual("mesh/certificates.md", "Replace the key")}.
+  - All other data of {datacenter}, such as secrets in the key-value store and those of cluster peerings."""
+
+
+def delete_open_invitation(datacenter: str, invitation_id: str) -> str:
+    """Return the steps for an invitation with which a removed client agent could return."""
+    return (
+        "If the machine is lost, create a new invitation for the agents that need one, and delete this one:\n"
+        f"    txconsul invite delete -datacenter={datacenter} {invitation_id}"
+    )
