@@ -21,7 +21,7 @@ from zope.interface import alsoProvides, implementer
 from txconsul.errors import DiskFailed
 from txconsul.interfaces import ILogStore, IReservingLogStore, ISnapshotStore, IStableStore
 from txconsul.records.raft.log import Entry
-from txconsul.storage.directory import PLUGIN_FORMAT, DataDirectory, DirectoryRefused, replace_text
+from txconsul.storage.directory import PLUGIN_FORMAT, DataDirectory, RaftDataRefused, replace_text
 from txconsul.storage.disk_thread import Worker
 from txconsul.storage.file_system import DiskErrors, Files
 from txconsul.storage.repairs import Repair
@@ -29,10 +29,6 @@ from txconsul.storage.segment_backend import BUILT_IN_NAMES, has_built_in_files
 
 #: The name of the built-in backend in messages.
 BUILT_IN = BUILT_IN_NAMES[0]
-_START_AS_NEW = (
-    "if the other servers have a leader, move the whole data directory to a safe place and start again: this server"
-    " then gets their data. If there are no other servers, do the same and use 'txconsul snapshot restore'"
-)
 
 _log = Logger("txconsul.storage")
 
@@ -56,7 +52,7 @@ def stored_backend(directory: DataDirectory) -> str | None:
     """
     The name of the backend whose data an open directory has; None if it has no Raft data.
 
-    @raise DirectoryRefused: it has data of several backends, or the data of a plugin was deleted.
+    @raise RaftDataRefused: it has data of several backends, or the data of a plugin was deleted.
     @raise DiskFailed: it cannot be read.
     """
     with DiskErrors(str(directory.raft), is_lost=True):
@@ -64,28 +60,27 @@ def stored_backend(directory: DataDirectory) -> str | None:
         if marker := _read_marker(directory):
             names.add(marker.name)
         if not names and (directory.format == PLUGIN_FORMAT or directory.backend_marker.exists()):
-            raise DirectoryRefused(
+            raise RaftDataRefused(
                 f"data directory {directory.path} belongs to a Raft backend of a plugin, whose data in"
-                f" {directory.backends} is missing. Put back a copy of the whole directory; or, {_START_AS_NEW}"
+                f" {directory.backends} is missing. Put back a copy of the whole directory"
             )
         if has_built_in_files(directory.raft) or (not names and any(directory.snapshots.iterdir())):
             names.add(BUILT_IN)
     if len(names) > 1:
-        raise DirectoryRefused(
+        raise RaftDataRefused(
             f"data directory {directory.path} has data of several Raft backends: {', '.join(sorted(names))}. Put back"
-            f" a copy of the whole directory; or, {_START_AS_NEW}"
+            " a copy of the whole directory"
         )
     return names.pop() if names else None
 
 
 def refuse_other_backend(directory: DataDirectory, name: str) -> None:
-    """@raise DirectoryRefused: an open directory has Raft data that is not of the backend with this name."""
+    """@raise RaftDataRefused: an open directory has Raft data that is not of the backend with this name."""
     stored = stored_backend(directory)
     if stored not in (None, name):
-        raise DirectoryRefused(
+        raise RaftDataRefused(
             f"data directory {directory.path} has data of the Raft backend {stored!r}, but the backend is now {name!r}."
-            f' Set raft_logstore.backend = "{stored}" again. Or change the backend, one server at a time:'
-            f" {_START_AS_NEW}"
+            f' Set raft_logstore.backend = "{stored}" again. Or change the backend, one server at a time'
         )
 
 
@@ -126,7 +121,7 @@ class MarkerFile:
         """
         Verify that the plugin's stores are not empty by mistake, and record what they have.
 
-        @raise DirectoryRefused: they have lost data.
+        @raise RaftDataRefused: they have lost data.
         """
         marker, has_vote, has_entries = self._marker, stable.load()[0] > 0, log.last > 0
         if marker.has_entries and not has_entries:
@@ -138,10 +133,10 @@ class MarkerFile:
         else:
             self._repair(partial(self.update, has_vote=has_vote, has_entries=has_entries))
             return
-        raise DirectoryRefused(
+        raise RaftDataRefused(
             f"data directory {self._directory.path}: the Raft backend {marker.name!r} has lost this server's {lost}."
             f" Its files in {self._directory.backends / marker.name} were deleted, or raft_logstore.options have"
-            f" changed. Correct that; or, {_START_AS_NEW}"
+            " changed. Correct that"
         )
 
     def update(self, **changes: bool) -> None:

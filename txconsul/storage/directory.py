@@ -31,6 +31,8 @@ from typing import BinaryIO
 from twisted.logger import Logger
 
 from txconsul.errors import Corrupt, TxconsulError
+from txconsul.remedies.data_files import delete_format_file
+from txconsul.remedies.first_start import copy_consul_directory
 from txconsul.storage.file_system import DiskErrors, Files, MissingDirectory, open_descriptor, replace_file
 from txconsul.system.owners import explain_denial
 
@@ -56,6 +58,10 @@ class DirectoryRefused(TxconsulError):
     """The data directory cannot be used; the message has the path, the reason and a remedy."""
 
     text = "the data directory cannot be used"
+
+
+class RaftDataRefused(DirectoryRefused):
+    """The Raft data cannot be used. A starting server adds the steps by which it can do without that data."""
 
 
 class DataDirectory:
@@ -146,7 +152,7 @@ class DataDirectory:
 
     def _check_for_consul(self) -> None:
         """Refuse the directory of a Consul server before anything in it is changed. Warn of a client agent's."""
-        advice = f"'txconsul migrate copy {self.path} NEW' makes a data directory for txconsul from it"
+        advice = copy_consul_directory(str(self.path))
         for name in _CONSULS:
             if (self.raft / name).exists() and _read(self.path / "format") is None:
                 raise DirectoryRefused(
@@ -202,10 +208,7 @@ class DataDirectory:
     def _parse_format(self, text: str) -> None:
         path = self.path / "format"
         if not text.strip().isascii() or not text.strip().isdigit() or int(text) < 1:
-            raise DirectoryRefused(
-                f"{path}: not a format number: {text[:20]!r}. If no newer txconsul has used this directory, delete only"
-                " this file"
-            )
+            raise DirectoryRefused(f"{path}: not a format number: {text[:20]!r}. {delete_format_file()}")
         if int(text) > PLUGIN_FORMAT:
             raise DirectoryRefused(
                 f"data directory {self.path} has format {int(text)}, written by a newer txconsul; "

@@ -106,7 +106,7 @@ class ProtectionTests(ConfigurationTestCase):
         file, lan, members = EarlierStarts(self.load(), self.stores, None).file, Mock(), [server_member("s1")]
         lan.name, lan.node.members.servers = "s1", lambda: members
         consensus = Mock(configuration=Configuration(servers=(Server(id="s1"),)))
-        recorder = RaftDataRecorder(file, AgentWarnings(), consensus, None, lan, is_lost=False)
+        recorder = RaftDataRecorder(file, AgentWarnings(), consensus, None, lan, is_lost=False, is_secured=False)
         joined = MemberEvent(EventKind.JOIN, server_member("s2"))
         recorder.update()
         members.append(joined.member)

@@ -30,6 +30,7 @@ from txconsul.interfaces import INetwork
 from txconsul.language.host_port import join_address
 from txconsul.metrics.jobs import NoJob
 from txconsul.records.operator.client_problems import OTHER_CLUSTER
+from txconsul.remedies.membership import move_agent
 from txconsul.scheduling.alarm import Alarm
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.outputs import Event, EventKind, MemberEvent, RejoinRefused
@@ -242,7 +243,7 @@ def _host_ports(addresses: Iterable[Address]) -> list[HostPort]:
 def _describe_wait(other: OtherCluster) -> str:
     address = join_address(host_of(other.address[0]), other.address[1])
     outcome = (
-        "A server with Raft data never joins another cluster by itself. To move it, give it an empty data directory"
+        f"A server with Raft data never joins another cluster by itself. {move_agent(is_secured=False)}"
         if other.wait is None
         else f"It joins that cluster if none of its own servers responds within {other.wait:.0f} s"
     )

@@ -7,7 +7,7 @@ import socket
 import typing
 from collections.abc import Callable, Mapping, Sequence
 from hashlib import sha512
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 from uuid import UUID
 
 from twisted.internet.error import CannotListenError
@@ -18,6 +18,7 @@ from txconsul.agent.environment import Environment, this_process
 from txconsul.agent.full_collection import FullCollections, UnhandledErrors
 from txconsul.agent.garbage_collector import PeriodicFreezer
 from txconsul.agent.lifecycle.agent import Agent
+from txconsul.agent.lifecycle.start_remedies import add_remedy, agent_facts
 from txconsul.agent.logs.file import LogFile
 from txconsul.agent.logs.watch import LogDestination, LogWatch
 from txconsul.agent.memory_release import MemoryRelease
@@ -27,13 +28,12 @@ from txconsul.agent.protection.secured_raft_data import refuse_secured_raft_data
 from txconsul.agent.server.last_seen import check_last_seen
 from txconsul.agent.server.stores import Stores, on_disk, volatile
 from txconsul.configuration import AgentConfiguration
-from txconsul.errors import Corrupt, EntryFailed, TxconsulError
+from txconsul.errors import EntryFailed, TxconsulError
 from txconsul.interfaces import INetwork
 from txconsul.language.file_contents import without_file_contents
 from txconsul.net.direct import DirectNetwork
 from txconsul.net.interfaces import IReactor
 from txconsul.process.own_process import stop_once
-from txconsul.storage.file_system import FileDenied
 from txconsul.system.host import ID_FILES, machine_id
 from txconsul.system.memory import map_large_blocks
 from txconsul.system.owners import chown_command, explain_denial, other_owner
@@ -171,14 +171,23 @@ def open_agent(
     @raise TxconsulError: the data directory cannot be used, or its state is too old.
     @raise OSError: the data directory cannot be read or written.
     """
-    check_last_seen(configuration, environment.now_utc())
-    check_keyrings(configuration)
-    refuse_secured_raft_data(configuration)
-    stores = open_stores(configuration, reactor, environment.new_id)
+    facts = agent_facts(configuration)
+
+    def fail(reason: Failure) -> object:
+        add_remedy(cast(BaseException, reason.value), facts)
+        return failed(reason)
+
+    stores = None
     try:
-        return agent_service(configuration, stores, network, environment, failed, ended, made, reread, change_log_level)
-    except BaseException:
-        stores.close()
+        check_last_seen(configuration, environment.now_utc(), facts)
+        check_keyrings(configuration)
+        refuse_secured_raft_data(configuration)
+        stores = open_stores(configuration, reactor, environment.new_id)
+        return agent_service(configuration, stores, network, environment, fail, ended, made, reread, change_log_level)
+    except BaseException as error:
+        add_remedy(error, facts)
+        if stores is not None:
+            stores.close()
         raise
 
 
@@ -254,25 +263,9 @@ def repeat_failed_entry(reason: Failure) -> None:
 
 def explain_error(error: BaseException) -> str:
     """The text of an error that ends the agent, with a remedy if there is one."""
-    return without_file_contents(_with_remedy(error))
-
-
-def _with_remedy(error: BaseException) -> str:
     if isinstance(error, PermissionError) and error.filename:
-        return explain_denial(error.filename)
-    if isinstance(error, EntryFailed):
-        return (
-            f"{error}. This is a bug, which may stop every server. Keep the data directories of all servers. Start them"
-            " with a corrected release, or use 'txconsul operator raft recover -save'; docs/troubleshooting.md has the"
-            " steps"
-        )
-    if not isinstance(error, Corrupt) or isinstance(error, FileDenied):
-        return str(error)
-    return (
-        f"{error}. Do not delete the data directory: it may have the only copy of some data. Move it to a safe place."
-        " Then put back a copy of the whole directory; or, if the other servers have a leader, start this one again,"
-        " and it gets their data; or, if there are no other servers, start it and use 'txconsul snapshot restore'"
-    )
+        return without_file_contents(explain_denial(error.filename))
+    return without_file_contents(". ".join([str(error), *getattr(error, "__notes__", ())]))
 
 
 def default_data_dir() -> str:

@@ -13,9 +13,11 @@ from txconsul.agent.protection.settings import initial_management_hash, protecti
 from txconsul.agent.server.last_seen import last_seen_file
 from txconsul.agent.server.stores import Stores
 from txconsul.configuration.agent_configuration import AgentConfiguration
-from txconsul.configuration.own_files import PROTECTION_FILE
 from txconsul.configuration.protection_file import IN_GROUP
 from txconsul.records.operator.client_problems import FORMER_SERVER, NEW_AUTHORITY, NEW_MANAGEMENT_TOKEN
+from txconsul.remedies import data_files
+from txconsul.remedies.data_directory import regain_raft_data
+from txconsul.remedies.first_start import found_after_copy
 
 if TYPE_CHECKING:
     from txconsul.agent.agent_warnings import AgentWarnings
@@ -42,23 +44,21 @@ class EarlierStarts:
 
     def restrict(self, configuration: AgentConfiguration) -> AgentConfiguration:
         """Return the configuration without C{bootstrap}, if the server would found a second cluster with it."""
-        record, path = self.file.record, os.path.join(configuration.data_dir, PROTECTION_FILE)
+        record, path = self.file.record, self.file.path
         if not (configuration.bootstrap and self._is_empty_server):
             return configuration
         if record.raft == IN_GROUP:
             _log.warn(
-                "bootstrap has no effect: this server has lost its Raft data, and waits for the other servers. If they"
-                " are gone for good, stop this one and delete {path}. It then founds a new cluster",
-                path=path,
+                "bootstrap has no effect: this server has lost its Raft data, and waits for the others. {remedy}",
+                remedy=regain_raft_data(path, is_secured=False),
             )
             if record.voters > 1:  # if all return without data, there is no cluster that could get a rival
                 return replace(configuration, bootstrap=False, bootstrap_expect=record.voters)
         elif record.copied_from_group:
             _log.warn(
                 "bootstrap has no effect: the data directory was copied from one of several servers, so this server"
-                " waits for the others. To found a new cluster for a snapshot, stop all old servers. Then set"
-                " bootstrap_expect to the number of new servers; or stop this one, and delete {path}",
-                path=path,
+                " waits for the others. {remedy}",
+                remedy=found_after_copy(path),
             )
         else:
             return configuration
@@ -99,6 +99,7 @@ class ProtectionComparison:
                 server.store,
                 pools.lan,
                 is_lost=earlier.has_lost_raft_data,
+                is_secured=earlier.secured is not None,
             )
             pools.listen(self._raft.on_event)
 
@@ -130,7 +131,8 @@ class ProtectionComparison:
             self._warn_if(
                 bool(self._file.record.raft) and not self._configuration.server,
                 FORMER_SERVER,
-                "This agent was a server, and now runs as a client agent, which uses no Raft data. Check 'server'.",
+                "This agent was a server, and now runs as a client agent, which uses no Raft data. "
+                + data_files.run_as_server_again(),
             )
         if self._raft is not None:
             self._raft.update()
@@ -146,8 +148,8 @@ class ProtectionComparison:
             self._warn_if(
                 bool(lost),
                 code,
-                f"This agent has less protection than before. It now runs without: {'; '.join(lost)}. Check whether a"
-                " file is missing, empty or from another machine.",
+                f"This agent has less protection than before. It now runs without: {'; '.join(lost)}. "
+                + data_files.put_back_protection(),
             )
             recorded.update(name for name, is_on in settings.items() if is_on)
         return tuple(sorted(recorded))
@@ -161,7 +163,7 @@ class ProtectionComparison:
             bool(replaced),
             NEW_AUTHORITY,
             f"This agent trusts none of its earlier CAs in {', '.join(replaced)}, and accepts the certificates of other"
-            " ones. Check whether ca_file or ca_path is from another cluster.",
+            f" ones. {data_files.put_back_authority()}",
         )
         return before | kept
 
@@ -170,13 +172,13 @@ class ProtectionComparison:
         self._warn_if(
             bool(before and now and before != now),
             NEW_MANAGEMENT_TOKEN,
-            "acl.tokens.initial_management is another token than before, and gets all permissions too. If its file is"
-            " from another cluster, put back the right one, and delete that token.",
+            "acl.tokens.initial_management is another token than before, and gets all permissions too. "
+            + data_files.put_back_management_token(),
         )
         return before or now
 
     def _warn_if(self, condition: bool, code: str, text: str) -> None:
         if condition:
-            self._warnings.add(code, f"{text} {self._file.confirmation}")
+            self._warnings.add(code, f"{text} {data_files.confirm_change(self._file.path)}")
         else:
             self._warnings.remove(code)

@@ -10,20 +10,12 @@ from txconsul.consensus import Consensus, Observer
 from txconsul.gossip.pool import GossipPool
 from txconsul.records.operator.client_problems import LOST_RAFT_DATA
 from txconsul.records.raft.log import Suffrage
+from txconsul.remedies.data_directory import refill_new_cluster, regain_raft_data
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.outputs import Event, MemberEvent
 from txconsul.serf.server_members import server_of
 from txconsul.state.origin import stored_origin
 from txconsul.state.store import Store
-
-_LOST = (
-    "This server has lost its Raft data. If other servers have a leader, it gets the data from them. Otherwise put back"
-    " a copy of the data directory, or restore a snapshot."
-)
-_FOUNDED = (
-    "This server has lost its Raft data, and has founded a new, empty cluster. Put back a copy of the data directory,"
-    " or use 'txconsul snapshot restore'."
-)
 
 
 class RaftDataRecorder(Observer):
@@ -38,6 +30,7 @@ class RaftDataRecorder(Observer):
         lan: GossipPool,
         *,
         is_lost: bool,
+        is_secured: bool,
     ) -> None:
         """
         Begin to observe the server's Raft.
@@ -50,6 +43,7 @@ class RaftDataRecorder(Observer):
         self._store = store
         self._lan = lan
         self._is_lost = is_lost
+        self._is_secured = is_secured
         consensus.observe(self)
 
     def leader_changed(self, leader: str, address: str) -> None:
@@ -90,8 +84,10 @@ class RaftDataRecorder(Observer):
                 founded_anew=file.record.founded_anew or (self._is_lost and self._consensus.has_bootstrapped),
             )
         if file.record.founded_anew:
-            self._warnings.add(LOST_RAFT_DATA, f"{_FOUNDED} {file.confirmation}")
+            text = "This server has lost its Raft data, and has founded a new, empty cluster."
+            self._warnings.add(LOST_RAFT_DATA, f"{text} {refill_new_cluster(file.path)}")
         elif self._is_lost:
-            self._warnings.add(LOST_RAFT_DATA, _LOST)
+            remedy = regain_raft_data(file.path, is_secured=self._is_secured)
+            self._warnings.add(LOST_RAFT_DATA, f"This server has lost its Raft data. {remedy}")
         else:
             self._warnings.remove(LOST_RAFT_DATA)

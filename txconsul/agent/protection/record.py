@@ -22,7 +22,6 @@ class ProtectionFile:
     The record, and its file.
 
     @ivar is_new: there was no record at the start: this is the first one, or the last one was of an earlier release.
-    @ivar confirmation: the sentence that tells an operator how to end a warning.
     """
 
     def __init__(self, data_dir: str, stores: Stores) -> None:
@@ -34,7 +33,7 @@ class ProtectionFile:
             _log.warn("{path} is damaged, and is written again from the present settings", path=path)
         self.is_new = self._stored is None
         self.record = self._stored or ProtectionRecord()
-        self.confirmation = f"To confirm the change, delete {path} and run 'txconsul reload'"
+        self.path = path
 
     def change(self, **fields: object) -> None:
         """Change fields of the record, and start to write it unless the file has the same."""

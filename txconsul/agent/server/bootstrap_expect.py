@@ -29,6 +29,7 @@ from txconsul.metrics.jobs import NoJob
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.raft.log import Configuration, Server
+from txconsul.remedies.first_start import join_or_found, stop_waiting_for
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.server_members import ServerParts, group_of
 
@@ -39,16 +40,6 @@ RETRY = Backoff(1.0, 32.0)
 FULL_DISK_SECONDS = 10.0
 #: Seconds before L{MissingBootstrap} logs: without C{retry_join}, with it, and again.
 CHECK_SECONDS, JOIN_SECONDS, REMIND_SECONDS = 0.5, 10.0, 60.0
-
-_NOTHING_TO_JOIN = (
-    "This server belongs to no cluster, and will not elect a leader. It needs --bootstrap-expect with the number of"
-    " servers if its datacenter is new, or else --retry-join with a server of its datacenter. --retry-join-wan only"
-    " connects datacenters"
-)
-_NOT_ADDED = (
-    "This server belongs to no cluster: no leader has added it. Check that --retry-join names servers of its datacenter"
-    " that have a leader. If the datacenter is new, its servers need --bootstrap-expect with their number"
-)
 
 
 class Verdict(NamedTuple):
@@ -202,9 +193,9 @@ class BootstrapExpect(Service):
         self._warnings.warn(
             server.id,
             "No cluster is bootstrapped while {server} may have the data of one: it is starting, or does not respond."
-            " If it is lost for good, wait until gossip shows it as failed, and restart this server."
-            " Without ACLs, 'txconsul force-leave {server}' does it too",
+            " {remedy}",
             server=server.name,
+            remedy=stop_waiting_for(server.name),
         )
         self._logged_problem = ""
         self._try_again_in(RETRY.first)
@@ -241,4 +232,6 @@ class MissingBootstrap(Service):
             self._next_check = self._clock.callLater(CHECK_SECONDS, self._check)
         elif self._consensus.is_blank:
             self._next_check = self._clock.callLater(REMIND_SECONDS, self._check)
-            self._log.warn(_NOT_ADDED if self._has_retry_join else _NOTHING_TO_JOIN)
+            cause = ": no leader has added it" if self._has_retry_join else ", and will not elect a leader"
+            remedy = join_or_found(has_retry_join=self._has_retry_join)
+            self._log.warn("This server belongs to no cluster{cause}. {remedy}", cause=cause, remedy=remedy)

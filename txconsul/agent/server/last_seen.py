@@ -22,6 +22,7 @@ from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.errors import TxconsulError, error_text
 from txconsul.language.duration import SECOND, format_duration
 from txconsul.metrics.jobs import Job
+from txconsul.remedies.data_directory import ANY_SERVER, AgentFacts, return_after_absence
 from txconsul.storage.directory import replace_text
 from txconsul.storage.disk_thread import Worker
 from txconsul.storage.file_system import Files, disk_failure
@@ -50,11 +51,12 @@ def last_seen_file(configuration: AgentConfiguration) -> Path | None:
     return Path(configuration.data_dir, "server_metadata.json")
 
 
-def check_last_seen(configuration: AgentConfiguration, now: float) -> None:
+def check_last_seen(configuration: AgentConfiguration, now: float, agent: AgentFacts = ANY_SERVER) -> None:
     """
     Check whether this server may rejoin.
 
     @param now: seconds since 1970.
+    @param agent: decides the remedy in the error.
     @raise AwayTooLong: it may not.
     @raise DiskFailed: neither the file nor the time of its last change can be read.
     """
@@ -71,9 +73,8 @@ def check_last_seen(configuration: AgentConfiguration, now: float) -> None:
     if last_seen < now - age_max:
         raise AwayTooLong(
             "refusing to rejoin cluster because server has been offline for more than the configured "
-            f"server_rejoin_age_max ({format_duration(int(age_max * SECOND))}). To start with this server's data, raise"
-            f" that setting or delete only the file {path}. If the other servers have a leader and all data, move the"
-            " data directory to a safe place instead: the server then gets their data"
+            f"server_rejoin_age_max ({format_duration(int(age_max * SECOND))}). "
+            + return_after_absence(agent, str(path))
         )
 
 

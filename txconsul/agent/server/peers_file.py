@@ -15,6 +15,7 @@ from twisted.logger import Logger
 from txconsul.errors import DiskFailed, RequestRefused, TxconsulError
 from txconsul.language.text_file_decoding import BadText, decode_text
 from txconsul.records.raft.log import Configuration, Server, Suffrage
+from txconsul.remedies.data_files import write_peers_file
 from txconsul.storage.directory import replace_text, sync_directory
 from txconsul.storage.file_system import DiskErrors
 
@@ -22,25 +23,6 @@ from txconsul.storage.file_system import DiskErrors
 _BYTES_MAX = 1 << 20
 
 INFO_NAME = "peers.info"
-INFO = """\
-A file peers.json in this directory defines the members of the Raft group at the server's next start. Use it only if
-more than half of the servers are lost for good, so that the others cannot elect a leader. Otherwise there is no such
-file.
-
-First stop every server of the group. Then copy the same file to each server that remains. It is a list with the id,
-address and suffrage of every remaining server:
-
-  [
-    {"id": "adf4238a-882b-9ddc-4a9d-5b6758e4159e", "address": "10.1.0.1:8300", "non_voter": false},
-    {"id": "8b6dda82-3103-11e7-93ae-92361f002671", "address": "10.1.0.2:8300", "non_voter": false}
-  ]
-
-The id is in the file node-id of the server's data directory. "non_voter" is optional. After the recovery, all log
-entries of a server count as committed, even those that no other server had. The file is deleted after use.
-
-'txconsul operator raft recover' writes the file for a single server, to which the others are then added as new ones.
-This avoids errors by files that differ.
-"""
 
 
 class BadPeers(TxconsulError):
@@ -143,6 +125,6 @@ def find_peers_file(raft: Path) -> PeersFile | None:
     info = raft / INFO_NAME
     with DiskErrors(str(info)):
         if not info.exists():
-            replace_text(info, INFO)
+            replace_text(info, write_peers_file())
     peers_file = PeersFile(raft)
     return peers_file if peers_file.path.exists() else None

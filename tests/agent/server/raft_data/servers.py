@@ -181,3 +181,18 @@ class Group:
         """Return a new copy of a server's data directory."""
         shutil.rmtree(self.root / name, ignore_errors=True)
         return shutil.copytree(self.paths[server], self.root / name)
+
+
+def crash_during_restore(group: Group) -> list[bytes]:
+    """Leave a single server with a restored snapshot and its earlier log. Return the data before the restore."""
+    group.run(20, snapshot_after=15)
+    words, before = group.words, group.copy("before")
+    group.restore(b"restored")
+    path = group.paths[0]
+    newest = snapshots(path)[0]
+    shutil.copytree(newest, before / "raft/snapshots" / newest.name)
+    for vote in path.rglob("vote"):
+        shutil.copy(vote, before / vote.relative_to(path))
+    shutil.rmtree(path)
+    before.rename(path)
+    return words

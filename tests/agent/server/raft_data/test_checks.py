@@ -17,6 +17,7 @@ from tests.agent.server.raft_data.servers import (
     Group,
     accepted,
     contents,
+    crash_during_restore,
     like_former_release,
     snapshots,
     start,
@@ -54,16 +55,7 @@ class CrashTests(GroupTestCase):
 
     def crashed_during_restore(self, backend: Backend) -> tuple[Group, list[bytes]]:
         group = self.group(backend=backend)
-        group.run(20, snapshot_after=15)
-        words, before = group.words, group.copy("before")
-        group.restore(b"restored")
-        path = group.paths[0]
-        self.add_snapshot(path, before)
-        for vote in path.rglob("vote"):
-            shutil.copy(vote, before / vote.relative_to(path))
-        shutil.rmtree(path)
-        before.rename(path)
-        return group, words
+        return group, crash_during_restore(group)
 
     def test_restore(self) -> None:
         """

@@ -6,12 +6,12 @@ from pathlib import Path
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.agent.server.raft_data.servers import ONE_SEGMENT, Group, contents, start
+from tests.agent.server.raft_data.servers import ONE_SEGMENT, Group, contents
 from txconsul.agent.agent_warnings import AgentWarnings
 from txconsul.agent.doctor.missing.files import DataFiles
 from txconsul.agent.server import stores
 from txconsul.agent.server.raft_data.progress import ProgressFile, RaftProgress
-from txconsul.errors import Corrupt, DiskFailed
+from txconsul.errors import DiskFailed
 from txconsul.storage.directory import DirectoryRefused
 from txconsul.storage.disk_thread import Inline
 from txconsul.storage.file_writer import Content, FileWriter, RedoLog
@@ -118,14 +118,3 @@ class LateDiskTests(SynchronousTestCase):
         self.below.rename(self.path)
         files.compare()
         self.assertEqual(warnings.codes, ())
-
-    def test_repair(self):
-        """The errors of a start name the steps that repair a renamed vote and an overwritten group ID."""
-        raft = self.disk / "raft"
-        (raft / "vote").rename(raft / "vote.stale")
-        (raft / "group-id").write_bytes(encode_group_id("new"))
-        self.assertIn("back to vote", str(self.assertRaises(Corrupt, start, self.disk, ONE_SEGMENT)))
-        (raft / "vote.stale").rename(raft / "vote")
-        self.assertIn(f"delete {raft}/group-id", str(self.assertRaises(Corrupt, start, self.disk, ONE_SEGMENT)))
-        (raft / "group-id").unlink()
-        self.assertEqual(start(self.disk, ONE_SEGMENT), (self.group.words, True))

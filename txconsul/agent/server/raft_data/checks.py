@@ -13,7 +13,7 @@ from itertools import chain
 
 from txconsul.agent.server.peers_file import BadPeers, PeersFile
 from txconsul.agent.server.raft_data.progress import ProgressFile, RaftProgress, entry_checksum
-from txconsul.agent.server.raft_data.set_aside import set_aside_copies, way_back
+from txconsul.agent.server.raft_data.set_aside import set_aside_copies
 from txconsul.consensus.startup import newest_term, read_log_and_configuration
 from txconsul.errors import Corrupt
 from txconsul.interfaces import ILogStore, ISnapshotStore, IStableStore
@@ -21,6 +21,7 @@ from txconsul.raft.configuration import SCAN_BYTES, SCAN_ENTRIES, read_configura
 from txconsul.raft.log import RaftLog, continues_snapshot
 from txconsul.records.operator.snapshot import SnapshotMeta
 from txconsul.records.raft.log import Configuration
+from txconsul.remedies import data_files
 from txconsul.storage.directory import DataDirectory
 from txconsul.storage.group_id import GROUP_ID_NAME, read_group_id
 
@@ -76,8 +77,8 @@ class RaftData:
         if progress.node_id not in ("", node_id, stored_id) and not self._has_peers_file:
             raise Corrupt(
                 f"{self._directory.node_id}: this server's ID is {node_id}, but {self._progress_path} says that its"
-                f" Raft data is that of {progress.node_id}. One of the two files is from another server. Write the"
-                f" right ID into node-id; or, if {node_id} is right, delete only {self._progress_path}"
+                f" Raft data is that of {progress.node_id}. One of the two files is from another server. "
+                + data_files.correct_node_id(node_id, str(self._progress_path))
             )
         self._check_group_ids(progress)
         self._check_no_gap()
@@ -103,8 +104,7 @@ class RaftData:
                 " its own. Compare node-id and raft/group-id with those in the directory where that server started,"
                 " which may be below the mount point. If both are equal, this is an outdated copy: put the original"
                 " back. If one differs, or only this directory has a group-id, this is a disk that was mounted late"
-                f" under txconsul 0.12.0: rename the file back to vote, and delete {raft / GROUP_ID_NAME} and"
-                f" {self._progress_path}"
+                f" under txconsul 0.12.0: {self._late_disk(is_vote_renamed=True)}"
             ) from None
 
     def _check_group_ids(self, progress: RaftProgress) -> None:
@@ -113,8 +113,8 @@ class RaftData:
                 f"it is of the Raft group {self._snapshots_id}, and raft/ of {self.group_id}"
             )
             raise Corrupt(
-                f"{error}. If this disk was mounted after txconsul 0.12.0 had started, keep the snapshot, and delete"
-                f" {self._directory.raft / GROUP_ID_NAME} and {self._progress_path}, which that server has overwritten"
+                f"{error}. If this disk was mounted after txconsul 0.12.0 had started, that server has overwritten two"
+                f" files: {self._late_disk(is_vote_renamed=False)}"
             )
         if self.group_id and progress.group_id not in ("", self.group_id):
             raise self._other_than_before(
@@ -185,7 +185,7 @@ class RaftData:
         if 0 < term < self.snapshot.term and (not log.last or log.term(log.last) <= term):
             raise Corrupt(
                 f"{self._snapshot_path()}: this snapshot is of term {self.snapshot.term}, but raft/vote has only"
-                f" reached term {term}. If the snapshot was copied here, move it out of the data directory. If not,"
+                f" reached term {term}. {data_files.remove_copied_snapshot()}. If not,"
                 " raft/vote is an older copy, and this server could vote twice"
             )
         newest_term(term, log, self.snapshot)
@@ -231,20 +231,24 @@ class RaftData:
     def _foreign_snapshot(self, reason: str) -> Corrupt:
         return Corrupt(
             f"{self._snapshot_path()}: this snapshot does not belong to the server's other files:"
-            f" {reason}. If it was copied here, move it out of the data directory; 'txconsul snapshot restore' loads"
-            " the data of another cluster. If not, put back the files that were replaced"
+            f" {reason}. {data_files.remove_copied_snapshot()}. If not, put back the files that were replaced"
         )
 
     def _other_than_before(self, found: str, recorded: str) -> Corrupt:
         return Corrupt(
-            f"{self._directory.raft}: {found}. {self._progress_path} says that this server had {recorded}. Put back the"
-            f" right files. If that file is the wrong one, or a single server is to go on with the data as it is,"
-            f" delete only {self._progress_path}{self._copy_hint()}"
+            f"{self._directory.raft}: {found}. {self._progress_path} says that this server had {recorded}."
+            f" {data_files.put_back_raft_files(str(self._progress_path))}{self._copy_hint()}"
         )
 
     def _copy_hint(self) -> str:
-        copies = set_aside_copies(self._directory.path)
-        return f". To go back to the log that an earlier start has set aside, {way_back(copies[-1])}" if copies else ""
+        if not (copies := set_aside_copies(self._directory.path)):
+            return ""
+        steps = data_files.bring_back_log(str(copies[-1]))
+        return f". To go back to the log that an earlier start has set aside, {steps}"
+
+    def _late_disk(self, *, is_vote_renamed: bool) -> str:
+        group_id = str(self._directory.raft / GROUP_ID_NAME)
+        return data_files.repair_late_disk(group_id, str(self._progress_path), is_vote_renamed=is_vote_renamed)
 
 
 def _ids(configuration: Configuration) -> frozenset[str]:

@@ -13,6 +13,7 @@ from threading import Lock
 from twisted.logger import Logger
 
 from txconsul.errors import TxconsulError
+from txconsul.remedies.data_directory import use_late_disk
 from txconsul.storage.directory import DataDirectory, DirectoryRefused, OpenDirectory, load_node_id
 from txconsul.storage.file_system import Files
 from txconsul.storage.group_id import GROUP_ID_NAME, decode_group_id, read_group_id
@@ -20,8 +21,8 @@ from txconsul.storage.named_files import FilesInDirectory
 
 _WARNING = (
     "This agent runs without its disk: {path} has other data than at its start, as when a disk is mounted late"
-    " ({reason}). Nothing is written there. Restart the agent to use that data, which lacks all writes since this"
-    " start. To keep those of a server, first run 'txconsul snapshot save FILE'"
+    " ({reason}). Nothing is written there. The next start uses that data, which lacks all writes since this one."
+    f" {use_late_disk()}"
 )
 
 _log = Logger("txconsul.storage")

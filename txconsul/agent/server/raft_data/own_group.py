@@ -9,9 +9,10 @@ from twisted.internet.interfaces import IReactorTime
 from txconsul.agent.agent_warnings import AgentWarnings
 from txconsul.agent.timers import PeriodicService
 from txconsul.consensus import Consensus
-from txconsul.methods.operator.doctor.separate_clusters import WAY_OUT
 from txconsul.metrics.jobs import NoJob
 from txconsul.records.operator.client_problems import FOREIGN_LEADER, OUTSIDE_GROUP
+from txconsul.remedies.data_files import put_back_own_id
+from txconsul.remedies.membership import merge_clusters
 
 #: Seconds between two checks.
 CHECK_SECONDS = 5.0
@@ -44,7 +45,7 @@ class OwnGroupCheck(PeriodicService):
         self._warnings.add(
             FOREIGN_LEADER,
             f"Server {' at '.join(leader)} leads another cluster, and sends its log to this server. This server refuses"
-            f" it and keeps its own data, because the two cannot be merged. {WAY_OUT}",
+            f" it and keeps its own data, because the two cannot be merged. {merge_clusters()}",
         )
 
     def _check_membership(self) -> None:
@@ -58,7 +59,5 @@ class OwnGroupCheck(PeriodicService):
             self._warnings.add(
                 OUTSIDE_GROUP,
                 f"This server is not a member of its own Raft group, so it neither votes nor leads. Its ID is"
-                f" {self._consensus.id}, and the group is {group or 'empty'}. If it is new or was removed, it waits"
-                " until a leader adds it. Otherwise the file node-id, the setting node_id or the folder raft/ is that"
-                " of another server: stop the server, and put back the right one",
+                f" {self._consensus.id}, and the group is {group or 'empty'}. {put_back_own_id()}",
             )

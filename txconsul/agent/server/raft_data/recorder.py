@@ -10,7 +10,7 @@ from twisted.python.failure import Failure
 
 from txconsul.agent.agent_warnings import AgentWarnings
 from txconsul.agent.server.raft_data.progress import ProgressFile, RaftProgress, entry_checksum
-from txconsul.agent.server.raft_data.set_aside import set_aside_copies, way_back
+from txconsul.agent.server.raft_data.set_aside import set_aside_copies
 from txconsul.agent.timers import PeriodicService
 from txconsul.consensus import Consensus, Observer
 from txconsul.errors import error_text
@@ -18,6 +18,7 @@ from txconsul.interfaces import ILogStore
 from txconsul.metrics.jobs import Job
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.operator.client_problems import LOG_SET_ASIDE
+from txconsul.remedies.data_files import settle_set_aside_log
 from txconsul.storage.disk_thread import Worker
 from txconsul.storage.file_system import Files
 
@@ -78,9 +79,8 @@ class ProgressRecorder(PeriodicService, Observer):
             return
         self._warnings.add(
             LOG_SET_ASIDE,
-            f"The Raft log did not continue the newest snapshot, and was set aside in {copies[-1]}. If the server had"
-            " stopped while it received or restored that snapshot, or if it has a leader among other servers, delete"
-            f" that folder. If the snapshot was copied here by mistake, {way_back(copies[-1])}",
+            f"The Raft log did not continue the newest snapshot, and was set aside in {copies[-1]}. "
+            + settle_set_aside_log(str(copies[-1])),
         )
 
     def _write(self) -> Deferred[None]:

@@ -23,11 +23,6 @@ def set_aside_copies(data_directory: Path) -> list[Path]:
     return sorted(data_directory.glob(f"{_PREFIX}*"))
 
 
-def way_back(copy: Path) -> str:
-    """Return the steps that bring the data of a copy back."""
-    return f"stop the server, move raft/ and raft-progress out of the data directory, and rename {copy} to raft"
-
-
 def set_aside(raft: Path, snapshot_id: str) -> None:
     """
     Copy the folder durably, without that snapshot. The copy of an earlier start for the same snapshot stays.

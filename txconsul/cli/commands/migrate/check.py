@@ -18,6 +18,7 @@ from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry
 from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
 from txconsul.records.operator.object_problems import DIFFERS, FAILS, ObjectProblem
 from txconsul.records.operator.snapshot import SnapshotMeta
+from txconsul.remedies.first_start import replace_bootstrap
 
 if TYPE_CHECKING:
     from txconsul.state.store import Store
@@ -101,7 +102,7 @@ def _notes(store: Store, has_files: bool) -> Iterator[str]:
     versions = {(server.service_meta or {}).get("version", "") for server in servers}
     yield "Each agent needs a new data directory: see 'txconsul migrate copy'."
     if len(servers) > 1:
-        yield "Remove 'bootstrap' and 'bootstrap_expect = 1' from the files and flags of every server."
+        yield replace_bootstrap(len(servers))
     if others := sorted({version or "an unknown version" for version in versions if not version.startswith("1.21.")}):
         yield f"Servers run {', '.join(others)}. Move by a snapshot: only Consul 1.21 can be mixed with txconsul."
     if _has_transparent_proxies(store):

@@ -20,6 +20,7 @@ from txconsul.configuration import AgentConfiguration, load
 from txconsul.configuration.flags import AgentFlags
 from txconsul.errors import ConfigurationError
 from txconsul.records.operator.object_problems import ObjectProblem
+from txconsul.remedies.first_start import replace_bootstrap
 
 _KIND = "setting"
 
@@ -52,7 +53,7 @@ def bootstrap_problems(configuration: AgentConfiguration | None, servers: int) -
     problem = differs(
         f"The cluster has {servers} servers. On a new data directory, this setting founds a second, empty cluster."
         " txconsul ignores it only in a directory from 'migrate copy'.",
-        f"Replace it with bootstrap_expect = {servers}, and set retry_join.",
+        replace_bootstrap(servers),
     )
     return [
         replace(problem, kind=_KIND, name="bootstrap" if configuration.raw.get("bootstrap") else "bootstrap_expect")

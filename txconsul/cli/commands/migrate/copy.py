@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import shlex
 import stat
 import sys
 from collections.abc import Iterator
@@ -17,6 +16,7 @@ from txconsul.cli.commands.migrate.old_group import had_other_servers
 from txconsul.configuration.own_files import LISTENERS_FILE, PROTECTION_FILE, SECURED_AGENT_FILE
 from txconsul.configuration.protection_file import ProtectionRecord
 from txconsul.net.os_errors import file_error
+from txconsul.remedies.first_start import start_on_copy
 from txconsul.system.file_locks import lock_shared
 from txconsul.system.files import sync
 from txconsul.system.owners import as_owner, other_owner
@@ -191,13 +191,8 @@ def _finish(path: str | Path, original: os.stat_result) -> None:
 
 def _next_steps(old: Path, new: Path, found: list[str], is_from_group: bool) -> Iterator[str]:
     program = "consul" if (old / "format").exists() else "txconsul"
-    yield "Start the new agent with the old agent's configuration, and with retry_join:"
-    yield f"    {program} agent -config-dir=YOUR_CONFIG_DIR -data-dir={shlex.quote(str(new))}"
-    if "acl-tokens.json" not in found:
-        yield "If you used 'acl set-agent-token' without acl.enable_token_persistence, set those tokens again."
-    if any((old / name).exists() for name in _RAFT_DATA):
-        yield "This server gets its Raft data from the other servers, or from a snapshot that you restore."
-        condition = "It was one of several servers, so" if is_from_group else "If the cluster has other servers,"
-        yield f"{condition} remove 'bootstrap' and 'bootstrap_expect = 1': they are for founding an empty cluster."
-        yield f"Before you replace the next one, wait until '{program} operator raft list-peers' shows it as a voter."
+    is_server = any((old / name).exists() for name in _RAFT_DATA)
+    yield from start_on_copy(
+        program, str(new), has_tokens="acl-tokens.json" in found, is_server=is_server, is_from_group=is_from_group
+    )
     yield f"Keep {old} until the migration is complete."

@@ -12,6 +12,7 @@ from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS, SERVER_WRITE_FLA
 from txconsul.cli.tables import table
 from txconsul.errors import TxconsulError
 from txconsul.language.go.flags import BOOL, KEY_VALUES, STRING, UINT, Flag
+from txconsul.remedies.data_directory import choose_newest_data, continue_alone
 
 _COLUMNS = ("Node", "ID", "Address", "State", "Voter", "RaftProtocol", "Commit Index", "Trails Leader By")
 
@@ -116,32 +117,6 @@ def transfer_leader(call: Call) -> None:
     call.print("Success")
 
 
-_COMPARE = """\
-Nothing was changed. Run this command on each remaining server, and compare the
-newest entries. Choose the server with the highest term. If several servers have
-that term, choose the server with the highest index. Run this command there
-again, with -alone. A write that only the lost servers had is lost."""
-_STEPS = """\
-Start this server's agent. The server keeps all its data, and becomes the leader
-and the only voter. Then take these steps for each other server, old or new:
-
-  1. Stop its agent.
-  2. Move its data directory to a safe place. Servers that still have their old
-     data could elect a leader among themselves.
-{}
-
-Each server gets the data from the leader, and can vote after about 10 seconds.
-'txconsul operator raft list-peers' shows which servers vote."""
-_JOIN = "  3. Start its agent, with a retry_join that leads to this server."
-_INVITE = """\
-  3. Remove the server, if 'txconsul operator list-agents' lists it. Each
-     removal deletes all open invitations, so remove all these servers first:
-         txconsul operator remove-agent NAME
-  4. Create an invitation. Start the server's agent with -server and
-     -invitation-file, but without -secure:
-         txconsul invite create -server"""
-
-
 @command(
     Flag("address", STRING, "With -alone: the new address of the server, IP:port, if it has changed."),
     Flag("alone", BOOL, "Make this server the only one at its next start, with all its data."),
@@ -165,9 +140,8 @@ def recover(call: Call) -> None:
 
           $ txconsul operator raft recover -data-dir=/var/lib/txconsul -alone
 
-      Then move the data directories of all other servers to a safe place, and start
-      their agents. They join the first one. In a secured cluster, remove them first
-      with 'txconsul operator remove-agent', and invite them again.
+      Then add the other servers with empty data directories, as its output says.
+      With bootstrap or -secure, they would found a second cluster.
 
       If a log entry stops the servers at each start, save the data before that
       entry, and restore the file in a new cluster. Later writes are lost:
@@ -198,5 +172,8 @@ def recover(call: Call) -> None:
         raise Failed(explain_denial(error.filename or path)) from None
     except (TxconsulError, OSError) as error:
         raise Failed(str(error)) from None
-    is_secured = Path(path, SECURED_AGENT_FILE).exists()
-    call.print(_STEPS.format(_INVITE if is_secured else _JOIN) if call.flags["alone"] else _COMPARE)
+    text = f"Nothing was changed. {choose_newest_data()}"
+    if call.flags["alone"]:
+        is_secured = Path(path, SECURED_AGENT_FILE).exists()
+        text = continue_alone(str(Path(path, "raft", "peers.json")), is_secured=is_secured)
+    call.print(text.replace(". ", ".\n"))

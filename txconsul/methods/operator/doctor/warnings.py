@@ -8,11 +8,13 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from txconsul.methods.operator.doctor import conditions
-from txconsul.methods.operator.doctor.separate_clusters import WAY_OUT
 from txconsul.methods.operator.doctor.wording import join_names
 from txconsul.records.operator import client_problems as codes
 from txconsul.records.operator.doctor import AGENT, CRITICAL, WARNING, AgentReport, Finding
-from txconsul.remedies.settings import enable_acls
+from txconsul.remedies import data_directory, data_files, membership
+from txconsul.remedies.datacenters import stop_copying_from_old_primary
+from txconsul.remedies.invitations import invite_again
+from txconsul.remedies.settings import deny_connections_by_default, enable_acls, enable_configured_acls
 from txconsul.remedies.tokens import replace_management_default
 from txconsul.serf.rejoining import FOLLOW_SECONDS
 
@@ -23,6 +25,7 @@ class WarningWords(NamedTuple):
     the agents.
 
     @ivar may_follow: whether the warning may be a mere consequence of the agent being unreachable.
+    @ivar secured_action: replaces C{action} for the servers of a secured cluster.
     """
 
     title: str
@@ -30,34 +33,35 @@ class WarningWords(NamedTuple):
     action: str
     severity: str = WARNING
     may_follow: bool = False
+    secured_action: str = ""
 
 
-_CONFIRM = "If you have meant this, delete the file 'protection' in its data directory, and run txconsul reload there."
-_WEAKER = f"The agent's log names the settings. Put back its files, and restart it. {_CONFIRM}"
+_CONFIRM = data_files.confirm_change()
+_WEAKER = f"The agent's log names the settings. {data_files.put_back_protection()} {_CONFIRM}"
+_IF_FOUNDED = f"If the log there says that it has founded a new cluster: {data_directory.refill_new_cluster()}"
 
 WARNINGS: Mapping[str, WarningWords] = {
     codes.OUTSIDE_GROUP: WarningWords(
         "The Raft group of {} lacks its ID",
         "The Raft data of {} is that of a group which lacks the server's own ID, so it neither votes nor leads. Its "
         "log names that ID and the group.",
-        "If the server is new or was removed, it waits until a leader adds it. Otherwise its file node-id, its setting "
-        "node_id or its folder raft/ is that of another server: stop it, and put back the right one.",
+        data_files.put_back_own_id(),
         may_follow=True,
     ),
     codes.FOREIGN_LEADER: WarningWords(
         "Another cluster has added {}",
         "The leader of another cluster sends its log to {}. Such a server refuses it and keeps its own data, which "
         "client agents may use. Its log names that leader.",
-        WAY_OUT,
+        membership.merge_clusters(),
         CRITICAL,
+        secured_action=membership.merge_clusters(is_secured=True),
     ),
     codes.OTHER_CLUSTER: WarningWords(
         "{} waits for its own cluster, and finds another one",
         "The servers of its own cluster do not respond to {}, and retry_join or a former address leads to another "
         f"cluster. A client agent joins that one after {FOLLOW_SECONDS:.0f} s. A server with Raft data never does. "
         "The log there names the address.",
-        "If its own servers should run, start them, or repair the network. To move a client agent at once, run "
-        "'txconsul join' with that address. To move a server, give it an empty data directory.",
+        f"If its own servers should run, start them, or repair the network. {membership.move_agent(is_secured=False)}",
         CRITICAL,
     ),
     codes.NEEDS_RESTART: WarningWords(
@@ -74,8 +78,7 @@ WARNINGS: Mapping[str, WarningWords] = {
         "The Raft log of {} was set aside",
         "At a start of {}, the Raft log did not continue the newest snapshot. The server uses the snapshot, and keeps "
         "its earlier data in the folder raft.set-aside-ID of its data directory.",
-        "If the server had stopped while it received or restored that snapshot, delete that folder. If the snapshot "
-        "was copied there by mistake, follow the steps in the server's log.",
+        data_files.settle_set_aside_log(),
     ),
     codes.MANAGEMENT_BY_DEFAULT: WarningWords(
         "Requests without a token get a management token at {}",
@@ -95,8 +98,7 @@ WARNINGS: Mapping[str, WarningWords] = {
         "ACLs are configured at {}, but not enabled",
         "The acl block at {} denies by default or has a management or recovery token, but acl.enabled is not set. So "
         "ACLs are off, and anyone who reaches such an agent may write.",
-        "Set acl.enabled = true there, and restart the agent. If ACLs are meant to be off, as when you only want a "
-        "default for intentions, set acl.enabled = false and reload it.",
+        enable_configured_acls(),
     ),
     codes.ADDRESS_NOT_FOUND: WarningWords(
         "An address template at {} has found no address",
@@ -108,7 +110,7 @@ WARNINGS: Mapping[str, WarningWords] = {
         "The service mesh at {} allows what the servers deny",
         "The servers deny connections without an intention, but neither default_intention_policy nor "
         "acl.default_policy is deny at {}. Proxies and native services there accept such connections.",
-        'Set default_intention_policy = "deny" there, and restart the agent.',
+        deny_connections_by_default(),
     ),
     codes.WEAKER_ACLS: WarningWords(
         "Access control is weaker at {}",
@@ -131,61 +133,53 @@ WARNINGS: Mapping[str, WarningWords] = {
     codes.NEW_AUTHORITY: WarningWords(
         "Another CA is trusted at {}",
         "None of the CAs of an earlier start is trusted at {}. Certificates of other CAs are accepted instead.",
-        f"If ca_file or ca_path is from another cluster, put back the right one, and reload the agent. {_CONFIRM}",
+        f"{data_files.put_back_authority()} {_CONFIRM}",
         CRITICAL,
     ),
     codes.NEW_MANAGEMENT_TOKEN: WarningWords(
         "The initial management token has changed at {}",
         "acl.tokens.initial_management at {} is another token than before. It gets all permissions too.",
-        f"If the file is from another cluster, put back the right one, and delete that token. {_CONFIRM}",
+        f"{data_files.put_back_management_token()} {_CONFIRM}",
     ),
     codes.FOREIGN_INVITATION: WarningWords(
         "The invitation of {} is from another cluster",
         "The invitation that is given to {} is from another cluster or datacenter, and is not used.",
-        "To move an agent, remove it here, and start it with an empty data directory. Otherwise restart it without "
-        "that invitation.",
+        f"If it should stay, restart it without that invitation. {membership.move_agent(is_secured=True)}",
     ),
     codes.REMOVED_AGENT: WarningWords(
         "{} was removed from the cluster",
         "{} was removed from the cluster, so the servers refuse its certificate and its tokens.",
-        "Stop it. To bring it back, start it with an empty data directory and a new invitation. Create one at another "
-        "agent with txconsul invite create, for a server with -server.",
+        f"Stop it, or bring it back as follows. {invite_again(is_removed=True)}",
         CRITICAL,
     ),
     codes.LOST_RAFT_DATA: WarningWords(
         "The Raft data of {} was lost",
         "The Raft data of {} was missing at a start, and no leader has sent it again. A cluster that was founded "
         "afterwards has none of the earlier data.",
-        "Start the other servers, or put back a copy of the data directory. If they are gone for good and there is no "
-        "leader, stop this server, delete the file 'protection' in its data directory, and start it with "
-        "bootstrap_expect = 1. When it leads, restore a snapshot. To keep a new, empty cluster instead, delete that "
-        "file, and run txconsul reload there.",
+        f"{data_directory.regain_raft_data(is_secured=False)} {_IF_FOUNDED}",
         CRITICAL,
+        secured_action=f"{data_directory.regain_raft_data(is_secured=True)} {_IF_FOUNDED}",
     ),
     codes.LOST_DATA_FILES: WarningWords(
         "The data directory of {} has lost files",
         "The data directory of {}, or a file in it that the next start needs, was deleted or replaced while the agent "
         "runs, or the agent may not access it any more. The log there names the paths. What the agent stores may be "
         "lost when it stops.",
-        "If the files are there, give them back to the agent's user (chown, chmod). Otherwise, if it is a server, "
-        "first save the data with 'txconsul snapshot save FILE'. If the files were only moved within their file "
-        "system, stop the agent, and move them back together with any new ones. If not, replace the agent like a lost "
-        "machine, with an empty data directory. If no other server has the data, restore that snapshot.",
+        data_directory.keep_vanished_data(),
         CRITICAL,
     ),
     codes.WITHOUT_DISK: WarningWords(
         "{} runs without its disk",
         "The data directory of {} has other data than at the agent's start, as when a disk is mounted late. The agent "
         "does not use or change that data. Its next start does, and lacks everything that it has stored since.",
-        "If it is a server, first save its present data with 'txconsul snapshot save FILE'. Then restart the agent, "
-        "and make its unit wait for the mount. If the wrong disk was mounted, unmount that instead.",
+        data_directory.use_late_disk(),
         CRITICAL,
     ),
     codes.LOST_REGISTRATION: WarningWords(
         "{} has lost a service or a check",
         "The stored registration of a service or a check at {} is damaged, so it is missing since the agent's start. "
         "The log there names the file.",
-        "Register the service or check again. If it is not needed any more, delete the file, and restart the agent.",
+        data_files.register_again(),
     ),
     codes.UNSTORED_CHANGE: WarningWords(
         "{} has not stored a change",
@@ -204,8 +198,7 @@ WARNINGS: Mapping[str, WarningWords] = {
         "kv_replication at {} still copies from the old primary",
         "This datacenter was promoted, but kv_replication at {} has the old primary as its source. When that "
         "replication continues, it undoes the changes of its keys that were made here.",
-        "If these keys are now written here, remove that kv_replication at all servers of this datacenter and restart "
-        "them, before the old primary returns.",
+        stop_copying_from_old_primary(),
     ),
     codes.LOST_SOCKET: WarningWords(
         "A Unix socket of {} was deleted",
@@ -217,7 +210,7 @@ WARNINGS: Mapping[str, WarningWords] = {
     codes.FORMER_SERVER: WarningWords(
         "{} was a server",
         "The data directory of {} is that of a server, but the agent runs as a client agent.",
-        f"Set server = true there, and restart the agent. {_CONFIRM}",
+        f"{data_files.run_as_server_again()} {_CONFIRM}",
     ),
 }
 
@@ -236,6 +229,8 @@ def check_warnings(reports: Sequence[AgentReport]) -> Iterator[Finding]:
         names = [report.node for report in group]
         settings = sorted({key for report in group for key in report.unapplied_settings})
         finding = warning_finding(code, join_names(names), join_names(names), names, settings)
+        if code in WARNINGS and all(report.is_secured for report in group):
+            finding = replace(finding, action=WARNINGS[code].secured_action or finding.action)
         yield replace(finding, nodes=tuple(names), subject=names[0] if len(names) == 1 else "", area=AGENT)
 
 
