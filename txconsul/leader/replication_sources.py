@@ -42,6 +42,13 @@ from txconsul.metrics.metrics import Gauge
 from txconsul.records.command import Command
 from txconsul.records.operator.autopilot import SystemMetadataEntry, SystemMetadataRequest
 from txconsul.records.operator.replication_sources import PendingDeletions, SourceConfirmation
+from txconsul.remedies.datacenters import (
+    accept_new_primary,
+    keep_writes_since_promotion,
+    restore_or_accept_source,
+    return_to_primary,
+    stay_primary,
+)
 from txconsul.scheduling.alarm import Alarm
 from txconsul.serf.members import Member
 from txconsul.serf.messages import MemberStatus
@@ -57,6 +64,7 @@ from txconsul.state.descent import (
     stored_descent,
     tokens_copied_until,
 )
+from txconsul.state.secure import secure_state
 
 #: The prefix of the keys in the system metadata that have the times of the last successes.
 SUCCESS_KEYS = "txconsul-replicated/"
@@ -70,16 +78,6 @@ COMPARE_SECONDS = 15.0
 PROMOTION_SECONDS = 30.0
 #: A C{shared_until} that includes all tokens.
 _ALL_TOKENS = 2**63 - 1
-#: The advice for a datacenter with a new primary, and for one that was its own primary.
-_COPY_ACTION = (
-    "Copy what you need to the primary, and then run txconsul operator datacenter confirm-primary in this datacenter."
-)
-_FIRST_ACTION = f"{_COPY_ACTION} Or remove primary_datacenter from its servers, and restart them."
-#: The advice for a promoted datacenter whose former primary has returned.
-_RETURN_ACTION = (
-    "To keep these writes, remove the kv_replication from {0} at the servers here and restart them, or repeat the"
-    " writes in {0}. To give them up, run txconsul operator datacenter confirm-primary -source={0} here."
-)
 
 
 def _write(server: ServerContext, key: str, value: str | None) -> Deferred[object]:
@@ -313,7 +311,7 @@ class VerifiedSource(ReplicationSource):
         except UnknownIdentity as error:
             raise UnknownIdentity(
                 f"replication is paused until it is known that {self.datacenter} is the same cluster as before:"
-                f" {error}. If it is a new one, {self._remedy()}"
+                f" {error}. It may be a new one. {self._restore_or_accept()}"
             ) from None
         if is_known and not self._promotion_index():
             losses = ""
@@ -398,31 +396,29 @@ class VerifiedSource(ReplicationSource):
 
         await self._writing.run(store)
 
-    def _remedy(self) -> str:
-        option = "" if self._is_primary else f" -source={self.datacenter}"
-        return f"restore its snapshot, or accept it here with txconsul operator datacenter confirm-primary{option}"
+    def _restore_or_accept(self) -> str:
+        return restore_or_accept_source("" if self._is_primary else self.datacenter)
 
     def _pause(self, losses: str, is_known: bool) -> None:
         """Report the pause. Anybody may read C{problem}, so only the log and the job have the losses."""
         here = self._server.status.datacenter
         if is_known:
-            self.job.advice = _RETURN_ACTION.format(self.datacenter)
             reason = f"{self.datacenter} would undo writes of keys since the promotion of {here}"
-            advice = f". {self.job.advice}"
+            advice = keep_writes_since_promotion(self.datacenter)
         elif self._is_first():
-            reason, advice = f"{here} was its own primary and has not accepted {self.datacenter}", f". {_FIRST_ACTION}"
-            self.job.advice = _FIRST_ACTION
+            reason = f"{here} was its own primary and has not accepted {self.datacenter}"
+            advice = accept_new_primary(stay_primary(here, secure_state(self._server.store).cluster is not None))
         elif former := self._former_primary():
-            self.job.advice = f'{_COPY_ACTION} Or set primary_datacenter = "{former}" again.'
-            reason, advice = f"{self.datacenter} is not known to have the data of {former}", f". {self.job.advice}"
+            reason = f"{self.datacenter} is not known to have the data of {former}"
+            advice = accept_new_primary(return_to_primary(former))
         else:
-            self.job.advice = ""
-            reason, advice = f"{self.datacenter} is another cluster than before", f": {self._remedy()}"
+            reason, advice = f"{self.datacenter} is another cluster than before", self._restore_or_accept()
+        self.job.advice = advice
         cause = f"datacenter {reason}, so replication is paused. {here} would lose {losses}"
         if not self.problem or cause != self._logged_cause:
             self._logged_cause = cause
-            self._log.error("Nothing is copied or deleted: {cause}{advice}", cause=cause, advice=advice)
-        self.problem = f"replication is paused, because datacenter {reason}{advice}"
+            self._log.error("Nothing is copied or deleted: {cause}. {advice}", cause=cause, advice=advice)
+        self.problem = f"replication is paused, because datacenter {reason}. {advice}"
         self.job.failed(cause)
 
     def _resume(self) -> None:

@@ -39,6 +39,8 @@ from txconsul.state.store import Store
 
 #: Seconds between two checks while the voters differ, and while they agree.
 CHECK_SECONDS, IDLE_CHECK_SECONDS = 1.0, 5.0
+#: The key in the system metadata for the name of the primary that this datacenter has replaced.
+REPLACED_KEY = "txconsul-replaced-primary"
 
 #: Returns the servers of a gossip pool.
 Servers = Callable[[], Iterable[ServerParts]]
@@ -108,6 +110,11 @@ class PrimaryAgreement:
         entry = self._store.tables.metadata.rows.get(PRIMARY_KEY)
         return "" if entry is None else entry.value
 
+    def replaced(self) -> str:
+        """Return the primary that this datacenter has replaced; empty if none, or if an earlier release did that."""
+        entry = self._store.tables.metadata.rows.get(REPLACED_KEY)
+        return "" if entry is None else entry.value
+
     def stored_identity(self) -> ClusterIdentity:
         """Return the identity of the primary datacenter in the state."""
         return stored_identity(self._store, primary_identity_key(self.stored()))
@@ -129,7 +136,8 @@ class PrimaryAgreement:
         await self._write(PRIMARY_KEY, self.primary)
 
     async def store_promotion(self, id: str) -> None:
-        """Append an ID to the descent. The new list counts from L{store_primary} on."""
+        """Note the replaced primary, and append an ID to the descent. Both count from L{store_primary} on."""
+        await self._write(REPLACED_KEY, self.stored())
         before = stored_descent(self._store, self.datacenter)
         identity = ClusterIdentity(descent=(*before, id) if before else (ASSIGNED + id,))
         await self._write(primary_identity_key(self.datacenter), msgspec.json.encode(identity).decode())

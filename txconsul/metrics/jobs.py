@@ -29,6 +29,11 @@ from txconsul.records.operator.jobs import (
     WAITING,
     JobStatus,
 )
+from txconsul.remedies.datacenters import forget_datacenter, name_the_primary, restore_or_accept_source
+from txconsul.remedies.invitations import invite_again
+from txconsul.remedies.membership import removal_command
+from txconsul.remedies.mesh import distribute_new_root
+from txconsul.remedies.tokens import give_replication_token
 
 if TYPE_CHECKING:
     from twisted.internet.defer import Deferred
@@ -51,6 +56,7 @@ class JobKind(NamedTuple):
     @ivar time_limit: seconds after which an attempt is overdue.
     @ivar overdue: the error of an overdue job.
     @ivar failures_max: so many failures in a row count at once. It is for jobs that an election cannot make fail.
+    @ivar secured_action: takes the place of C{action} in a secured cluster, if it is not empty.
     """
 
     area: str
@@ -59,11 +65,22 @@ class JobKind(NamedTuple):
     time_limit: float = 120.0
     overdue: str = "an attempt hangs, or did not start in time"
     failures_max: float = inf
+    secured_action: str = ""
+
+
+def _from_primary(area: str, title: str, time_limit: float = 120.0) -> JobKind:
+    """Return a kind of job that needs the primary datacenter and the replication token."""
+    check = "Check that the servers here reach the primary datacenter. "
+    plain, secured = (check + give_replication_token(is_secured=one).text for one in (False, True))
+    return JobKind(area, title, plain, time_limit, secured_action=secured)
+
+
+def _agree_on_primary(is_secured: bool) -> str:
+    return f"{name_the_primary()} If a voter will not come back: {removal_command(is_secured=is_secured)}"
 
 
 _WRITES = "Check that the cluster accepts writes: it needs a majority of its servers, with space on their disks."
 _DISK = "Check the space and the permissions of the agent's data directory."
-_PRIMARY = "Check that the primary datacenter can be reached, and the permissions of acl.tokens.replication."
 _AGENT_TOKEN = "Check that the agent reaches a leader, and that acl.tokens.agent has node:write for its node."
 _AUTHORITY = "Check the certificate authority of the mesh: txconsul connect ca get-config, and the leader's log."
 
@@ -76,12 +93,11 @@ KINDS = {
         time_limit=1800,
         failures_max=3,
     ),
-    "replication": JobKind(REPLICATION, "Replication from the primary datacenter", _PRIMARY, time_limit=900),
+    "replication": _from_primary(REPLICATION, "Replication from the primary datacenter", time_limit=900),
     "replication_source": JobKind(
         REPLICATION,
         "Replication from a known cluster",
-        "Restore that datacenter from its snapshot. Or accept the loss of its data, in this datacenter: txconsul"
-        " operator datacenter confirm-primary (with -source if it is not the primary).",
+        restore_or_accept_source(),
         failures_max=1,
     ),
     "kv_replication": JobKind(
@@ -90,7 +106,7 @@ KINDS = {
         "Check that the source datacenter can be reached, and that the token of kv_replication may read the keys.",
         time_limit=300,
     ),
-    "federation_state": JobKind(REPLICATION, "Publishing the addresses of mesh gateways", _PRIMARY),
+    "federation_state": _from_primary(REPLICATION, "Publishing the addresses of mesh gateways"),
     "primary_gateways": JobKind(
         REPLICATION, "Discovery of the primary's mesh gateways", "Correct this entry of primary_gateways."
     ),
@@ -117,10 +133,9 @@ KINDS = {
     "new_root": JobKind(
         CERTIFICATES,
         "Distribution of the new primary's root",
-        "Set primary_datacenter in the other datacenters, and restart their servers. Until then the old root signs. To"
-        " stop waiting, set ForceWithoutCrossSigning with txconsul connect ca set-config.",
+        distribute_new_root(),
     ),
-    "secondary_ca": JobKind(CERTIFICATES, "Intermediate certificate from the primary", _PRIMARY, time_limit=900),
+    "secondary_ca": _from_primary(CERTIFICATES, "Intermediate certificate from the primary", time_limit=900),
     "leaf_certificates": JobKind(
         CERTIFICATES,
         "Renewal of the certificates of services",
@@ -131,7 +146,7 @@ KINDS = {
         CERTIFICATES,
         "Renewal of the agent's certificate and keys",
         "Check that the agent reaches a server's port, that their clocks are right, and that its disk has space. If it"
-        " is refused, use txconsul operator remove-agent, and start it with a new invitation and data directory.",
+        f" is refused, it needs new credentials. {invite_again()}",
     ),
     "authority_rotation": JobKind(CERTIFICATES, "Rotation of the agents' CA", _WRITES),
     "server_certificate": JobKind(CERTIFICATES, "Renewal of the server's HTTPS certificate", _AUTHORITY),
@@ -176,16 +191,15 @@ KINDS = {
     "takeover": JobKind(
         CLUSTER,
         "Change of the primary datacenter",
-        "Give all voters the same primary_datacenter, and restart them. Remove a lost one with txconsul force-leave, "
-        "or in a secured cluster with txconsul operator remove-agent.",
+        _agree_on_primary(is_secured=False),
         failures_max=3,
+        secured_action=_agree_on_primary(is_secured=True),
     ),
     "datacenter_exchange": JobKind(
         CLUSTER,
         "Exchange of roots with another datacenter",
         "Check that it has a leader, and that its ports for servers and WAN gossip can be reached. If all its servers"
-        " have new addresses, name one in retry_join_wan. If it is gone for good: txconsul operator datacenter forget"
-        " NAME.",
+        f" have new addresses, name one in retry_join_wan. {forget_datacenter()}",
         overdue="the datacenter has not connected since its invitation was accepted",
     ),
     "retry_join": JobKind(

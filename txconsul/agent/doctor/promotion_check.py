@@ -47,6 +47,7 @@ from txconsul.records.mesh.ca import CAConfiguration
 from txconsul.records.operator.jobs import JobStatus
 from txconsul.records.operator.promotion import PromotionCheck, PromotionCheckRequest
 from txconsul.records.query import Context, QueryOptions
+from txconsul.remedies.datacenters import stay_primary
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.server_members import ANNOUNCES_PRIMARY, ServerParts, by_id, server_of
 from txconsul.state.db.uuid_keys import digits
@@ -201,9 +202,8 @@ class PromotionChecker:
                 "promotion, txconsul operator doctor shows what it waits for"
             )
         if server.changes_role():
-            raise InvalidRequest(
-                f"{self._datacenter} does not follow {primary} yet. To keep it a primary, remove primary_datacenter"
-            )
+            undo = stay_primary(self._datacenter, self._configuration.is_secured)
+            raise InvalidRequest(f"{self._datacenter} does not follow {primary} yet. To keep it a primary, {undo}")
 
     def _federation(self) -> dict[str, list[ServerParts]]:
         """The servers of each datacenter, without those that have left."""

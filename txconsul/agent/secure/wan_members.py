@@ -20,6 +20,7 @@ from txconsul.language.host_port import join_address, split_address
 from txconsul.leader.secure.writer import SecureWriter
 from txconsul.records.secure.cluster import Founding, KnownDatacenter, ServerAddresses
 from txconsul.records.secure.datacenters import DatacenterReport
+from txconsul.remedies.datacenters import follow_primary
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.outputs import Event, EventKind, MemberEvent, MembersChanged
 from txconsul.serf.server_members import ServerParts, server_of
@@ -138,7 +139,7 @@ class WANMembers:
             return
         problem = f"the servers of {name} respond, but are not in the WAN pool"
         if report.is_primary and name != (primary := self._configuration.primary_datacenter):
-            problem += f' (they need the gossip key of the primary: set primary_datacenter = "{primary}" there)'
+            problem += f" (they need the gossip key of the primary: {follow_primary(primary)})"
         if not addresses:
             raise Unavailable(f"{problem}: set their ports.serf_wan")
         try:

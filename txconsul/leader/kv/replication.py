@@ -43,6 +43,7 @@ from txconsul.records.kv.replication import KeyCopy, KeyReplication, KeyReplicat
 from txconsul.records.operator.replication_sources import PendingDeletions
 from txconsul.records.raft.log import NO_TIME
 from txconsul.records.txn import TxnKVOp, TxnOp, TxnRequest
+from txconsul.remedies.datacenters import end_circular_copying
 from txconsul.state.store import Store
 from txconsul.steps import Steps
 
@@ -294,8 +295,8 @@ class KeyReplicator(Replication):
                 origin, longer = common.with_prefix(other.destination, other.prefix), (*path, other.source_datacenter)
                 if other.source_datacenter == here and origin.common(written) is not None:
                     raise InvalidRequest(
-                        f"these keys are copied in a circle, {' from '.join(longer)}. Remove one kv_replication of"
-                        f" {quote(origin.prefix)}, or exclude these keys there"
+                        f"these keys are copied in a circle, {' from '.join(longer)}. "
+                        + end_circular_copying(quote(origin.prefix))
                     )
                 paths.append((origin, longer))
         return False

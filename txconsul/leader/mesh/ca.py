@@ -49,6 +49,7 @@ from txconsul.records.command import Command
 from txconsul.records.mesh.ca import CAConfiguration, CARequest, CARoot
 from txconsul.records.mesh.certificate_requests import IssuedCert
 from txconsul.records.weak_decode import folded
+from txconsul.remedies.mesh import skip_cross_signing
 from txconsul.state.store import Store
 from txconsul.storage.disk_thread import Worker
 
@@ -356,7 +357,7 @@ class CertificateAuthority(Service):
             pem: str = await (await self._state.provider(present)).cross_sign(read_certificate(root.root_cert))
         except (InvalidRequest, CAUnavailable, PluginTimedOut) as error:
             raise InvalidRequest(
-                f"error having the old CA cross-sign the new root: {error} (ForceWithoutCrossSigning skips this)"
+                f"error having the old CA cross-sign the new root: {error}. To skip that, {skip_cross_signing()}"
             ) from None
         return pem
 

@@ -127,6 +127,7 @@ class PrimaryAuthority(CertificateAuthority):
             self._log.warn("The new root of the mesh is not active yet: {awaited}", awaited=awaited)
         self._awaited, now = awaited, self._clock.seconds()
         if awaited:
+            self._root_job.advice = self._distribution.advice()
             self._root_job.failed(awaited, lasting=True)
             self._distributed_at = None
             return False

@@ -19,8 +19,11 @@ from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.mesh.ca import CARoot
 from txconsul.records.mesh.certificate_requests import IndexedCARoots
 from txconsul.records.query import Context, QueryOptions
+from txconsul.remedies.datacenters import forget_datacenter
+from txconsul.remedies.mesh import distribute_new_root
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.server_members import ServerParts
+from txconsul.state.secure import secure_state
 from txconsul.state.store import Store
 
 T = TypeVar("T")
@@ -84,10 +87,32 @@ class RootDistribution:
             elif not await self._replicates_from_here(name):
                 text = f"datacenter {name} runs Consul or an earlier release, and is not known to follow {own}"
                 found.append(Uninformed(text))
-        found += [Uninformed(f"datacenter {name} does not respond") for name in _awaited(unresponsive, datacenters)]
+        awaited = self._awaited(unresponsive, datacenters)
+        found += [Uninformed(f"datacenter {name} does not respond") for name in awaited]
         if peers := self._disconnected_peers():  # their names need a permission
             found.append(Uninformed(f"{peers} of the cluster peers are not connected"))
         return found
+
+    def _awaited(self, silent: list[str], datacenters: Mapping[str, list[ServerParts]]) -> list[str]:
+        """Return the silent datacenters without the lost primary, and without those that have left or are forgotten."""
+        lost = [name for name in silent if all(one.primary_datacenter in ("", name) for one in datacenters[name])]
+        if replaced := self._agreement.replaced():
+            lost = [name for name in lost if name == replaced]
+        # Forgotten datacenters are left out only now. Otherwise another one could be taken for the lost primary.
+        cluster = secure_state(self._store).cluster
+        forgotten = () if cluster is None else [other.name for other in cluster.forgotten]
+        return [
+            name
+            for name in silent
+            if lost != [name]
+            and name not in forgotten
+            and {server.status for server in datacenters[name]} != {MemberStatus.LEFT}
+        ]
+
+    def advice(self) -> str:
+        """Return what an operator can do while the new root waits."""
+        is_secured = secure_state(self._store).cluster is not None
+        return distribute_new_root(self._agreement.datacenter, forget_datacenter() if is_secured else "")
 
     async def active_roots(self) -> set[str]:
         """The IDs of the roots under which other datacenters sign."""
@@ -123,13 +148,3 @@ class RootDistribution:
     def _call(self, method: Method[DCSpecificRequest, T], datacenter: str) -> Deferred[T]:
         request = DCSpecificRequest(datacenter=datacenter, options=QueryOptions(allow_stale=method is ca.roots))
         return call_method(self._ask, method, request, Context()).addTimeout(RESPONSE_SECONDS, self._clock)
-
-
-def _awaited(silent: list[str], datacenters: Mapping[str, list[ServerParts]]) -> list[str]:
-    """The datacenters that do not respond, without those that have left and without the lost primary."""
-    maybe_primary = [name for name in silent if all(s.primary_datacenter in ("", name) for s in datacenters[name])]
-    return [
-        name
-        for name in silent
-        if maybe_primary != [name] and {server.status for server in datacenters[name]} != {MemberStatus.LEFT}
-    ]

@@ -23,6 +23,7 @@ from txconsul.grpc.server import StatusCode
 from txconsul.leader.peering.addresses import DialAddresses
 from txconsul.leader.peering.stream import PeerStatus
 from txconsul.net.link_limits import LOST_SECONDS
+from txconsul.remedies.mesh import renew_peering_token
 
 #: The pauses after all addresses have failed.
 RETRY = Backoff(2.0, 64.0)
@@ -32,11 +33,10 @@ FOLLOWER_RETRY = Backoff(0.01, 8.0)
 FOLLOWER_ROUNDS = 5
 #: Seconds between two attempts to move a direct stream to a gateway.
 PROBE_SECONDS = 5.0
-#: The doctor's advice when no address responds. Without a stream, only a token brings new addresses.
+#: The doctor's advice when no address responds.
 _NEW_TOKEN_ADVICE = (
     "None of the peer's addresses responds. Check that it runs, and that its gRPC port or mesh gateway can be reached."
-    " If its addresses have changed, generate a new token there (txconsul peering generate-token), and use it here"
-    " (txconsul peering establish). Keep the peering's names, and do not delete it."
+    f" {renew_peering_token()}"
 )
 
 

@@ -46,6 +46,7 @@ from txconsul.records.peering import (
 )
 from txconsul.records.query import ITSELF
 from txconsul.records.secrets import same_secret
+from txconsul.remedies.mesh import delete_ended_peering
 from txconsul.state.store import Store
 
 #: The gRPC method that exchanges a token's secret.
@@ -115,8 +116,8 @@ class PeeringTokens:
             peering = Peering(id=self._new_id(), name=request.peer_name, meta=request.meta or {})
         elif not peering.is_active:
             raise InvalidRequest(
-                f"cannot generate a token: the peering {quote(peering.name)} has ended. Delete it (txconsul peering"
-                f" delete -name={peering.name}), and try again when it is no longer listed"
+                f"cannot generate a token: the peering {quote(peering.name)} has ended. "
+                + delete_ended_peering(peering.name)
             )
         elif peering.dials:
             raise InvalidRequest(

@@ -11,9 +11,8 @@ from txconsul.language.go.time import pack_time
 from txconsul.methods.operator.doctor.wording import format_age, join_names, plain_error
 from txconsul.records.operator.jobs import JobStatus
 from txconsul.records.operator.promotion import BLOCKER, LOSS, NOTE, PromotionCheck, PromotionFinding
-
-_ENABLE_TOKEN_REPLICATION = "While {} runs, set acl.enable_token_replication at the servers here to keep them."
-_GET_MANAGEMENT_TOKEN = "Set acl.tokens.initial_management at the servers here when you change primary_datacenter."
+from txconsul.remedies.datacenters import get_management_token, promote, replicate_tokens
+from txconsul.remedies.membership import removal_command
 
 
 class PrimaryACLs(NamedTuple):
@@ -127,7 +126,7 @@ def assess_without_token(
         text = f"The token cannot be checked, since only {primary} has tokens. So the other checks were not made."
         findings = [
             _finding(BLOCKER, "unchecked-token", text),
-            _no_management_token(datacenter),
+            _no_management_token(datacenter, primary, is_secured=False),
             *_check_uncompared_tokens(datacenter, primary, has_remaining_tokens),
         ]
     facts = PromotionFacts(
@@ -157,10 +156,9 @@ def _check_voters(facts: PromotionFacts) -> Iterator[PromotionFinding]:
         text = f"These voters cannot take part in a promotion: {join_names(facts.older_voters)}. Upgrade them first."
         yield _finding(BLOCKER, "older-voters", text)
     if facts.failed_voters:
-        remove = "operator remove-agent" if facts.is_secured else "force-leave"
         text = (
             f"All voters must name the new primary, but these are not running: {join_names(facts.failed_voters)}. "
-            f"Start them, or remove them with txconsul {remove}."
+            f"Start them. For each that will not come back: {removal_command(is_secured=facts.is_secured)}"
         )
         yield _finding(BLOCKER, "failed-voters", text)
 
@@ -178,6 +176,13 @@ def _check_mesh(facts: PromotionFacts) -> Iterator[PromotionFinding]:
             "service mesh, which does not trust the present certificates."
         )
         yield _finding(LOSS, "no-root", text)
+    if facts.has_mesh and not facts.primary_responds:
+        text = (
+            f"Machines of {facts.primary} that still run cannot learn the mesh's new root. Calls through the mesh "
+            "between them and other datacenters end within a minute of the promotion, and work again when "
+            f"{facts.primary} has servers that follow {facts.datacenter}."
+        )
+        yield _finding(NOTE, "surviving-machines", text)
     if facts.has_mesh and facts.older_datacenters:
         text = (
             f"Consul or an older txconsul runs in {join_names(facts.older_datacenters)}. Those servers do not confirm "
@@ -186,14 +191,14 @@ def _check_mesh(facts: PromotionFacts) -> Iterator[PromotionFinding]:
         yield _finding(NOTE, "older-datacenters", text)
 
 
-def _no_management_token(datacenter: str, advice: str = _GET_MANAGEMENT_TOKEN) -> PromotionFinding:
+def _no_management_token(datacenter: str, primary: str, is_secured: bool) -> PromotionFinding:
     text = f"No management token would work: {datacenter} has none with the policy global-management. "
-    return _finding(BLOCKER, "no-management-token", text + advice)
+    return _finding(BLOCKER, "no-management-token", text + get_management_token(primary, is_secured))
 
 
 def _tokens_not_replicated(primary: str, tokens: str) -> PromotionFinding:
     text = f"{tokens} of {primary} would be lost, also those of agents and services: they were never replicated. "
-    return _finding(LOSS, "unreplicated-tokens", text + _ENABLE_TOKEN_REPLICATION.format(primary))
+    return _finding(LOSS, "unreplicated-tokens", text + replicate_tokens(primary))
 
 
 def _check_uncompared_tokens(datacenter: str, primary: str, has_remaining_tokens: bool) -> Iterator[PromotionFinding]:
@@ -213,10 +218,8 @@ def _check_tokens(facts: PromotionFacts) -> Iterator[PromotionFinding]:
     if not acls.has_management_token and acls.has_initial_token:
         text = "The only management token would be acl.tokens.initial_management. Every server here needs that setting."
         yield _finding(NOTE, "initial-management-token", text)
-    elif not acls.has_management_token and facts.is_secured:
-        yield _no_management_token(facts.datacenter, f"Start or restore {facts.primary}, so that one is replicated.")
     elif not acls.has_management_token:
-        yield _no_management_token(facts.datacenter)
+        yield _no_management_token(facts.datacenter, facts.primary, facts.is_secured)
     if acls.in_primary is None:
         if not acls.replicates_tokens:
             yield from _check_uncompared_tokens(facts.datacenter, facts.primary, acls.has_remaining_tokens)
@@ -269,39 +272,14 @@ def _check_replication(facts: PromotionFacts, replicated_at: int) -> PromotionFi
 
 
 def _steps(facts: PromotionFacts) -> Iterator[str]:
-    new, old = facts.datacenter, facts.primary
-    setting = f'primary_datacenter = "{new}"'
-
-    def servers(datacenter: str) -> str:
-        names = facts.servers.get(datacenter)
-        return f"the servers of {datacenter}" + (f" ({', '.join(names)})" if names else "")
-
-    if facts.paused:
-        yield f"Decide between this promotion and restoring the snapshot of {old}."
-    elif facts.primary_responds:
-        yield f"Stop changing ACLs, configuration entries and intentions, and save a snapshot of {old}."
-    else:
-        yield f"Make sure that {old} is lost, and not only the link to it. Restoring its snapshot is the alternative."
-    if facts.copies_keys:
-        yield (
-            f"If the keys that are copied from {old} will be written in {new}, remove that kv_replication at "
-            f"{servers(new)}. Otherwise it undoes those writes once it reaches {old}."
-        )
-    gateways = ", remove primary_gateways" if facts.uses_gateways else ""
-    yield f"Set {setting} at {servers(new)}{gateways}, and restart them one by one."
-    if facts.uses_gateways:
-        setting += f" and primary_gateways to the mesh gateways of {new}"
-    joins = "" if facts.is_secured else f" check that their retry_join_wan or gateways lead to {new},"
-    for other in sorted(facts.servers.keys() - {new, old}):
-        yield f"Set {setting} at {servers(other)},{joins} and restart them one by one."
-    if facts.acls is not None and not facts.is_secured:
-        setting += ", acl.enable_token_replication and acl.tokens.replication"
-    if facts.primary_responds:
-        yield f"Set {setting} at {servers(old)}, and restart them one by one."
-    else:
-        yield f"Before {old} returns, set {setting} at its servers."
-        if facts.is_secured:
-            yield f"If it will not return, run txconsul operator datacenter forget {old}."
-        else:
-            yield f"If it will not return, run txconsul force-leave -wan -prune NODE.{old} for each of {servers(old)}."
-    yield "Run txconsul operator doctor in each datacenter. It shows what the promotion still waits for."
+    return promote(
+        facts.datacenter,
+        facts.primary,
+        facts.servers,
+        old_responds=facts.primary_responds,
+        paused=facts.paused,
+        copies_keys=facts.copies_keys,
+        uses_gateways=facts.uses_gateways,
+        has_acls=facts.acls is not None,
+        is_secured=facts.is_secured,
+    )

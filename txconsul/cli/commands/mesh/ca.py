@@ -9,8 +9,10 @@ from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS, SERVER_WRITE_FLA
 from txconsul.cli.input_data import decode_json, read_text
 from txconsul.language.go.flags import BOOL, STRING, Flag
 from txconsul.net.os_errors import file_error
+from txconsul.remedies.mesh import skip_cross_signing
 
 _PATH = "/v1/connect/ca/configuration"
+_FORCE_KEY = "ForceWithoutCrossSigning"
 
 
 @command(*CLIENT_FLAGS, *SERVER_FLAGS)
@@ -60,6 +62,13 @@ def set_config(call: Call) -> None:
         raise Failed(f"Error parsing config file: {error}") from None
     if not isinstance(config, dict):
         raise Failed("Error parsing config file: it holds no object")
-    config["ForceWithoutCrossSigning"] = call.flags["force-without-cross-signing"]
+    is_forced = call.flags["force-without-cross-signing"]
+    if not is_forced and (_asks_to_force(config) or _asks_to_force(config.get("Config"))):
+        call.print_error(f"Warning: {_FORCE_KEY} in the file is ignored. To get its effect, {skip_cross_signing()}.")
+    config[_FORCE_KEY] = is_forced
     client.call("PUT", _PATH, body=config, error_prefix="Error setting CA configuration").read()
     call.print("Configuration updated!")
+
+
+def _asks_to_force(settings: object) -> bool:
+    return isinstance(settings, dict) and any(key.lower() == _FORCE_KEY.lower() and settings[key] for key in settings)

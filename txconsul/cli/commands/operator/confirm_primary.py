@@ -9,6 +9,12 @@ from txconsul.cli.command_call import Call, Failed, command
 from txconsul.cli.go_error_messages import go_quoted
 from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_WRITE_FLAGS
 from txconsul.language.go.flags import BOOL, STRING, Flag
+from txconsul.remedies.datacenters import (
+    accept_new_primary,
+    keep_writes_since_promotion,
+    restore_or_accept_source,
+    stay_primary,
+)
 
 
 @command(
@@ -47,13 +53,13 @@ def run(call: Call) -> None:
         return
     if losses := response.get("OwnLosses"):
         reason = f"This datacenter was its own primary. By following {source}, it loses {losses}."
-        advice = f"Remove primary_datacenter, or copy what you need to {source} and"
+        advice = accept_new_primary(stay_primary("", is_secured=None), is_repeat=True)
     elif response.get("UndoesWrites"):
         reason = f"Datacenter {source} lacks writes of keys that were made here since the promotion."
-        advice = "Remove that kv_replication to keep them, or"
+        advice = keep_writes_since_promotion(source, is_repeat=True)
     else:
         reason = f"Datacenter {source} is another cluster than before."
-        advice = "Restore the snapshot of that datacenter, or"
+        advice = restore_or_accept_source(is_repeat=True)
     call.print(f"{reason} Replication from {source} deletes here:")
     for pending in response.get("Deletions") or ():
         call.print(f"  {pending['Subject']}: {_describe(pending)}")
@@ -62,7 +68,7 @@ def run(call: Call) -> None:
     if response.get("ReplacesRoots"):
         call.print("The mesh gets another trust domain, and all its certificates are replaced.")
     if not confirms:
-        raise Failed(f"Nothing was changed. {advice} repeat this command with -yes.")
+        raise Failed(f"Nothing was changed. {advice}")
     token = "" if response.get("UndoesWrites") else "; acl.tokens.replication must be a token of the new cluster"
     call.print(f"Confirmed. Replication continues{token}.")
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from txconsul.cli.command_call import Call, Failed, command
 from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_WRITE_FLAGS
 from txconsul.codec.apipath import api_path
+from txconsul.remedies.datacenters import replace_secrets_of_datacenter
 
 
 @command(*CLIENT_FLAGS, *SERVER_WRITE_FLAGS, arguments=1)
@@ -14,7 +15,8 @@ def run(call: Call) -> None:
 
       Ends the trust in a datacenter of a secured cluster that is gone for good.
       All other datacenters refuse its servers from then on. Only a new invitation
-      brings that name back.
+      brings that name back. Its tokens and its key for the service mesh stay valid
+      until you replace them, as the command then explains.
 
       The primary datacenter decides, so it must be reachable. The token needs
       acl:write.
@@ -26,6 +28,5 @@ def run(call: Call) -> None:
     call.client().call("DELETE", path, error_prefix=f"Error asking the primary datacenter to forget {name}")
     call.print(
         f"Datacenter {name} is no longer trusted. The others learn that within seconds, or when they return.\n"
-        "If its disks may be in other hands, they have every global token and the WAN's gossip key.\n"
-        "Then replace those tokens, and run: txconsul operator rotate-gossip-key"
+        + replace_secrets_of_datacenter()
     )

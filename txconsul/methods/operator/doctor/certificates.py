@@ -23,6 +23,8 @@ from txconsul.records.operator.doctor import (
     Examination,
     Finding,
 )
+from txconsul.remedies.certificates import replace_agents_authority, replace_listener_authority
+from txconsul.remedies.mesh import SET_CONFIG, replace_expiring_root
 
 #: A certificate should be replaced this long before its end, or in the last part of its life if that is shorter.
 RENEW_SECONDS, RENEW_SHARE = 28 * DAY, 0.4
@@ -32,27 +34,20 @@ AUTHORITY_RENEW_SECONDS = 90 * DAY
 CRITICAL_SECONDS = DAY
 
 _RELOAD = "txconsul reload"
-#: What to do, and the command at its end, by purpose.
+#: What to do, and the command that follows it, by purpose.
 _ACTIONS = {
-    MESH_ROOT: (
-        "The leader replaces only a root that the built-in CA has generated; if that fails, see its log. To "
-        "change any other, save the output of txconsul connect ca get-config in a file, set another PrivateKey and "
-        "RootCert in it, or for Vault another RootPKIPath, and run",
-        "txconsul connect ca set-config -config-file FILE",
-    ),
+    MESH_ROOT: (replace_expiring_root(), SET_CONFIG),
     MESH_INTERMEDIATE: (
         "The leader should have renewed it. Look for errors in its log, and check the provider's settings",
         "txconsul connect ca get-config",
     ),
     AUTHORITY: (
-        "Without it, no agent trusts another. Add a new CA to ca_file of all agents, then give them "
-        "certificates of that one. After each step, run at each agent",
+        f"Without it, no agent trusts another. {replace_agents_authority()}",
         _RELOAD,
     ),
     **{
         LISTENER_AUTHORITY.format(protocol): (
-            f"Without it, {protocol} clients cannot connect. Give them a new CA, replace the files of "
-            f"tls.{protocol.lower()} or tls.defaults, and run at each such agent",
+            f"Without it, {protocol} clients cannot connect. {replace_listener_authority(protocol)}",
             _RELOAD,
         )
         for protocol in ("HTTPS", "gRPC")

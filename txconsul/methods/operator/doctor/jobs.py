@@ -4,15 +4,25 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from msgspec.structs import asdict
+from msgspec.structs import asdict, replace
 
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time
 from txconsul.methods.operator.doctor import conditions
 from txconsul.methods.operator.doctor.server_summary import best_report
 from txconsul.methods.operator.doctor.wording import format_age, join_names, only_name, plain_error
-from txconsul.records.operator.doctor import CRITICAL, JOBS, PEERING_JOB, WARNING, Examination, Finding, JobSummary
-from txconsul.records.operator.jobs import AGENT, BACKUPS, CATALOG, CERTIFICATES, PEERS, REPLICATION
+from txconsul.metrics.jobs import KINDS
+from txconsul.records.operator.doctor import (
+    CRITICAL,
+    JOBS,
+    PEERING_JOB,
+    WARNING,
+    AgentReport,
+    Examination,
+    Finding,
+    JobSummary,
+)
+from txconsul.records.operator.jobs import AGENT, BACKUPS, CATALOG, CERTIFICATES, PEERS, REPLICATION, JobStatus
 
 #: The areas whose failing jobs are critical. Their findings have the same area.
 _CRITICAL_AREAS = (BACKUPS, REPLICATION, PEERS, CERTIFICATES)
@@ -28,7 +38,14 @@ _ON_DISK = ("raft_snapshot", "kv_history", "stored_data", "server_metadata", "se
 
 def summarize_jobs(examination: Examination) -> list[JobSummary]:
     """Return the background jobs from all agents' reports, each with the name of its agent."""
-    return [JobSummary(node=report.node, **asdict(job)) for report in examination.reports for job in report.jobs or ()]
+    return [_summary(job, report) for report in examination.reports for job in report.jobs or ()]
+
+
+def _summary(job: JobStatus, report: AgentReport) -> JobSummary:
+    kind = KINDS.get(job.name)  # a newer release may have more
+    if report.is_secured and kind is not None and kind.secured_action:
+        job = replace(job, action=kind.secured_action)
+    return JobSummary(node=report.node, **asdict(job))
 
 
 def check_jobs(examination: Examination, jobs: Sequence[JobSummary]) -> Iterator[Finding]:

@@ -19,6 +19,7 @@ from txconsul.records.operator.doctor import (
     FailedClient,
     Finding,
 )
+from txconsul.remedies.datacenters import WAN_COMMANDS, remove_failed_datacenter
 
 
 def check_network(examination: Examination) -> Iterator[Finding]:
@@ -34,14 +35,12 @@ def check_network(examination: Examination) -> Iterator[Finding]:
 def check_datacenters(examination: Examination) -> Iterator[Finding]:
     """Yield a finding for each other datacenter that the leader does not reach by WAN gossip."""
     for name in best_report(examination).failed_datacenters:
-        commands = ("txconsul members -wan", "txconsul force-leave -wan -prune NAME")
         yield Finding(
             problem="failed-datacenter",
             title=f"Datacenter {name} cannot be reached",
             cause=f"No server of the datacenter {name} answers WAN gossip, so requests for it fail.",
-            action=f"Ask an agent of {name} itself, and check the WAN link. If it is gone for good, run at a server "
-            f"here {commands[0]}, and for each of its servers {commands[1]}",
-            commands=commands,
+            action=remove_failed_datacenter(name),
+            commands=WAN_COMMANDS,
             severity=CRITICAL,
             area=SERVERS,
             datacenters=(name,),

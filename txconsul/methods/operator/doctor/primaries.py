@@ -7,11 +7,10 @@ from collections.abc import Sequence
 from txconsul.methods.operator.doctor import conditions
 from txconsul.methods.operator.doctor.wording import join_names
 from txconsul.records.operator.doctor import CRITICAL, SERVERS, WARNING, Examination, Finding, PrimaryChoice
+from txconsul.remedies.datacenters import choose_one_primary, name_the_primary
 
 #: The problem of datacenters that were joined without ACLs and without C{primary_datacenter}. That may be intended.
 NO_COMMON_PRIMARY = "no-common-primary"
-
-_REPLACED = "save a snapshot there first, since its {} will be replaced by the primary's"
 
 
 def check_primaries(examination: Examination) -> list[Finding]:
@@ -43,8 +42,8 @@ def compare_primaries(choices: Sequence[PrimaryChoice]) -> Finding | None:
         cause=f"Each of the datacenters {join_names(primaries)} is its own primary, which is the default without "
         "primary_datacenter. Requests between them work. They do not share configuration entries, intentions or a "
         "certificate authority, so a service mesh cannot span them.",
-        action="If you do not need that, nothing has to change. Otherwise set the same primary_datacenter at all "
-        f"servers. In each other datacenter, {_REPLACED.format('configuration entries and root certificate')}.",
+        action="If you do not need that, nothing has to change. Otherwise they need one primary. "
+        + choose_one_primary("configuration entries and root certificate"),
         severity=WARNING,
         area=SERVERS,
     )
@@ -59,10 +58,7 @@ def _several_primaries(choices: Sequence[PrimaryChoice], primaries: Sequence[str
         title=f"{len(primaries)} datacenters are primary: {join_names(primaries)}",
         cause=f"This federation has {len(primaries)} primary datacenters, each with its own {data}: "
         f"{_describe(choices)}.",
-        action="Choose one; after a promotion, the new one. Set primary_datacenter to its name at all servers of all "
-        f"datacenters, and restart those that change, one by one. If a datacenter stops being a primary, "
-        f"{_REPLACED.format(data)}. Datacenters that should stay independent need cluster peering instead of a WAN "
-        "pool.",
+        action=choose_one_primary(data),
         severity=CRITICAL,
         area=SERVERS,
         datacenters=tuple(primaries),
@@ -71,13 +67,15 @@ def _several_primaries(choices: Sequence[PrimaryChoice], primaries: Sequence[str
 
 
 def _disagreement(choices: Sequence[PrimaryChoice], primaries: Sequence[str]) -> Finding:
-    setting = f'primary_datacenter = "{primaries[0]}"' if primaries else "the same primary_datacenter"
+    # A server that names its own datacenter may only lack the setting, while the real primary is down.
+    silent = sorted({choice.primary for choice in choices} - {choice.datacenter for choice in choices})
+    action = name_the_primary() if len(silent) > 1 else name_the_primary("".join(primaries), silent="".join(silent))
     return Finding(
         problem="different-primaries",
         title="Servers disagree about the primary datacenter",
         cause=f"Servers disagree about the primary datacenter: {_describe(choices)}. That is expected only while the "
         "primary is being replaced.",
-        action=f"Set {setting} at all servers of all datacenters, and restart those that change, one by one.",
+        action=action,
         severity=WARNING,
         area=SERVERS,
         breaks=(conditions.ONE_PRIMARY,),

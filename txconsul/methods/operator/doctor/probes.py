@@ -40,6 +40,7 @@ from txconsul.records.operator.probes import (
     ProbeResult,
     ProbeSummary,
 )
+from txconsul.remedies.datacenters import name_the_primary
 
 _LOGS = "Look for errors in the logs of {nodes} and of the leader"
 #: For each probe that has failed: the title of the finding, and what to do.
@@ -73,10 +74,7 @@ _FAILURES = {
         "Check that the servers of {subject} reach the primary datacenter, and that it has a leader. Until then, "
         "acl.down_policy decides there. With acl.enable_token_replication, {subject} would not need the primary.",
     ),
-    SAME_PRIMARY: (
-        "Datacenter {subject} has another primary",
-        "Set the same primary_datacenter at all servers, and restart those that change, one by one.",
-    ),
+    SAME_PRIMARY: ("Datacenter {subject} has another primary", name_the_primary()),
     LOGIN: (
         "Logins with the auth method {subject} fail",
         "Check that its OIDC provider runs, that {nodes} can reach it, and OIDCDiscoveryURL and OIDCDiscoveryCACert in "

@@ -23,18 +23,14 @@ from txconsul.records.operator.doctor import (
     Examination,
     Finding,
 )
+from txconsul.remedies.mesh import SET_CONFIG, replace_early_certificate
 
 #: The purposes of the certificates without which agents refuse each other.
 OF_AGENTS = (AGENT_CERTIFICATE, AUTHORITY, ISSUED_CERTIFICATE, SECURED_ROOT)
 _OF_MESH = (MESH_ROOT, MESH_INTERMEDIATE)
-_NEW_MESH_ROOT = (
-    "save the output of txconsul connect ca get-config in a file, set another PrivateKeyBits in it, or another "
-    "PrivateKey and RootCert, and run",
-    "txconsul connect ca set-config -config-file FILE",
-)
 #: What to do if the clocks are right, and the command at its end, by purpose.
 _ACTIONS = {
-    **dict.fromkeys(_OF_MESH, _NEW_MESH_ROOT),
+    **{purpose: (replace_early_certificate(purpose == MESH_ROOT), SET_CONFIG) for purpose in _OF_MESH},
     SECURED_ROOT: ("make a new root", "txconsul operator rotate-authority"),
     ISSUED_CERTIFICATE: ("the agent renews it by itself. Read in its log why that fails", "txconsul monitor"),
 }
