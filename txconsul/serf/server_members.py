@@ -52,6 +52,8 @@ REDUNDANCY_ZONES = "rz"
 NAME_TAKEOVER = "nt"
 #: The tag with a server's C{primary_datacenter}, if its configuration has that key.
 PRIMARY_TAG = "primary_dc"
+#: The tag with the shared settings that a server has. It is left out if there are none, or if it does not fit.
+SETTINGS_TAG = "shared"
 #: Precedes the start of the Raft group's ID, at the end of a server's build.
 GROUP_MARK = "+gid."
 #: Longer strings cannot be 64-bit numbers.

@@ -58,7 +58,7 @@ class JobTests(SynchronousTestCase):
         ):
             jobs = [JobStatus(name=name, state=FAILING, **fields)]
             problems, _ = OwnProblems(
-                Mock(), {}, jobs.copy, tuple, disk, float, AgentWarnings(), Entrances(float)
+                Mock(), {}, jobs.copy, tuple, disk, float, AgentWarnings(), Entrances(float), tuple
             ).find(0.0)
             self.assertEqual([problem.code for problem in problems], codes, (name, fields))
 

@@ -32,6 +32,7 @@ from txconsul.methods.operator.doctor.clients import is_known_problem
 from txconsul.records.operator.client_problems import (
     ACLS_OFF,
     FAILING_JOB,
+    OF_SETTINGS,
     REFUSED_CERTIFICATE,
     REFUSED_TOKEN,
     UNREACHABLE_SERVERS,
@@ -42,6 +43,7 @@ from txconsul.records.operator.client_problems import (
     ReportProblemsReply,
     ReportProblemsRequest,
 )
+from txconsul.records.operator.shared_settings import SHARED_SETTINGS
 from txconsul.serf.members import Member
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.outputs import Event, EventKind, MemberEvent
@@ -113,7 +115,7 @@ class ClientReports:
         now, seconds = self._wall_ns() // SECOND, self._context.clock.seconds()
         earlier_problems = before.problems if before and seconds < before.until else ()
         start_times = {(problem.code, problem.name): since for problem, since in earlier_problems}
-        known = [problem if is_known_problem(problem) else _UNKNOWN for problem in request.problems]
+        known = [problem if _is_known(problem) else _UNKNOWN for problem in request.problems]
         problems = [(one, start_times.get((one.code, one.name)) or max(now - one.age, 0)) for one in known]
         return _Stored(tuple(problems), seconds + MISSED_MAX * repeat_seconds(len(self._lan.core.members)))
 
@@ -124,7 +126,9 @@ class ClientReports:
         """
         for server in self._routing.router.locals():
             if PROBLEM_REPORTS in server.flags and server.name != self._context.own_name:
-                call = self._routing.forwarder.ask(server, report_problems.name, request, token)
+                call = self._routing.forwarder.ask(
+                    server, report_problems.name, request.for_release(server.release), token
+                )
                 within(REPLY_SECONDS, self._context.clock, call).addErrback(lambda _: None)
 
     def _on_event(self, pool: GossipPool, event: Event) -> None:
@@ -168,8 +172,10 @@ class ClientReports:
         await pending_pings
         await pending_copies
         keys_compared = [await comparison for comparison in key_comparisons]
+        result = groups.result()
         return MemberProblems(
-            groups=groups.result(),
+            groups=tuple(group for group in result if group.code not in OF_SETTINGS),
+            settings=tuple(group for group in result if group.code in OF_SETTINGS),
             reporting=reporting,
             not_reporting=not_reporting,
             encrypted=self._lan.keyring is not None,
@@ -199,6 +205,10 @@ class ClientReports:
             yield ClientProblem(code=UNSYNCED_NODE), 0
         if (stored := self._reports.get(member.name)) is not None and now < stored.until:
             yield from stored.problems
+
+
+def _is_known(problem: ClientProblem) -> bool:
+    return problem.name in SHARED_SETTINGS if problem.code in OF_SETTINGS else is_known_problem(problem)
 
 
 def _reports_problems(member: Member) -> bool:

@@ -14,6 +14,7 @@ from txconsul.methods.operator.doctor.clients import CERTIFICATE_NAMES
 from txconsul.methods.operator.doctor.missing.validity import is_early
 from txconsul.metrics.entrances import Entrances
 from txconsul.records.operator.client_problems import (
+    DIFFERENT_SETTINGS,
     EARLY_CERTIFICATE,
     EXPIRED_CERTIFICATE,
     EXPIRING_CERTIFICATE,
@@ -22,6 +23,7 @@ from txconsul.records.operator.client_problems import (
     FULL_DISK,
     HANGING_DISK,
     MISSING_PERMISSION,
+    ROLLING_CHANGE,
     UNAPPLIED_SETTINGS,
     UNKNOWN_TOKEN,
     ClientProblem,
@@ -30,6 +32,7 @@ from txconsul.records.operator.client_problems import (
 from txconsul.records.operator.doctor import CertificateLife
 from txconsul.records.operator.entrances import FAILING_REQUESTS
 from txconsul.records.operator.jobs import CATALOG, FAILING, RETRYING, JobStatus
+from txconsul.records.operator.shared_settings import LackingSetting
 
 #: A disk hangs if it does not return its free space within so many seconds.
 HANGING_SECONDS = 10.0
@@ -53,6 +56,7 @@ class OwnProblems:
         now_utc: Callable[[], float],
         warnings: AgentWarnings,
         entrances: Entrances,
+        lacking_settings: Callable[[], Iterable[LackingSetting]],
     ) -> None:
         """
         Keep the parts of the agent in which L{find} looks for problems.
@@ -68,6 +72,7 @@ class OwnProblems:
         self._now_utc = now_utc
         self.warnings = warnings
         self._entrances = entrances
+        self._lacking_settings = lacking_settings
 
     def find(self, ahead: float) -> tuple[list[ClientProblem], int]:
         """
@@ -82,6 +87,10 @@ class OwnProblems:
         # Failures for lack of a leader are left out: the servers know of that, and all agents would report it.
         jobs = [job for job in self._jobs() if job.state in (RETRYING, FAILING) and NoLeader.text not in job.last_error]
         problems = [ClientProblem(code=code) for code in self.warnings.codes]
+        problems += [
+            ClientProblem(code=ROLLING_CHANGE if lack.is_recent else DIFFERENT_SETTINGS, name=lack.key)
+            for lack in self._lacking_settings()
+        ]
         problems += [*self._of_disk(), *self._of_certificates(now - ahead), *self._of_tokens()]
         problems += [self._of_job(job, now) for job in jobs if job.is_failing and not self._is_explained(job)]
         problems += [

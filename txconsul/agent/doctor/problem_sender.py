@@ -43,6 +43,7 @@ from txconsul.metrics.jobs import NoJob
 from txconsul.records.operator.client_problems import (
     ACLS_OFF,
     CLOCK_SKEW,
+    OF_SETTINGS,
     PROBLEMS_MAX,
     REFUSED_CERTIFICATE,
     REFUSED_TOKEN,
@@ -233,7 +234,9 @@ class ProblemSender(Service):
         errors: list[BaseException] = []
         clock_differences: list[int] = []
         policy = ""
-        if report.needs_policy:
+        if any(problem.code in OF_SETTINGS for problem in problems):
+            servers = sorted(servers, key=lambda server: server.release, reverse=True)
+        elif report.needs_policy:
             servers = sorted(servers, key=lambda server: server.release < _FIRST_TO_TELL_POLICY)
         for server in servers:
             try:
@@ -265,7 +268,7 @@ class ProblemSender(Service):
         @return: the nanoseconds by which this clock is at least ahead of the server's (negative for behind), and
             the server's default for intentions.
         """
-        before = self._wall_ns()
+        before, request = self._wall_ns(), request.for_release(server.release)
         call = self._routing.forwarder.ask(server, report_problems.name, request, token).addErrback(raise_own_class)
         reply: ReportProblemsReply = await within(REPLY_SECONDS, self._clock, call)
         return max(before - reply.time, 0) or min(self._wall_ns() - reply.time, 0), reply.intention_policy

@@ -26,6 +26,7 @@ from txconsul.agent.doctor.stored_objects import find_object_warnings
 from txconsul.agent.introspection.host_info import DiskUsage
 from txconsul.agent.listeners.https import ListenerCertificates
 from txconsul.agent.pools.pools import Pools
+from txconsul.agent.pools.settings_comparison import SettingsComparison
 from txconsul.agent.stored.items import StoredItems
 from txconsul.agent.timed_calls import within
 from txconsul.configuration.agent_configuration import AgentConfiguration
@@ -137,6 +138,7 @@ class Reporter:
         stored: StoredItems,
         clients: ClientReports | None,
         warnings: AgentWarnings,
+        settings: SettingsComparison,
         restored: RestoredObjects | None,
     ) -> None:
         """
@@ -170,6 +172,7 @@ class Reporter:
         self._jobs = jobs
         self._stored = stored
         self._warnings = warnings
+        self._settings = settings
         self._restored = restored
         self.clients = clients
         self._announcer = CopyAnnouncer(pools.lan)
@@ -288,6 +291,8 @@ class Reporter:
             shortage=self._load.shortage,
             limits=self._limits() if self._load.shortage else None,
             unapplied_settings=self._warnings.unapplied_settings,
+            shared_settings=self._settings.in_effect,
+            lacking_settings=self._settings.lacking(),
             broken_objects=None if self._restored is None else self._restored.report(authorizer),
         )
 
@@ -448,6 +453,7 @@ class Reporter:
         return [
             *[(name,) for name, is_present in states.items() if is_present],
             *[("warning", code) for code in self._warnings.codes],
+            *[("setting", lack.key) for lack in self._settings.lacking() if not lack.is_recent],
             *[("client", node) for node in islice(reversed(self.history.failed_clients), ROWS_MAX)],
             *[("server", node) for node in self._missed_servers()],
             *[("unseen", node) for node in islice(self._unseen_names(), ROWS_MAX)],

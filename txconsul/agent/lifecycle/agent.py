@@ -151,8 +151,7 @@ class Agent(ReportingMultiService):
             stores.configuration,
             TimeSlicer(clock).run,
             self._reload_job,
-            # After a reload, warn of settings that differ from those read at the start, but need a restart.
-            lambda new: warn_of_unapplied(self._basic.warnings, as_read, new),
+            lambda new: self._on_reloaded(as_read, new),
         )
 
         self._basic = basic = BasicParts(self, configuration, stores, network, environment, failed, secured)
@@ -189,6 +188,11 @@ class Agent(ReportingMultiService):
                 clock,
                 stores.configuration,
             ).setServiceParent(self)
+
+    def _on_reloaded(self, started: AgentConfiguration, new: AgentConfiguration) -> None:
+        """Warn of changed settings that need a restart, and of those that differ from the servers' settings."""
+        warn_of_unapplied(self._basic.warnings, started, new)
+        self._cluster.shared_settings.reloaded(new)
 
     def _add_certificate_parts(self) -> None:
         basic, cluster, requests = self._basic, self._cluster, self._requests

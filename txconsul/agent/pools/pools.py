@@ -54,8 +54,9 @@ from txconsul.serf.members import Member
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.outputs import Event
 from txconsul.serf.rejoining import OwnCluster, OwnFederation, RejoinRule
-from txconsul.serf.server_members import GROUP_MARK, server_of
+from txconsul.serf.server_members import GROUP_MARK, SETTINGS_TAG, server_of
 from txconsul.serf.settings import Settings
+from txconsul.serf.tags import TagsTooLong, write_tags
 from txconsul.storage.disk_thread import Inline, Worker
 from txconsul.storage.file_system import Files
 from txconsul.swim.keyring import Keyring
@@ -163,7 +164,7 @@ class Pools(ReportingMultiService):
         self._build = build
         self._tls_tags = tls_tags(configuration)
         self._added_tags: dict[str, str] = {}
-        self._group_suffix = ""
+        self._group_suffix = self._settings_tag = ""
         self._given_keys = None if keys is None else dict(zip(("local", "remote"), keys, strict=True))
         self._unused_keyrings: UnusedKeyrings | None = None
         if directory and keys is None:
@@ -465,9 +466,19 @@ class Pools(ReportingMultiService):
 
     def announce_group(self, id: str) -> None:
         """Add the ID of this server's Raft group to its tags. It is part of the build, so that it has Consul's tags."""
-        if all(pool is None or pool.node is None or not pool.node.is_leaving for pool in (self.lan, self.wan)):
+        if not self._is_leaving:
             self._group_suffix = GROUP_MARK + id[:_GROUP_ID_LENGTH]
             self.add_tags({})
+
+    def announce_settings(self, value: str) -> None:
+        """Set the tag for this server's shared settings in all pools, or remove it with an empty value."""
+        if value != self._settings_tag and not self._is_leaving:
+            self._settings_tag = value
+            self.add_tags({})
+
+    @property
+    def _is_leaving(self) -> bool:
+        return any(pool is not None and pool.node is not None and pool.node.is_leaving for pool in (self.lan, self.wan))
 
     def set_lan_tag(self, name: str, value: str) -> None:
         """Set a tag in the LAN pool, or remove it with an empty value."""
@@ -498,9 +509,14 @@ class Pools(ReportingMultiService):
                 self._change_tags(pool, pool.core.tags)
 
     def _change_tags(self, pool: GossipPool, tags: Mapping[str, str]) -> None:
-        """Use these tags in a pool, with the present one for TLS, and with the group's ID."""
-        tags = {name: value for name, value in tags.items() if name != "use_tls"} | self._tls_tags | self._added_tags
+        """Use these tags in a pool, with the present one for TLS, the group's ID, and the settings if they fit."""
+        tags = {name: value for name, value in tags.items() if name not in ("use_tls", SETTINGS_TAG)}
+        tags |= self._tls_tags | self._added_tags
         tags["build"] = tags["build"].partition(GROUP_MARK)[0] + self._group_suffix
+        if self._settings_tag:
+            with suppress(TagsTooLong):
+                write_tags(with_settings := tags | {SETTINGS_TAG: self._settings_tag})
+                tags = with_settings
         if tags != pool.tags:
             pool.change_tags(tags)
 

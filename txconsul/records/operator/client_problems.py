@@ -5,6 +5,8 @@ from __future__ import annotations
 import re
 from typing import Annotated
 
+from msgspec.structs import replace
+
 from txconsul.errors import InvalidRequest
 from txconsul.records.base import OMIT_JSON, OMIT_WIRE, Record
 
@@ -28,6 +30,10 @@ LOST_RAFT_DATA, FORMER_SERVER = "lost-raft-data", "former-server"
 LOST_DATA_FILES, LOST_REGISTRATION, LOST_SOCKET = "lost-data-files", "lost-registration", "lost-socket"
 WITHOUT_DISK = "without-disk"
 UNSTORED_CHANGE, OTHER_CLUSTER = "unstored-change", "other-cluster"
+#: The codes of a shared setting that an agent lacks: as a finding, and as a note. The name is the setting's key.
+OF_SETTINGS = DIFFERENT_SETTINGS, ROLLING_CHANGE = "different-settings", "rolling-change"
+#: The first release that knows them.
+FIRST_TO_COMPARE_SETTINGS = (0, 14, 0)
 #: The codes that an agent finds only of itself, since no server takes its report.
 REMOVED_AGENT, WRONG_ADDRESS, SECOND_FOUNDER = "removed-agent", "wrong-address", "second-founder"
 #: The codes that only servers find.
@@ -89,6 +95,12 @@ class ReportProblemsRequest(Record, frozen=True):
     problems: tuple[ClientProblem, ...] = ()
     relayed: bool = False
 
+    def for_release(self, release: tuple[int, int, int]) -> ReportProblemsRequest:
+        """Return the report for a server of this release. An older one would take a setting for a failing job."""
+        if release >= FIRST_TO_COMPARE_SETTINGS:
+            return self
+        return replace(self, problems=tuple(one for one in self.problems if one.code not in OF_SETTINGS))
+
     def validate(self) -> None:
         """@raise InvalidRequest: it has more than codes, names and figures, or too many."""
         if len(self.problems) > PROBLEMS_MAX:
@@ -144,6 +156,7 @@ class MemberProblems(Record, frozen=True):
     @ivar reporting, not_reporting: the numbers of living client agents that report problems, and of those that run
         Consul or an older release.
     @ivar encrypted: gossip has keys. C{keys_compared}: this server knows which keys the members have.
+    @ivar settings: the groups of L{OF_SETTINGS}. They are not in C{groups}, where older releases would report them.
     """
 
     groups: tuple[ProblemGroup, ...] = ()
@@ -151,3 +164,4 @@ class MemberProblems(Record, frozen=True):
     not_reporting: int = 0
     encrypted: bool = False
     keys_compared: bool = False
+    settings: Annotated[tuple[ProblemGroup, ...], OMIT_JSON, OMIT_WIRE] = ()

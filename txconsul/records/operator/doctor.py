@@ -14,6 +14,7 @@ from txconsul.records.operator.jobs import JobStatus
 from txconsul.records.operator.link_measurements import LinkMeasurement
 from txconsul.records.operator.object_problems import BrokenObjects, ObjectWarnings
 from txconsul.records.operator.probes import ProbeResult, ProbeSummary, UnfinishedWork
+from txconsul.records.operator.shared_settings import LackingSetting
 from txconsul.records.raft.log import NO_TIME
 from txconsul.records.raft.status import CPUShortage, ProcessLimits
 
@@ -218,6 +219,7 @@ class AgentReport(Record, frozen=True):
     @ivar obstacle: the code for why gossip fails, if the cause is this agent's key, certificate or address.
     @ivar warnings: the codes of what it warns of.
     @ivar unapplied_settings: the keys of its changed settings that need a restart.
+    @ivar shared_settings: the keys of those that it has. C{lacking_settings} are those that only servers have.
     @ivar entrances: the failures of requests that last.
     @ivar broken_objects: at a server that has restored a snapshot.
     @ivar object_warnings: None at a client agent, at a server of an older release, and if the search took too long.
@@ -277,6 +279,8 @@ class AgentReport(Record, frozen=True):
     not_run: Annotated[ChecksNotRun | None, OMIT_JSON, OMIT_WIRE] = None
     warnings: Annotated[tuple[str, ...], OMIT_JSON, OMIT_WIRE] = ()
     unapplied_settings: Annotated[tuple[str, ...], OMIT_JSON, OMIT_WIRE] = ()
+    shared_settings: Annotated[tuple[str, ...], HIDE_JSON, OMIT_WIRE] = ()
+    lacking_settings: Annotated[tuple[LackingSetting, ...], HIDE_JSON, OMIT_WIRE] = ()
     entrances: Annotated[tuple[EntranceFailure, ...], OMIT_JSON, OMIT_WIRE] = ()
     broken_objects: Annotated[BrokenObjects | None, OMIT_JSON, OMIT_WIRE] = None
     object_warnings: Annotated[ObjectWarnings | None, HIDE_JSON, OMIT_WIRE] = None
@@ -456,6 +460,7 @@ class Diagnosis(Record, frozen=True):
     @ivar time: when it did so, by its clock.
     @ivar checked, not_checked: in words.
     @ivar retrying: the jobs whose last attempt has failed, but which do not count as failing yet; in words.
+    @ivar notes: the differences between settings that a rolling change may explain; in words.
     @ivar verdict: L{HEALTHY}, L{INCOMPLETE}, L{WARNING} or L{CRITICAL}.
     @ivar limited: no server could check the token, or none of another datacenter responds. So there is only what needs
         no permission.
@@ -472,6 +477,7 @@ class Diagnosis(Record, frozen=True):
     limited: bool = False
     retrying: tuple[str, ...] = ()
     verdict: str = ""
+    notes: Annotated[tuple[str, ...], OMIT_JSON, OMIT_WIRE] = ()
 
 
 class DiagnosisRequest(Record, frozen=True):

@@ -14,6 +14,7 @@ from txconsul.agent.links import Links, has_wan_link, make_links
 from txconsul.agent.listeners.grpc_tls import GRPCTLSPort
 from txconsul.agent.pools.metrics import PoolMetrics
 from txconsul.agent.pools.pools import Pools
+from txconsul.agent.pools.settings_comparison import SettingsComparison
 from txconsul.agent.pools.tags import wan_name_of
 from txconsul.agent.pools.wan_encryption import WANEncryption
 from txconsul.agent.pools.wan_servers import WANServers
@@ -70,6 +71,7 @@ class ClusterParts:
             pools.listen(lambda pool, event: wan_servers.on_event(event) if pool is pools.wan else None)
         if not configuration.acl.enabled:
             pools.listen(ServersWithACLs(basic.warnings).on_event)
+        self.shared_settings = SettingsComparison(configuration, pools, basic.environment.wall_ns)
         self.wan_encryption = WANEncryption(configuration, unlimited, pools, self.tls)
         pools.setServiceParent(basic.parent)
         PoolMetrics(pools, basic.metrics, configuration.datacenter, basic.clock).setServiceParent(basic.parent)

@@ -284,6 +284,7 @@ class ServingParts:
             stored=basic.stored,
             clients=self._make_client_reports(),
             warnings=basic.warnings,
+            settings=cluster.shared_settings,
             restored=self._make_restored_objects(),
         )
         if server is None:
@@ -322,6 +323,7 @@ class ServingParts:
             environment.now_utc,
             basic.warnings,
             basic.metrics.entrances,
+            cluster.shared_settings.lacking,
         )
 
         def token() -> str:

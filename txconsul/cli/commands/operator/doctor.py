@@ -97,13 +97,14 @@ def run(call: Call) -> int:
         _print_list(call, "Tried with success:", [probe["Title"] for probe in probes if probe["State"] == "ok"])
         _print_list(call, "Checked:", diagnosis.get("Checked") or [])
     retrying = (diagnosis.get("Retrying") or [])[: None if call.flags["detailed"] else _RETRYING_MAX]
-    lines_max = (
-        inf if call.flags["detailed"] else _SCREEN_LINES - sum(1 + len(note) // _WIDTH for note in notes + retrying) - 4
-    )
+    changes = diagnosis.get("Notes") or []
+    other_lines = sum(1 + len(note) // _WIDTH for note in notes + retrying + changes) + bool(changes) + 4
+    lines_max = inf if call.flags["detailed"] else _SCREEN_LINES - other_lines
     for text in _fit(findings, diagnosis.get("Time", ""), lines_max):
         call.print(text)
     if datacenter and any(finding.get("Commands") for finding in findings):
         call.print(paragraph("", f"Run these commands with an agent of {datacenter}."))
+    _print_list(call, "Settings that may be in a rolling change:", changes)
     _print_list(call, "Failed at the last attempt, and being retried:", retrying)
     _print_list(call, "Not checked:", notes)
     return TROUBLE if findings else 0

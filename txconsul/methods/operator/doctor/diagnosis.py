@@ -39,6 +39,7 @@ from txconsul.methods.operator.doctor.measured.links import (
     without_slow_probes,
 )
 from txconsul.methods.operator.doctor.missing.agents import check_missing_agents, not_seen
+from txconsul.methods.operator.doctor.missing.settings import check_shared_settings, rolling_changes
 from txconsul.methods.operator.doctor.missing.validity import check_validity
 from txconsul.methods.operator.doctor.network import check_datacenters, check_network
 from txconsul.methods.operator.doctor.primaries import check_primaries
@@ -84,6 +85,7 @@ def diagnose(examination: Examination, datacenter: str) -> Diagnosis:
     )
     findings = [
         *check_warnings(examination.reports),
+        *check_shared_settings(examination),
         *check_cpu(examination),
         *check_tls(examination),
         *check_measurements(examination),
@@ -122,6 +124,7 @@ def diagnose(examination: Examination, datacenter: str) -> Diagnosis:
         not_checked=(*unseen, *not_checked(examination, summary), *unchecked_secondaries(examination, datacenter)),
         summary=summary,
         retrying=tuple(retrying(summary)),
+        notes=tuple(rolling_changes(examination)),
         verdict=INCOMPLETE if unseen and not findings else verdict(findings, summary.probes),
     )
 

@@ -139,6 +139,7 @@ export function Overview({ dc }) {
           <${BackupTile} summary=${summary} withLeader=${doctor.withLeader} unknown=${whyUnknown(doctor)} /><//></div>
       <div class="details">
         <div class="problems"><${Problems} dc=${dc} diagnosis=${diagnosis} failing=${failing} />
+          <${Words} title="Settings that may be in a rolling change" status="warning" words=${diagnosis?.Notes} />
           <${Words} title="Being retried" status="warning" words=${diagnosis?.Retrying} /></div>
         <${Probes} probes=${diagnosis?.Summary?.Probes} />
         <${Words} title="Not checked" status="unknown" words=${unchecked} />
