@@ -27,6 +27,7 @@ from txconsul.net.http.client import request
 from txconsul.net.http.http1 import Response
 from txconsul.net.memory import MemoryNetwork
 from txconsul.process.child_processes import INVITATION_VARIABLE
+from txconsul.records.operator.shared_settings import SHARED_SETTINGS
 from txconsul.storage.disk_thread import Inline
 from txconsul.storage.memory import MemoryDisk, MemoryLogStore, MemorySnapshotStore, MemoryStableStore
 from txconsul.storage.named_files import FilesInMemory
@@ -250,7 +251,7 @@ class MemoryAgent:
         return int((BEGAN_UTC + self._cluster.clock.now + self.wall_offset) * SECOND)
 
     def _load_configuration(self, received: Mapping[str, object] = {}) -> AgentConfiguration:
-        keys = {
+        keys: dict[str, Any] = {
             "node_name": self.name,
             "bind_addr": self.address,
             "client_addr": "0.0.0.0",
@@ -267,7 +268,10 @@ class MemoryAgent:
         # A secured agent treats settings differently from defaults.
         keys_argument: dict[str, Any] = {"settings": json.dumps(keys)} if self.is_secured else {"defaults": keys}
         loaded = load(agent_flags([]), host=host, received=received, plugins=self._cluster.plugins, **keys_argument)
-        return msgspec.structs.replace(check(loaded), data_dir="")
+        # Defaults have no origin, but a shared setting that is written out is a choice, as in a file.
+        written = [*keys, *[f"{block}.{key}" for block in ("acl", "audit") for key in keys.get(block) or ()]]
+        origins = {**loaded.origins, **{key: self.name for key in written if key in SHARED_SETTINGS}}
+        return msgspec.structs.replace(check(loaded), data_dir="", origins=origins)
 
     # ---- requests ----
 

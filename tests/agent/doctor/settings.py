@@ -1,6 +1,5 @@
 """A cluster whose agents can differ in each shared setting."""
 
-import json
 from pathlib import Path
 
 from twisted.logger import capturedLogs, formatEvent
@@ -8,8 +7,7 @@ from twisted.logger import capturedLogs, formatEvent
 from tests.agent.certificates.issued import CA, SERVER
 from tests.agent.doctor.faults import KEY, ROOT, FaultTestCase
 from tests.net.tls.issued import certificate_pem
-from txconsul.configuration import load
-from txconsul.testing import MemoryCluster, memory_agent
+from txconsul.testing import MemoryCluster
 from txconsul.testing.memory_agent import BEGAN_UTC
 
 PROBLEM = "different-settings"
@@ -19,16 +17,10 @@ ACLS = {"acl.enabled": True, "acl.tokens": {"initial_management": ROOT, "agent":
 GOSSIP_OFF = {"encrypt": KEY, "encrypt_verify_incoming": False, "encrypt_verify_outgoing": False}
 
 
-def load_as_written(flags, defaults=None, settings="", **more):
-    """Load the keys of an agent in memory as if they were in a file, so that they count as explicit."""
-    return load(flags, settings=settings or json.dumps(defaults), **more)
-
-
 class SettingsTestCase(FaultTestCase):
     """Settings are given by dotted keys. None removes a key."""
 
     def make(self, servers=1, clients=0, datacenters=("dc1",), common=None):
-        self.patch(memory_agent, "load", load_as_written)
         self.events = self.enterContext(capturedLogs())
         self.folder = Path(self.mktemp()).absolute()
         self.folder.mkdir(parents=True)
