@@ -26,6 +26,7 @@ from txconsul.configuration.sections.transports import DEFAULT_TRANSPORT, FEDERA
 from txconsul.configuration.sources import MergedSources
 from txconsul.language.ip_addresses import parse_ip
 from txconsul.process.child_processes import INVITATION_VARIABLE
+from txconsul.remedies import invitations
 
 _HTTPS_PORT = 8501
 _LOOPBACK = "127.0.0.1"
@@ -132,9 +133,7 @@ def lost_agent_file(data_dir: str, signs: Sequence[str]) -> str:
     """Return the error for a secured data directory without the agent's file. C{signs} show that it was secured."""
     return (
         f"the data directory {data_dir} is that of a secured agent (see {', '.join(signs)}), but {SECURED_AGENT_FILE}"
-        " is missing. Put back a copy of that file. Or move the directory to a safe place, use 'txconsul operator"
-        " remove-agent' at another agent, and start with a new invitation. For the only server, start with -secure and"
-        " an empty directory, and restore a snapshot"
+        f" is missing. {invitations.replace_agent_file()}"
     )
 
 

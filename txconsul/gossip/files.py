@@ -13,6 +13,7 @@ from twisted.internet.defer import Deferred, inlineCallbacks
 from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 
+from txconsul.remedies.gossip_keys import replace_keyring_file
 from txconsul.serf.keyring_file import KEYRING_BYTES_MAX, read_keyring, write_keyring
 from txconsul.serf.outputs import MemberEvent, UserEventReceived
 from txconsul.serf.snapshot import LINE_BYTES_MAX, Snapshot
@@ -116,10 +117,7 @@ def keyring_in(path: str, content: bytes) -> Keyring:
     try:
         return read_keyring(content)
     except BadKey as error:
-        raise BadKey(
-            f"keyring {path}: {error}. Copy this file from another agent; or move it away, and set encrypt to the key"
-            " that is in use now"
-        ) from None
+        raise BadKey(f"keyring {path}: {error}. {replace_keyring_file()}") from None
 
 
 class KeyringFile:

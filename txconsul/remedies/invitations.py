@@ -18,8 +18,8 @@ def invite_again(name: str = "NAME", *, is_removed: bool = False) -> str:
     removal = "" if is_removed else f"'{removal_command(name, is_secured=True)}', and then "
     return (
         f"At another agent, run {removal}'txconsul invite create', for a server with -server. Stop it, and move its "
-        "data directory to a safe place. Start it with the new invitation in -invitation-file, and without -secure, "
-        "which founds a second cluster."
+        "data directory to a safe place. Start it with the new invitation in -invitation-file, and without -secure: "
+        "that flag would found a second cluster."
     )
 
 
@@ -28,6 +28,14 @@ def replace_agent_file() -> str:
     return (
         f"Put back a copy of that file. Without one, the agent must be invited again. {invite_again()} Only if it is "
         "the only server, start it with -secure and an empty directory instead, and restore a snapshot."
+    )
+
+
+def renew_credentials() -> str:
+    """Return the steps for an agent whose certificate or gossip key the others do not accept."""
+    return (
+        "The agent fetches its certificate and keys from the servers. Check its clock, and that it reaches a server's "
+        f"RPC port (8300 by default). Only if its log says that it is refused, invite it again. {invite_again()}"
     )
 
 

@@ -3,19 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import NamedTuple
 
 from txconsul.remedies.data_directory import AgentFacts, start_empty
-from txconsul.remedies.wording import manual, with_name
+from txconsul.remedies.wording import Steps, manual, with_name
 
 _WITHOUT_BOOTSTRAP = "with neither bootstrap nor bootstrap_expect = 1"
-
-
-class Removal(NamedTuple):
-    """The words of a remedy, and the commands in them."""
-
-    action: str
-    commands: tuple[str, ...]
 
 
 def removal_command(name: str = "NAME", *, is_secured: bool) -> str:
@@ -29,14 +21,14 @@ def removal_command(name: str = "NAME", *, is_secured: bool) -> str:
     return with_name("txconsul operator remove-agent" if is_secured else "txconsul force-leave", name)
 
 
-def remove_former_server(name: str, asked: str, *, is_secured: bool) -> Removal:
+def remove_former_server(name: str, asked: str, *, is_secured: bool) -> Steps:
     """
     Return the steps for a failed server that the present servers have never known, as after a restore on new servers.
 
     @param asked: the agent that remembers it. The servers would refuse C{force-leave} for an unknown name.
     """
     command = removal_command(name, is_secured=is_secured)
-    return Removal(
+    return Steps(
         f"The present servers do not know {name}, so it may have data that they lack. Check their data before you "
         f"delete its directory, and see {manual('troubleshooting.md', 'Two clusters in one datacenter')} before you "
         f"start it. If it is no longer needed{'' if is_secured else f', run at {asked}'}: {command}",
@@ -44,17 +36,17 @@ def remove_former_server(name: str, asked: str, *, is_secured: bool) -> Removal:
     )
 
 
-def remove_peer(address: str) -> Removal:
+def remove_peer(address: str) -> Steps:
     """Return the steps for a server that is in the Raft group, but not in the gossip pool."""
     command = f"txconsul operator raft remove-peer -address={address}"
-    return Removal(f"Start it. If it will not come back, the leader removes it, or you can: {command}", (command,))
+    return Steps(f"Start it. If it will not come back, the leader removes it, or you can: {command}", (command,))
 
 
-def replace_lost_zone(names: Sequence[str], *, is_secured: bool) -> Removal:
+def replace_lost_zone(names: Sequence[str], *, is_secured: bool) -> Steps:
     """Return the steps for a redundancy zone whose servers, C{names}, have all failed."""
     commands = tuple([removal_command(name, is_secured=is_secured) for name in names])
     start = f"Start a server in this zone. {add_server(is_secured=is_secured)}"
-    return Removal(f"{start} If the zone is no longer used: {'; '.join(commands)}", commands)
+    return Steps(f"{start} If the zone is no longer used: {'; '.join(commands)}", commands)
 
 
 def add_server(*, is_secured: bool) -> str:
@@ -93,13 +85,16 @@ def end_second_bootstrap(name: str, other: str) -> str:
     return f"Start {name} or {other} {_WITHOUT_BOOTSTRAP}, and with retry_join"
 
 
-def merge_clusters(*, is_secured: bool = False) -> str:
-    """Return the advice for servers of one datacenter that form several clusters."""
-    short_cut = "with -secure" if is_secured else "with bootstrap or bootstrap_expect = 1"
+def merge_clusters(*, is_secured: bool | None = None) -> str:
+    """
+    Return the steps for servers of one datacenter that form several clusters.
+
+    @param is_secured: None if that is unknown.
+    """
     return (
-        "Only if the clusters were meant to be one: choose the one whose data you keep, and follow "
-        f"{manual('troubleshooting.md', 'Two clusters in one datacenter')}. The servers of the other one must give up "
-        f"their data, so save what you need first. If one of them then starts {short_cut}, it founds another cluster."
+        "Only if the clusters were meant to be one: choose the one whose data you keep, and stop all servers of the "
+        f"other one. Then do this for each of those. {start_empty(AgentFacts(is_secured=is_secured))} "
+        f"See {manual('troubleshooting.md', 'Two clusters in one datacenter')}."
     )
 
 
@@ -140,10 +135,10 @@ def rename_datacenter(name: str) -> str:
     )
 
 
-def find_missing_agent(name: str, *, is_secured: bool) -> Removal:
+def find_missing_agent(name: str, *, is_secured: bool) -> Steps:
     """Return the steps for agents that have not joined since a start of the servers, a restore, or their admission."""
     command = removal_command(name, is_secured=is_secured)
-    return Removal(
+    return Steps(
         "Check that each such agent runs, and reaches the servers' ports. If the servers have new addresses, set "
         f"retry_join there to one of them, and restart it. If it will not come back: {command}",
         (command,),

@@ -60,7 +60,7 @@ class SeparateClustersTests(FormingTestCase):
         leaders = [server.name for server in self.cluster.servers if server.leads]
         for own, other in (leaders, leaders[::-1]):
             lines = self.lines(f"This server, {own}, and {other} (")
-            self.assertRegex(lines[0], "separate clusters.*move their data directories away.*--retry-join")
+            self.assertRegex(lines[0], "separate clusters.*move its data directory.*retry_join")
         for server in (self.first, self.last):
             self.assertEqual(server.ask("GET", "/v1/kv/owner?raw").text, server.name)
             (finding,) = server.ask("GET", "/v1/txconsul/diagnosis").json()["Findings"]
@@ -138,7 +138,7 @@ class SeparateClustersTests(FormingTestCase):
         self.assertEqual(consensus.core.members.voters, {self.first.node_id})
         self.assertEqual(self.last.ask("GET", "/v1/kv/owner?raw").text, "server2")
         (line,) = self.lines("leads another cluster")
-        self.assertIn("move their data directories away", line)
+        self.assertIn("move its data directory", line)
         self.assertTrue(self.lines("has the data of another cluster"))
         findings = self.first.ask("GET", "/v1/txconsul/diagnosis").json()["Findings"]
         self.assertIn("foreign-leader", [finding["Problem"] for finding in findings])

@@ -202,4 +202,4 @@ class RenewalTests(InvitedTestCase):
         self.step_clocks(11)
         cluster.advance(25)
         self.assertRegex(self.findings(client), "Renewal of the agent's certificate.*was deleted")
-        self.assertEqual(len(self.lines("was deleted: run")), 2)  # once at each end
+        self.assertEqual(len(self.lines("was deleted: invite it again")), 2)  # once at each end

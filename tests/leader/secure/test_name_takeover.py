@@ -88,7 +88,7 @@ class TakeoverTests(SetupTestCase):
         for status in (MemberStatus.LEFT, MemberStatus.FAILED):
             self.members[:] = [member("web", status, id=id_of("old"))]
             self.clock.advance(SILENCE - 1)
-            self.assertKept('silent for 10m0s. "txconsul operator remove-agent web" frees it now', False)
+            self.assertKept("silent for 10m0s. To go on now, choose another with -node, or shut", False)
             self.report()
         self.clock.advance(SILENCE)
         self.assertTakenOver()

@@ -11,7 +11,7 @@ from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time
 from txconsul.methods.operator.doctor import diagnose
 from txconsul.methods.operator.doctor.agents import CLOCK_MAX, SLOW_SYNC
-from txconsul.methods.operator.doctor.separate_clusters import WAY_OUT, check_datacenter_names
+from txconsul.methods.operator.doctor.separate_clusters import check_datacenter_names
 from txconsul.records.operator.doctor import (
     AUTHORITY,
     LISTENER_AUTHORITY,
@@ -30,6 +30,7 @@ from txconsul.records.operator.doctor import (
 )
 from txconsul.records.operator.jobs import FAILING, OK, RETRYING, WAITING, JobStatus
 from txconsul.records.operator.probes import ProbeResult
+from txconsul.remedies.membership import merge_clusters
 
 DAY = 86400
 GIB = 1 << 30
@@ -384,7 +385,7 @@ class SeparateClustersTests(SynchronousTestCase):
         """The advice gives up data only if several clusters are alive in one gossip pool."""
         for alive, loses_data in ((NAMES[:2], True), (NAMES[:1], False)):
             (found,) = diagnose(replace(self.examination(), alive_servers=alive), "dc1").findings
-            self.assertEqual(found.action == WAY_OUT, loses_data, alive)
+            self.assertEqual(found.action == merge_clusters(is_secured=False), loses_data, alive)
 
     def test_sharedNames(self) -> None:
         """

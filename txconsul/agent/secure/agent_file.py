@@ -9,6 +9,7 @@ from txconsul.connect.agents_authority import fingerprint
 from txconsul.errors import TxconsulError
 from txconsul.records.secure.cluster import Founding, RecordWithSecrets, ServerCopy, decode
 from txconsul.records.secure.setup import Credentials
+from txconsul.remedies import invitations
 from txconsul.storage.named_files import NamedFiles
 
 
@@ -65,7 +66,6 @@ def read_agent_file(files: NamedFiles, data_dir: str) -> AgentFile | None:
             raise ValueError("it has no key")
     except ValueError as error:
         raise CannotSetUp(
-            f"{os.path.join(data_dir, SECURED_AGENT_FILE)} is damaged: {error}. Put back a copy of it. Or use"
-            " 'txconsul operator remove-agent' at another agent, and start with a new invitation and data directory"
+            f"{os.path.join(data_dir, SECURED_AGENT_FILE)} is damaged: {error}. {invitations.replace_agent_file()}"
         ) from None
     return file

@@ -12,6 +12,7 @@ from txconsul.configuration.own_files import PROTECTION_FILE, SECURED_AGENT_FILE
 from txconsul.configuration.protection_file import decode_record
 from txconsul.errors import Corrupt
 from txconsul.records.secure.cluster import CLIENT, SERVER
+from txconsul.remedies import invitations
 from txconsul.storage.directory import load_node_id
 from txconsul.storage.named_files import FilesInDirectory
 
@@ -60,7 +61,7 @@ def check_identity(file: AgentFile, configuration: AgentConfiguration, node_id: 
         if stored != now:
             raise CannotSetUp(
                 f"the {what} is now {now}, but {path} is for the {what} {stored}. If that file is from another agent,"
-                f" put back the right one. Start {advice} if it is this agent's. For another {what}, use 'txconsul"
-                f" operator remove-agent {file.node_name}', and start with a new invitation and an empty data directory"
+                f" put back the right one. Start {advice} if it is this agent's. For another {what}, invite it"
+                f" again. {invitations.invite_again(file.node_name)}"
             )
     check_names(configuration, credentials.authority.datacenter, credentials.domain, path)

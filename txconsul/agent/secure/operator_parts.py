@@ -18,7 +18,7 @@ from txconsul.leader.guards import Admission
 from txconsul.leader.secure.removal import AgentRemoval
 from txconsul.leader.secure.root_rotation import RootRotation
 from txconsul.metrics.jobs import NoJob
-from txconsul.records.secure.cluster import AgentRecord
+from txconsul.records.secure.cluster import SERVER, AgentRecord, RemovedKey
 from txconsul.serf.members import Member
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.node import SerfNode
@@ -81,11 +81,18 @@ class UnadmittedMembers(Service):
             self._lan.do(partial(_expel, member.name))
 
 
-def _force_leave(pools: Pools, datacenter: str, agent: AgentRecord) -> None:
-    """Mark an agent as left. One that is alive refutes that, and leaves when it learns of its removal."""
+def _force_leave(pools: Pools, datacenter: str, agent: AgentRecord | RemovedKey) -> None:
+    """
+    Mark an agent as left. One that is alive refutes that, and leaves when it learns of its removal.
+
+    After a restore or a recovery, other members remember a failed server that this one does not know.
+    """
     for pool, name in ((pools.lan, agent.name), (pools.wan, wan_name_of(agent.name, datacenter))):
-        member = None if pool is None or pool.node is None else pool.core.members.get(name)
-        if pool is not None and member is not None and node_id_of(member) == agent.node_id.lower():
+        if pool is None or pool.node is None:
+            continue
+        member = pool.core.members.get(name)
+        is_meant = agent.role == SERVER if member is None else node_id_of(member) == agent.node_id.lower()
+        if is_meant:
             pool.do(partial(_expel, name))
 
 

@@ -35,6 +35,7 @@ from txconsul.providers.network_services import NetworkServices
 from txconsul.records.secure.cluster import CLIENT, DATACENTER, SERVER, Founding, ServerCopy, encode
 from txconsul.records.secure.invitation import Invitation, node_name_problem
 from txconsul.records.secure.setup import REDEEM, SetupRefused, SetupRequest, SetupResponse
+from txconsul.remedies import invitations
 from txconsul.rpc.setup.client import ExpectedServer
 
 #: Between two rounds over the servers of an invitation.
@@ -166,8 +167,8 @@ class SecuredStart:
         if configuration.retry_join:
             _log.warn(
                 "This server has no invitation, so it founds a new cluster, and retry_join cannot join another one."
-                " That is right only for the first server. To add a server, run 'txconsul invite create -server' at the"
-                " first, and start this one with an empty data directory and -invitation-file instead of -secure"
+                " That is right only for the first server. {steps}",
+                steps=invitations.join_as_second_founder(),
             )
         return replace(with_founding(file, founding, configuration.datacenter), is_founder=True)
 

@@ -11,6 +11,7 @@ from txconsul.agent.secure.given_invitation import is_of_own_cluster, read_invit
 from txconsul.agent.secure.secured_agent import SecuredAgent
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.records.operator.client_problems import FOREIGN_INVITATION
+from txconsul.remedies import membership
 from txconsul.storage.disk_thread import Worker
 
 _log = Logger("txconsul.agent")
@@ -44,7 +45,7 @@ async def report_unused_invitation(
     warnings.add(
         FOREIGN_INVITATION,
         "The invitation is from another cluster or datacenter, and is not used: this agent stays in the one of its data"
-        f" directory {configuration.data_dir}. To move it, start it with an empty data directory. Otherwise leave out"
+        f" directory {configuration.data_dir}. {membership.move_agent(is_secured=True)} Otherwise leave out"
         " the invitation",
     )
 

@@ -38,6 +38,7 @@ from txconsul.raft.autopilot import ChangeKind, ServerChange, TooManyRemovals, a
 from txconsul.records.catalog.nodes import DeregisterRequest, RegisterRequest
 from txconsul.records.catalog.services import SERVERS_SERVICE
 from txconsul.records.query import ITSELF
+from txconsul.remedies.membership import end_second_bootstrap
 from txconsul.serf.members import Member
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.server_members import ServerParts, server_of
@@ -333,10 +334,9 @@ class Reconcile(Service):
         for other in map(server_of, self._group.members()) if server.bootstrap else ():
             if other is not None and other.bootstrap and other.name != server.name and other.id != server.id:
                 self._log.error(
-                    "Two servers are in bootstrap mode, only one may be: not adding {name}. Start it or {other} without"
-                    " --bootstrap and --bootstrap-expect=1, and with --retry-join",
+                    "Two servers are in bootstrap mode, only one may be: not adding {name}. {steps}",
                     name=server.name,
-                    other=other.name,
+                    steps=end_second_bootstrap(server.name, other.name),
                 )
                 return False
         return True

@@ -19,14 +19,12 @@ from txconsul.leader.secure.writer import SecureWriter
 from txconsul.metrics.jobs import NoJob
 from txconsul.records.secure.cluster import CLIENT, AgentRecord, StoredInvitation
 from txconsul.records.secure.setup import SetupRefused
+from txconsul.remedies.invitations import free_name
 
 
 def takeover_problem(holder: AgentRecord, invitation: StoredInvitation) -> str:
     """Return why an invitation can never take over the name of an agent, and the ways out; empty if it can."""
-    problem = (
-        f"the node name {holder.name} is in use by another agent: choose another with -node, or free it with"
-        f' "txconsul operator remove-agent {holder.name}"'
-    )
+    problem = f"the node name {holder.name} is in use by another agent: {free_name(holder.name)}"
     if holder.role != CLIENT or invitation.role != CLIENT:
         return problem
     if not invitation.take_over_after:
@@ -99,8 +97,7 @@ class NameTakeover(Service):
             state = "is alive" if is_alive else f"has been silent for {_duration(silent)}"
             raise SetupRefused(
                 f"the node name {holder.name} is in use by an agent that {state}. It is taken over when that agent has"
-                f' left, or has been silent for {_duration(limit)}. "txconsul operator remove-agent {holder.name}"'
-                " frees it now",
+                f" left, or has been silent for {_duration(limit)}. To go on now, {free_name(holder.name)}",
                 is_final=False,
             )
         await self._writer.removal.shut_out(holder)

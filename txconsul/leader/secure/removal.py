@@ -99,7 +99,7 @@ class AgentRemoval(StoredPhases):
         writer: SecureWriter,
         own_id: str,
         identify: Identify,
-        force_leave: Callable[[AgentRecord], None],
+        force_leave: Callable[[AgentRecord | RemovedKey], None],
         leave_raft: Callable[[str], Deferred[None]],
     ) -> None:
         """
@@ -184,7 +184,7 @@ class AgentRemoval(StoredPhases):
         writer, cluster = self._writer, self._writer.cluster
         agent = writer.state.agent(name)
         if agent is None:
-            return self._earlier_removal(name)
+            return await self._confirm(self._earlier_removal(name))
         if is_being_removed(writer.state, agent):
             return agent
         if agent.role != SERVER:
@@ -207,6 +207,19 @@ class AgentRemoval(StoredPhases):
                 f'{AgentNotFound.text} in datacenter {here}: {name[:128]!a}. "txconsul operator list-agents" lists them'
             )
         return max(rows, key=lambda row: row.removed)
+
+    async def _confirm(self, row: RemovedKey) -> RemovedKey:
+        """
+        Finish the removal of a server that a restore has shut out. Until an operator does this, the doctors of client
+        agents report that server, since it may have the only data.
+        """
+        if row.role == SERVER:
+            authority = self._writer.cluster.authority
+            if row.key not in authority.removed_keys:
+                keys = (*authority.removed_keys, row.key)
+                await self._writer.change_cluster(authority=replace(authority, removed_keys=keys))
+            self._force_leave(row)
+        return row
 
     async def _quorum_problem(self, agent: AgentRecord) -> str:
         """Return why the other servers could not go on without this one; empty if they can."""

@@ -13,6 +13,7 @@ from txconsul.leader.secure.writer import NotYetFounded, SecureWriter
 from txconsul.records.secrets import same_secret
 from txconsul.records.secure.cluster import AgentRecord, SecureCluster, ServerAddresses, ServerCopy
 from txconsul.records.secure.setup import Credentials, SetupRefused, SetupRequest
+from txconsul.remedies.invitations import invite_again
 from txconsul.rpc.setup.server import SetupCaller
 from txconsul.state.secure import SecureState
 
@@ -26,8 +27,8 @@ def refuse_removed(state: SecureState, key: str) -> None:
     removed = state.removed.get(key)
     if removed is not None:
         raise SetupRefused(
-            f"the agent {removed.name} was removed from the cluster: it needs an empty data directory and a new"
-            " invitation",
+            f"the agent {removed.name} was removed from the cluster: to return, it must be invited again. "
+            f"{invite_again(is_removed=True)}",
             is_removed=True,
         )
 
@@ -109,8 +110,7 @@ class CredentialsIssuer:
         token = secret_of(store, agent.token_accessor)
         if not token:
             raise SetupRefused(
-                f'the token of the node {agent.name} was deleted: run "txconsul operator remove-agent {agent.name}",'
-                " and invite it again"
+                f"the token of the node {agent.name} was deleted: invite it again. {invite_again(agent.name)}"
             )
         return self._credentials(self._writer.cluster, agent, caller, token, secret_of(store, agent.dns_accessor))
 

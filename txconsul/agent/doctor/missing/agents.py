@@ -7,6 +7,8 @@ from typing import TYPE_CHECKING
 from txconsul.agent.doctor.member_history import MemberHistory
 from txconsul.agent.doctor.problem_groups import ProblemGroups
 from txconsul.door.authorizer import Authorizer
+from txconsul.language.duration import SECOND
+from txconsul.language.go.time import pack_time
 from txconsul.records.operator.client_problems import AWAITED_AGENT, MISSING_AGENT, ClientProblem, ProblemGroup
 from txconsul.records.operator.doctor import LostServer
 from txconsul.state.secure import secure_state
@@ -45,12 +47,20 @@ def lost_servers(history: MemberHistory, server: ServerContext | None) -> tuple[
     """
     Return the servers that have failed and not come back, according to C{history}.
 
-    If an operator has removed such a server from a secured cluster, this function also marks the server as dismissed in
-    C{history}. The doctor does not report dismissed servers as missing.
+    The servers that an operator has removed from a secured cluster are marked as dismissed, also in C{history}, so that
+    no doctor reports them. That includes those which only other agents have seen fail, as before a restore.
     """
-    if server is not None and server.secure is not None:
-        state = secure_state(server.store)
-        for lost in history.lost_servers():
-            if state.was_removed(lost.node, lost.id) and state.agent_with_id(lost.id) is None:
-                history.dismiss(lost.node)
-    return history.lost_servers()
+    if server is None or server.secure is None:
+        return history.lost_servers()
+    state = secure_state(server.store)
+    for lost in history.lost_servers():
+        if state.was_removed(lost.node, lost.id) and state.agent_with_id(lost.id) is None:
+            history.dismiss(lost.node)
+    known = history.lost_servers()
+    names = {lost.node for lost in known}
+    rows = map(state.removed.get, state.cluster.authority.removed_keys if state.cluster else ())
+    removed = [row for row in rows if row and row.name not in names and state.agent(row.name) is None]
+    return known + tuple(
+        LostServer(node=row.name, id=row.node_id, failed_at=pack_time(int(row.removed) * SECOND), dismissed=True)
+        for row in removed
+    )

@@ -12,6 +12,7 @@ from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS, SERVER_WRITE_FLA
 from txconsul.cli.tables import table
 from txconsul.codec.apipath import api_path
 from txconsul.language.go.flags import BOOL, Flag
+from txconsul.remedies.invitations import delete_open_invitation, replace_known_secrets
 
 _STATUS_PATH = "/v1/operator/authority"
 #: Seconds between two requests for the progress, and the most requests.
@@ -21,30 +22,7 @@ _ERRORS_MAX = 4
 #: How often it asks whether the other datacenters have confirmed a change.
 _CONFIRMATION_ATTEMPTS = 20
 
-_KNOWN_TO_CLIENT = """\
-That machine also knew the following. If it is lost, replace them:
-  - The gossip key of {datacenter}:
-        txconsul operator rotate-gossip-key -local-only -datacenter={datacenter}
-  - The tokens of its services, and all tokens that were sent to its HTTP API:
-        txconsul acl token list, txconsul acl token delete
-  - The mesh certificates of its services, which end by themselves after LeafCertTTL (72 hours by default).
-  - Any invitation that was copied to it, and that it has not used:
-        txconsul invite list -datacenter={datacenter}"""
-_OPEN_INVITATION = """\
-Warning: that machine can return with its invitation, which is still open ({Used} of {Uses} used).
-If the machine is lost, create a new invitation for the agents that need one, and delete this one:
-    txconsul invite delete -datacenter={Datacenter} {ID}"""
-_KNOWN_TO_SERVER = """\
-That machine also knew the following. If it is lost, replace them:
-  - Every ACL token. First replace the management token and others with acl:write, since they can invite it again:
-        txconsul acl token list, txconsul acl token clone, txconsul acl token delete
-    The replication token is replaced by itself. An agent's token can write only that agent's node; to replace it,
-    remove the agent and invite it again.
-  - The gossip keys of {datacenter} and of the WAN:
-        txconsul operator rotate-gossip-key
-  - The key of the mesh's certificate authority, unless a provider such as Vault has it. See "Replace the key" in the
-    documentation of the certificate authority.
-  - All other data of {datacenter}, such as secrets in the key-value store and those of cluster peerings."""
+_OPEN_INVITATION = "Warning: that machine can return with its invitation, which is still open ({Used} of {Uses} used)."
 
 
 @command(
@@ -116,10 +94,11 @@ def remove_agent(call: Call) -> None:
             "It knew the key of the agents' CA. So there is a new root, the earlier roots are distrusted, and"
             " open invitations are deleted.\nHTTPS clients with a copy of secure/ca.pem need the new file."
         )
-    call.print((_KNOWN_TO_SERVER if is_server else _KNOWN_TO_CLIENT).format(datacenter=datacenter))
+    call.print(replace_known_secrets(datacenter, is_server=is_server))
     invitations: Any = agent.get("OpenInvitations")
     for invitation in invitations or ():
         call.print(_OPEN_INVITATION.format(**invitation))
+        call.print(delete_open_invitation(invitation["Datacenter"], invitation["ID"]))
 
 
 def _asked_agent(client: APIClient) -> tuple[str, str] | None:

@@ -6,7 +6,6 @@ Agents send only codes, names and figures. All words and commands are from here.
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
@@ -14,12 +13,12 @@ from msgspec.structs import replace
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time
 from txconsul.methods.operator.doctor import conditions
-from txconsul.methods.operator.doctor.agents import service_token_advice
 from txconsul.methods.operator.doctor.certificates import check_certificates
 from txconsul.methods.operator.doctor.missing.validity import OF_AGENTS, early_certificate, is_early
 from txconsul.methods.operator.doctor.network import witnesses_of_clients
+from txconsul.methods.operator.doctor.server_summary import is_secured
 from txconsul.methods.operator.doctor.warnings import WARNINGS, warning_finding
-from txconsul.methods.operator.doctor.wording import SET_AGENT_TOKEN, format_size, join_names
+from txconsul.methods.operator.doctor.wording import format_size, join_names
 from txconsul.metrics.jobs import KINDS
 from txconsul.records.operator import client_problems as codes
 from txconsul.records.operator.client_problems import FIGURE_MAX, GROUP_NAMES_MAX, ClientProblem, ProblemGroup
@@ -39,6 +38,7 @@ from txconsul.records.operator.doctor import (
 )
 from txconsul.records.operator.entrances import FAILING_REQUESTS, FAILURE_KINDS
 from txconsul.records.operator.jobs import AGENT
+from txconsul.remedies import gossip_keys, invitations, membership, tokens
 
 #: The purposes of a client agent's certificates, by their names in reports.
 CERTIFICATE_NAMES = {
@@ -52,7 +52,6 @@ _RENEW = (
     "The agent renews it by itself. Check its clock, and read in its log why the renewal fails. In a secured cluster, "
     "it may need a new invitation."
 )
-_LIST_KEYS, _INSTALL_KEY = "txconsul keyring -list", "txconsul keyring -install KEY"
 
 #: For the codes whose words have no figure: title, cause and action. The first two get the names of the agents.
 _WORDS = {
@@ -85,16 +84,13 @@ _WORDS = {
     codes.WRONG_GOSSIP_KEY: (
         "The gossip key of {} is wrong",
         "The agent runs at {}, but with another gossip key than the other members. So it counts as failed.",
-        "Stop the agent, delete serf/*.keyring in its data directory, set encrypt to the key that the servers use, and "
-        "start it. With auto_config, leave out encrypt: the agent fetches the key if its intro token is valid.",
+        gossip_keys.correct_gossip_key(),
     ),
     codes.SECOND_FOUNDER: (
         "{} has founded a second cluster",
         "{} is the only member of its own secured cluster, and tries to join agents of another one. A server that "
         "starts with -secure and no invitation founds a new cluster, and two such clusters never merge.",
-        "To add it to the other cluster, run txconsul invite create -server there. Then start this server with an "
-        "empty data directory, and with -invitation-file instead of -secure; its present data is not taken along. "
-        "If it is to stay apart, correct its retry_join.",
+        f"If it is to stay apart, correct its retry_join. {invitations.join_as_second_founder()}",
     ),
     codes.WRONG_ADDRESS: (
         "The advertised address of {} is wrong",
@@ -154,7 +150,7 @@ def with_member_findings(findings: Sequence[Finding], examination: Examination, 
     for group in merge_groups(examination):
         if group.code == FAILING_REQUESTS:  # it has a rule of its own
             continue
-        new = _to_finding(group, own_report.time, datacenter)
+        new = _to_finding(group, own_report.time, datacenter, is_secured(examination))
         if group.code in (codes.REFUSED_CERTIFICATE, codes.UNREACHABLE_SERVERS):  # the servers may be at fault
             servers = [report.node for report in examination.reports if report.address]
             links = [conditions.link(new.subject, server) for server in servers]
@@ -193,7 +189,8 @@ def _is_same_kind(one: Finding, other: Finding) -> bool:
 def check_obstacle(report: AgentReport) -> Iterator[Finding]:
     """Yield a finding if an agent's report says why the servers do not accept the agent, such as a wrong gossip key."""
     if report.obstacle in _WORDS:
-        yield _to_finding(ProblemGroup(code=report.obstacle, nodes=(report.node,), count=1), report.time, "")
+        group = ProblemGroup(code=report.obstacle, nodes=(report.node,), count=1)
+        yield _to_finding(group, report.time, "", report.is_secured)
 
 
 def check_cut_off_agent(report: AgentReport) -> Iterator[Finding]:
@@ -243,7 +240,7 @@ def merge_groups(examination: Examination) -> list[ProblemGroup]:
     return list(merged.values())
 
 
-def _to_finding(group: ProblemGroup, now: int, datacenter: str) -> Finding:
+def _to_finding(group: ProblemGroup, now: int, datacenter: str, secured: bool) -> Finding:
     """
     Return the finding for a group of members that have the same problem.
 
@@ -255,13 +252,13 @@ def _to_finding(group: ProblemGroup, now: int, datacenter: str) -> Finding:
     if group.code in _OF_CERTIFICATES:
         finding = _certificate(group, names, now)
     elif group.code in (*codes.OF_SERVICES, codes.REFUSED_TOKEN):
-        finding = _token(group, only or counted, names, f"{only or 'NODE'}:{datacenter}")
+        finding = _token(group, only or counted, names, only, datacenter, secured)
     elif group.code == codes.FAILING_JOB:
         finding = _job(group, only or counted, names)
     elif group.code in WARNINGS:
         finding = warning_finding(group.code, only or counted, names, group.nodes, group.settings)
     else:
-        finding = _other(group, only or counted, names)
+        finding = _other(group, only or counted, names, secured)
     return replace(
         finding,
         problem=finding.problem or group.code,
@@ -295,21 +292,21 @@ def _certificate(group: ProblemGroup, names: str, now: int) -> Finding:
     return replace(finding, cause=finding.cause + earliest_note, breaks=breaks)
 
 
-def _token(group: ProblemGroup, who: str, names: str, identity: str) -> Finding:
+def _token(group: ProblemGroup, who: str, names: str, only: str, datacenter: str, secured: bool) -> Finding:
     if group.code == codes.REFUSED_TOKEN:
-        create = f"txconsul acl token create -node-identity {shlex.quote(identity)}"
+        action, commands = tokens.give_agent_token(only, datacenter, is_secured=secured)
         finding = Finding(
             title=f"The agent token of {who} is refused",
             cause=f"The agent token of {names} does not exist, or lacks node:write. Changes of services and checks may "
             "not reach the catalog, and other problems are not reported.",
-            action=f"Create a token with {create}, then run on that agent: {SET_AGENT_TOKEN}",
-            commands=(create, SET_AGENT_TOKEN),
+            action=action,
+            commands=commands,
             breaks=tuple(map(conditions.token, group.nodes)),
         )
     else:
         fault = "does not exist" if group.code == codes.UNKNOWN_TOKEN else "lacks a permission"
         what = join_names(group.services) or "a service or check"
-        action, commands = service_token_advice()
+        action, commands = tokens.give_registration_token(only, datacenter, may_be_of_node=True)
         finding = Finding(
             problem=codes.MISSING_PERMISSION,
             title=f"The token of a service or check at {who} {fault}",
@@ -340,7 +337,7 @@ def _job(group: ProblemGroup, who: str, names: str) -> Finding:
     )
 
 
-def _other(group: ProblemGroup, who: str, names: str) -> Finding:
+def _other(group: ProblemGroup, who: str, names: str, secured: bool) -> Finding:
     several = group.count > 1
     if group.code == codes.CLOCK_SKEW:
         direction = "ahead of" if group.figure > 0 else "behind"
@@ -366,9 +363,7 @@ def _other(group: ProblemGroup, who: str, names: str) -> Finding:
             title=f"More than one agent runs as {who}",
             cause=f"More than one agent runs as {names}{where}. A data directory may have been copied, as with the "
             "image of a machine. Such agents can remove each other's services and checks from the catalog.",
-            action="Stop the copy, and start it with an empty data directory and a name of its own. In a secured "
-            "cluster, it needs an invitation. If others may have the copy, also remove the original with "
-            "txconsul operator remove-agent, since both have the same key.",
+            action=membership.replace_copied_agent(is_secured=secured),
             breaks=tuple(map(conditions.registers, group.nodes)),
         )
     if group.code == codes.MISSING_GOSSIP_KEY:
@@ -395,13 +390,13 @@ def _missing_key(group: ProblemGroup, who: str, names: str) -> Finding:
             "its disk has space. Its own doctor names the error.",
             needs=(conditions.COMMITS, conditions.reachable(who), conditions.registers(who), conditions.disk(who)),
         )
+    action, commands = gossip_keys.spread_gossip_key()
     return Finding(
         title=title,
         cause=f"A gossip key that other members of the {group.name} pool have is missing at {names} "
         f"({group.count} of {group.figure} members). Using that key would cut them off.",
-        action=f"Find the key that not all members have with {_LIST_KEYS}. Then remove it, or install it on all: "
-        f"{_INSTALL_KEY}",
-        commands=(_LIST_KEYS, _INSTALL_KEY),
+        action=action,
+        commands=commands,
     )
 
 

@@ -5,21 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from txconsul.methods.operator.doctor import conditions
+from txconsul.methods.operator.doctor.server_summary import is_secured
 from txconsul.methods.operator.doctor.wording import join_names
 from txconsul.records.operator.doctor import CRITICAL, SERVERS, AgentReport, Examination, Finding
+from txconsul.remedies import membership
 
-#: The advice of the doctor, and of the log.
-WAY_OUT = (
-    "Only if the clusters were meant to be one: choose the one whose data you keep. Stop the servers of the other one, "
-    "move their data directories away, and start them with --retry-join for a remaining server, without --bootstrap "
-    "and --bootstrap-expect. See 'Two clusters in one datacenter' in the documentation on troubleshooting."
-)
-_MOVE_BACK = (
-    "The servers need no change. To move this agent back, run 'txconsul leave' here, let its retry_join lead only to "
-    "its former cluster, and start it without -rejoin. Joining it while it runs would merge the gossip pools. If it "
-    "should stay, run 'txconsul force-leave -prune NAME' here for each of its former servers."
-)
-_FORGET = "Both clusters can keep their data. Run 'txconsul force-leave -prune NAME' here for each such failed server."
+#: The advice of the log.
+WAY_OUT = membership.merge_clusters()
 
 
 def check_separate_clusters(examination: Examination) -> Finding | None:
@@ -39,11 +31,11 @@ def check_separate_clusters(examination: Examination) -> Finding | None:
         return None
     names = sorted([join_names([report.node for report in group]) for group in groups])
     outside = [group for group in groups if not any(report.node in examination.alive_servers for report in group)]
-    effect, action = "Client agents may use any of them.", WAY_OUT
+    effect, action = "Client agents may use any of them.", membership.merge_clusters(is_secured=is_secured(examination))
     if len(groups) - len(outside) < 2:
         former = join_names(sorted(report.node for group in outside for report in group))
         effect = f"This agent does not gossip with {former}, and only knows the addresses as those of failed servers."
-        action = _FORGET if examination.reports[0].address else _MOVE_BACK
+        action = membership.separate_from_former_servers(is_server=bool(examination.reports[0].address))
     return Finding(
         problem="separate-clusters",
         title="The servers form separate clusters",
@@ -70,8 +62,7 @@ def check_datacenter_names(examination: Examination, datacenter: str) -> Iterato
             title=title,
             cause=f"{title}, each with its own data: {'; '.join(servers)}. Requests from other datacenters for {name} "
             "may read and write any of them.",
-            action=f"Stop the servers of the cluster that should not be {name}, and keep their data. If it is another "
-            "site, give all its agents another name in the setting datacenter before you start them again.",
+            action=membership.rename_datacenter(name),
             severity=CRITICAL,
             area=SERVERS,
             subject=name,

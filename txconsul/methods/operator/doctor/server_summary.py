@@ -47,6 +47,11 @@ def best_report(examination: Examination) -> AgentReport:
     )
 
 
+def is_secured(examination: Examination) -> bool:
+    """Return whether the examined agents belong to a secured cluster."""
+    return any(report.is_secured for report in examination.reports)
+
+
 def lags(report: AgentReport, leader: AgentReport) -> bool:
     """
     Return whether a server's Raft log has been far behind the leader's log for some time.
@@ -75,12 +80,15 @@ def summarize_servers(examination: Examination) -> list[ServerSummary]:
     lost_records = [server for report in examination.reports for server in report.lost_servers]
     lost = {server.node: server for server in sorted(lost_records, key=_earliest_last)}
     zones = {member.id: member.zone for member in best.group}
+    dismissed_ids = {server.id for server in best.lost_servers if server.dismissed} - zones.keys()
     summaries = []
     for server in _present_servers(examination, best, lost):
         report = reports.get(server.address)
         if report is not None and report.node != server.node:  # another server has its address now
             report = None
         status = ALIVE if report is not None else SILENT if server.node in alive else FAILED
+        if status == FAILED and server.id in dismissed_ids:
+            continue  # the asked agent has missed the gossip about its removal
         summaries.append(
             ServerSummary(
                 name=server.node,

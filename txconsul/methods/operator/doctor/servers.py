@@ -11,9 +11,15 @@ from txconsul.methods.operator.doctor import conditions
 from txconsul.methods.operator.doctor.links import explained_silence
 from txconsul.methods.operator.doctor.measured.links import behind_bad_links
 from txconsul.methods.operator.doctor.separate_clusters import check_separate_clusters
-from txconsul.methods.operator.doctor.server_summary import best_report, failure_tolerance, lags, voters_of
+from txconsul.methods.operator.doctor.server_summary import (
+    best_report,
+    failure_tolerance,
+    is_secured,
+    lags,
+    voters_of,
+)
 from txconsul.methods.operator.doctor.warnings import WARNINGS
-from txconsul.methods.operator.doctor.wording import force_leave, join_names, only_name
+from txconsul.methods.operator.doctor.wording import join_names, only_name
 from txconsul.records.operator.client_problems import OUTSIDE_GROUP
 from txconsul.records.operator.doctor import (
     ALIVE,
@@ -33,15 +39,12 @@ from txconsul.records.operator.doctor import (
     NodeLink,
     ServerSummary,
 )
+from txconsul.remedies import membership
 
 _LIST_PEERS = "txconsul operator raft list-peers"
 _IF_IT_RUNS = "If it runs, ask its own doctor, and check its advertise_addr."
 START_SERVERS = "Start the servers. If they run, check the network to them, and retry_join."
-#: An agent in the smaller part of a split network sees the same, and a recovery there would lose writes.
-START_MISSING_SERVERS = (
-    "Start the missing servers. If they run, ask one of them: the network may be split, and they may have a leader. "
-    "Only if their data is lost, see 'Most servers are lost' in the documentation on troubleshooting."
-)
+START_MISSING_SERVERS = membership.regain_quorum()
 
 
 def check_servers(examination: Examination, servers: Sequence[ServerSummary]) -> Iterator[Finding]:
@@ -66,9 +69,10 @@ def check_servers(examination: Examination, servers: Sequence[ServerSummary]) ->
     removed = [server for server in servers if server.role == REMOVED]
     for server in removed:
         if server.name in replicas:
-            yield _removed_server(server, "Read replica", 0, WARNING)
+            yield _removed_server(examination, server, "Read replica", 0, WARNING)
         else:
-            yield _removed_server(server, "Server", len(voters_of(servers)) if outage is None else 0, severity)
+            voters = len(voters_of(servers)) if outage is None else 0
+            yield _removed_server(examination, server, "Server", voters, severity)
     if all(server.name in replicas for server in removed):
         yield from _check_two_voters(examination, servers)
     yield from _check_gossip(examination, servers)
@@ -109,8 +113,8 @@ def _check_quorum(examination: Examination, servers: Sequence[ServerSummary]) ->
             title="The servers have not formed a cluster",
             cause=f"The servers have not formed a cluster: {best.node} knows no voting server.",
             action=WARNINGS[OUTSIDE_GROUP].action
-            if OUTSIDE_GROUP in best.warnings
-            else "Set bootstrap_expect to the number of servers, start as many, and check retry_join.",
+            if OUTSIDE_GROUP in best.warnings and not is_secured(examination)
+            else membership.form_cluster(is_secured=is_secured(examination)),
             severity=CRITICAL,
             area=SERVERS,
             breaks=(conditions.COMMITS,),
@@ -166,22 +170,32 @@ def _without(examination: Examination, missing: Sequence[str]) -> dict[str, Any]
     }
 
 
+def _is_unknown_to_leader(server: ServerSummary, examination: Examination) -> bool:
+    """Return whether there is a leader that has the server neither in its Raft group nor among its failed servers."""
+    best = best_report(examination)
+    known_ids = [member.id for member in best.group] + [lost.id for lost in best.lost_servers]
+    return bool(best.group) and best.leader == best.address and server.id not in known_ids
+
+
 def _server_down(examination: Examination, server: ServerSummary, severity: str) -> Finding:
     """Return the finding for a server that does not report, whichever of its ports are closed."""
     local, name = examination.reports[0], server.name
     closed_ports = [port for port in local.closed if port.node == name]
     error = next((silent.error for silent in examination.silent if silent.node == name), "")
     title, start = f"Server {name} does not respond", f"Server {_describe(server)}"
-    command, needs = "", [conditions.reachable(name), conditions.disk(name), conditions.cpu(name)]
+    commands: tuple[str, ...] = ()
+    needs = [conditions.reachable(name), conditions.disk(name), conditions.cpu(name)]
     if not error:
         needs.append(conditions.reachable(local.node))  # the asked agent may be the one without gossip
-        command = f"txconsul operator raft remove-peer -address={server.address}"
         cause = f"{start} is in the Raft group, but not a member of the gossip pool."
-        action = f"Start it. If it will not come back, the leader removes it, or you can: {command}"
+        action, commands = membership.remove_peer(server.address)
     elif server.status == FAILED:
-        command = force_leave(name)
         title, cause = f"Server {name} has failed", f"{start} has failed: {error}"
-        action = f"Start {name}. {_IF_IT_RUNS} If it will not come back: {command}"
+        if not local.address and _is_unknown_to_leader(server, examination):
+            action, commands = membership.remove_former_server(name, local.node, is_secured=is_secured(examination))
+        else:
+            commands = (membership.removal_command(name, is_secured=is_secured(examination)),)
+            action = f"Start {name}. {_IF_IT_RUNS} If it will not come back: {commands[0]}"
     elif len(closed_ports) == PORTS_TRIED:
         cause = f"{start} does not answer {local.node} at any port: {error}"
         action = f"Start {name}. {_IF_IT_RUNS} Allow TCP from {local.node} to it in firewalls and security groups."
@@ -196,7 +210,7 @@ def _server_down(examination: Examination, server: ServerSummary, severity: str)
         title=title,
         cause=cause,
         action=action,
-        commands=(command,) if command else (),
+        commands=commands,
         severity=severity,
         area=SERVERS,
         subject=name,
@@ -208,13 +222,14 @@ def _server_down(examination: Examination, server: ServerSummary, severity: str)
     )
 
 
-def _removed_server(server: ServerSummary, kind: str, voters: int, severity: str) -> Finding:
+def _removed_server(examination: Examination, server: ServerSummary, kind: str, voters: int, severity: str) -> Finding:
     """
     Return the finding for a server that has failed and was removed.
 
     @param voters: how many voting servers remain; 0 if that does not matter, or an outage's finding counts them.
     """
-    command = force_leave(server.name)
+    secured = is_secured(examination)
+    command = membership.removal_command(server.name, is_secured=secured)
     cause = f"{kind} {server.name} has failed and was removed. Its address was {server.address}."
     if voters:
         cause += " 1 voting server remains" if voters == 1 else f" {voters} voting servers remain"
@@ -223,7 +238,8 @@ def _removed_server(server: ServerSummary, kind: str, voters: int, severity: str
         problem="removed-server",
         title=f"{kind} {server.name} has failed and was removed",
         cause=cause,
-        action=f"Start {server.name}, or another one in its place. If it is no longer needed: {command}",
+        action=f"Start {server.name}, or another one in its place. {membership.add_server(is_secured=secured)} "
+        f"If it is no longer needed: {command}",
         commands=(command,),
         severity=severity,
         area=SERVERS,
@@ -265,7 +281,7 @@ def _check_two_voters(examination: Examination, servers: Sequence[ServerSummary]
             cause=f"There are only 2 voting servers, {join_names([_describe(server) for server in voters])}: without "
             "one of them, there is no leader." + (f" Still without a vote: {join_names(waiting)}." if waiting else ""),
             action="Start a third server, and restart none before it has a vote. This takes about 10 s, as "
-            f"{_LIST_PEERS} shows.",
+            f"{_LIST_PEERS} shows. {membership.add_server(is_secured=is_secured(examination))}",
             commands=(_LIST_PEERS,),
             severity=WARNING,
             area=SERVERS,

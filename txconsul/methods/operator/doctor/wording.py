@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 
-from txconsul.remedies.wording import with_name
+from txconsul.remedies.membership import removal_command
 
 DAY = 86400
 #: The most names in one sentence.
@@ -36,14 +36,8 @@ def only_name(names: Sequence[str]) -> str:
 
 
 def force_leave(node: str) -> str:
-    """
-    Return the command line C{txconsul force-leave NODE}, safe to copy into a shell. The name is quoted, because each
-    member of the gossip pool chooses its own name.
-
-    >>> force_leave("a; b"), force_leave("-wan")
-    ("txconsul force-leave 'a; b'", 'txconsul force-leave -- -wan')
-    """
-    return with_name("txconsul force-leave", node)
+    """Return the command line that removes a lost agent. For a secured cluster, C{adapt_advice} replaces it."""
+    return removal_command(node, is_secured=False)
 
 
 def plain_error(message: str) -> str:

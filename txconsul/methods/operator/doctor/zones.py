@@ -6,8 +6,8 @@ from collections.abc import Iterator, Sequence
 
 from txconsul.language.go.quote import quote
 from txconsul.methods.operator.doctor import conditions
-from txconsul.methods.operator.doctor.server_summary import best_report
-from txconsul.methods.operator.doctor.wording import force_leave, join_names, only_name
+from txconsul.methods.operator.doctor.server_summary import best_report, is_secured
+from txconsul.methods.operator.doctor.wording import join_names, only_name
 from txconsul.records.operator.doctor import (
     ALIVE,
     FAILED,
@@ -19,6 +19,7 @@ from txconsul.records.operator.doctor import (
     Finding,
     ServerSummary,
 )
+from txconsul.remedies import membership
 
 #: With fewer zones, one of them has a majority of the voters.
 ZONES_MIN = 3
@@ -40,7 +41,7 @@ def check_zones(examination: Examination, servers: Sequence[ServerSummary]) -> I
     without_zone = [server.name for server in zones.pop("", ()) if server.status == ALIVE and server.id in raft_ids]
     for zone, zone_servers in sorted(zones.items()):
         if all(server.status == FAILED for server in zone_servers):
-            yield _lost_zone(zone, [server.name for server in zone_servers])
+            yield _lost_zone(zone, [server.name for server in zone_servers], is_secured(examination))
     if without_zone:
         yield _without_zone(without_zone, best.zone_tag)
     elif 0 < len(zones) < ZONES_MIN:
@@ -49,13 +50,13 @@ def check_zones(examination: Examination, servers: Sequence[ServerSummary]) -> I
         yield _unsupported(best.without_zone_support)
 
 
-def _lost_zone(zone: str, names: Sequence[str]) -> Finding:
-    commands = tuple(map(force_leave, names))
+def _lost_zone(zone: str, names: Sequence[str], secured: bool) -> Finding:
+    action, commands = membership.replace_lost_zone(names, is_secured=secured)
     return Finding(
         problem="lost-zone",
         title=f"Zone {quote(zone)} is lost",
         cause=f"All servers of the redundancy zone {quote(zone)} have failed: {join_names(names)}.",
-        action=f"Start a server in this zone. If the zone is no longer used: {'; '.join(commands)}",
+        action=action,
         commands=commands,
         severity=WARNING,
         area=SERVERS,

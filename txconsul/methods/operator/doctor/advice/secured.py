@@ -14,33 +14,20 @@ from msgspec.structs import replace
 from txconsul.methods.operator.doctor.wording import SET_AGENT_TOKEN, force_leave
 from txconsul.records.operator import client_problems as codes
 from txconsul.records.operator.doctor import AgentReport, Finding
+from txconsul.remedies import datacenters, invitations, membership
 from txconsul.remedies.wording import with_name
 
-_REMOVE = "txconsul operator remove-agent"
-_INVITE_AGAIN = f"remove it with {_REMOVE}, and start it with an empty data directory and a new invitation."
-_FETCHES = (
-    "The agent fetches its certificate and keys from the servers. Check its clock, and that it reaches a server's RPC "
-    f"port (8300 by default). If its log says that it is refused, {_INVITE_AGAIN}"
-)
-_INVITE_SERVER = "A new server needs an invitation from txconsul invite create -server."
 _DELETED_TOKEN = (
     "If the token that came with the agent's invitation was deleted, another one helps only until its certificate "
-    f"must be renewed. In that case, {_INVITE_AGAIN}"
+    f"must be renewed. In that case, invite it again. {invitations.invite_again()} Otherwise:"
 )
 
 #: By problem: the advice that takes the place of the rule's, and of its commands.
 _REPLACED: Mapping[str, str] = {
-    codes.REFUSED_CERTIFICATE: _FETCHES,
-    codes.WRONG_GOSSIP_KEY: _FETCHES,
+    codes.REFUSED_CERTIFICATE: invitations.renew_credentials(),
+    codes.WRONG_GOSSIP_KEY: invitations.renew_credentials(),
     codes.UNREACHABLE_SERVERS: "Allow TCP from there to the servers' RPC port (8300 by default).",
-    "no-cluster": "Start the other servers: the leader adds an invited server to its Raft group. If they run, ask one "
-    "of them. If this server has its node-id or raft/ from another one, put back the right files.",
-}
-#: By problem: a sentence before the rule's advice.
-_ADDED: Mapping[str, str] = {
-    "two-voters": _INVITE_SERVER,
-    "removed-server": _INVITE_SERVER,
-    "lost-zone": _INVITE_SERVER,
+    codes.FOREIGN_LEADER: membership.merge_clusters(is_secured=True),
 }
 
 
@@ -59,11 +46,10 @@ def _adapt(finding: Finding) -> Finding:
         return replace(finding, action=_REPLACED[finding.problem], commands=())
     if finding.problem == "failed-datacenter":
         return _forget_datacenter(finding)
-    if finding.problem in _ADDED:
-        finding = replace(finding, action=f"{_ADDED[finding.problem]} {finding.action}")
     if SET_AGENT_TOKEN in finding.commands:
         finding = replace(finding, action=f"{_DELETED_TOKEN} {finding.action}")
-    removals = {force_leave(name): with_name(_REMOVE, name) for name in (*finding.nodes, "NAME")}
+    names = (*finding.nodes, "NAME")
+    removals = {force_leave(name): membership.removal_command(name, is_secured=True) for name in names}
     commands = tuple([removals.get(command, command) for command in finding.commands])
     return replace(finding, action=_with_commands(finding, commands), commands=commands)
 
@@ -80,10 +66,6 @@ def _with_commands(finding: Finding, commands: Sequence[str]) -> str:
 
 def _forget_datacenter(finding: Finding) -> Finding:
     (name,) = finding.datacenters
-    forget = with_name("txconsul operator datacenter forget", name)
     return replace(
-        finding,
-        action=f"Ask an agent of {name} itself, and check the WAN link. If it is the primary and lost, restore it or "
-        f"promote a secondary. If it is gone for good: {forget}",
-        commands=(forget,),
+        finding, action=datacenters.forget_failed_datacenter(name), commands=(with_name(datacenters.FORGET, name),)
     )

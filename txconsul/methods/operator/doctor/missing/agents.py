@@ -10,10 +10,11 @@ from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time
 from txconsul.methods.operator.doctor import conditions
 from txconsul.methods.operator.doctor.datacenters import other_datacenters
-from txconsul.methods.operator.doctor.server_summary import best_report
-from txconsul.methods.operator.doctor.wording import force_leave, join_names
+from txconsul.methods.operator.doctor.server_summary import best_report, is_secured
+from txconsul.methods.operator.doctor.wording import join_names
 from txconsul.records.operator.client_problems import AWAITED_AGENT, MISSING_AGENT, ProblemGroup
 from txconsul.records.operator.doctor import NODES, WARNING, Examination, Finding
+from txconsul.remedies import membership
 
 _SINCE = "since a start of the servers, a restore, or an admission"
 
@@ -60,7 +61,7 @@ def check_missing_agents(examination: Examination) -> Iterator[Finding]:
     """
     for group in _groups(examination, MISSING_AGENT):
         only = group.nodes[0] if group.count == len(group.nodes) == 1 else ""
-        command = force_leave(only or "NAME")
+        action, commands = membership.find_missing_agent(only or "NAME", is_secured=is_secured(examination))
         yield Finding(
             problem=MISSING_AGENT,
             title=f"Agent {only} is missing"
@@ -68,9 +69,8 @@ def check_missing_agents(examination: Examination) -> Iterator[Finding]:
             else f"{_counted(group)} {'is' if group.count == 1 else 'are'} missing",
             cause=f"The leader has not seen {_names(group)} {_SINCE}. The catalog does not keep the services of such "
             "an agent.",
-            action="Check that each such agent runs, and reaches the servers' ports. If the servers have new addresses,"
-            f" set retry_join there to one of them, and restart it. If it will not come back: {command}",
-            commands=(command,),
+            action=action,
+            commands=commands,
             severity=WARNING,
             area=NODES,
             subject=only,
