@@ -140,7 +140,7 @@ class PlainDiskTests(DiskRecipes, DeploymentTestCase):
         remove, reload = commands("Less protection than before")
         (self.server.data / remove.removeprefix("rm /var/lib/txconsul/")).unlink()
         self.run_line(reload)
-        self.until_healthy()
+        self.until_found(self.server, "different-settings")  # the other servers still deny
 
 
 @long_search

@@ -175,6 +175,21 @@ class StagedProcedureTests(SettingsTestCase):
             self.restart(server, {"primary_datacenter": "dc1", TOKENS: None, "kv_replication": None})
         self.assertEqual(self.logged(), [])
 
+    def test_removalAfterPromotion(self):
+        """Removing C{kv_replication} from the old primary at one server after another causes no finding."""
+        self.make(3, datacenters=("dc1", "dc2"), common={"primary_datacenter": "dc2"})
+        promoted = [self.cluster[f"server{number}"] for number in (1, 2, 3)]
+        for server in promoted:
+            self.write(server, {"kv_replication": COPY})
+        self.cluster.start().advance(15)
+        for server in set(self.cluster.servers) - set(promoted):
+            server.kill()
+        for server in promoted:
+            self.restart(server, {"primary_datacenter": "dc1"})
+        self.cluster.advance(30)
+        self.restart(self.first, {"kv_replication": None})
+        self.assertNoFinding()
+
 
 @slow
 class OtherDifferenceTests(SettingsTestCase):

@@ -291,7 +291,7 @@ class Reporter:
             shortage=self._load.shortage,
             limits=self._limits() if self._load.shortage else None,
             unapplied_settings=self._warnings.unapplied_settings,
-            shared_settings=self._settings.in_effect,
+            shared_settings=self._shared_settings(),
             lacking_settings=self._settings.lacking(),
             broken_objects=None if self._restored is None else self._restored.report(authorizer),
         )
@@ -324,6 +324,13 @@ class Reporter:
             return ()
         waits = any(promoted_without(server.store, here, row.source_datacenter) for row in server.key_replications())
         return (KEYS_FROM_OLD_PRIMARY,) * waits
+
+    def _shared_settings(self) -> tuple[str, ...]:
+        """Return this agent's shared settings, without a C{kv_replication} that a promotion's steps may remove."""
+        server, here = self._server, self._configuration.datacenter
+        sources = [block["source_datacenter"].lower() for block in self._configuration.kv_replication]
+        is_outdated = server is not None and all(promoted_without(server.store, here, source) for source in sources)
+        return tuple(key for key in self._settings.in_effect if key != "kv_replication" or not is_outdated)
 
     async def _find_obstacle(self) -> str:
         """Return the code of L{find_obstacle}. The only member of a secured cluster cannot have outdated keys."""

@@ -219,7 +219,8 @@ class AgentReport(Record, frozen=True):
     @ivar obstacle: the code for why gossip fails, if the cause is this agent's key, certificate or address.
     @ivar warnings: the codes of what it warns of.
     @ivar unapplied_settings: the keys of its changed settings that need a restart.
-    @ivar shared_settings: the keys of those that it has. C{lacking_settings} are those that only servers have.
+    @ivar shared_settings: the keys of those that it has, and that others should have too.
+    @ivar lacking_settings: those that it should have because servers have them.
     @ivar entrances: the failures of requests that last.
     @ivar broken_objects: at a server that has restored a snapshot.
     @ivar object_warnings: None at a client agent, at a server of an older release, and if the search took too long.

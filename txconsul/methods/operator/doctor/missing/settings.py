@@ -35,6 +35,7 @@ def _differences(examination: Examination, *, is_recent: bool) -> Iterator[Findi
         nodes = sorted(servers) + sorted({*lacks, *[node for group in of_clients for node in group.nodes]} - servers)
         count = max([len(nodes), *[len(servers) + group.count for group in of_clients]])
         others = {name for lack in lacks.values() for name in lack.servers}
+        others -= {report.node for report in reports if not report.partial}  # their own reports are more exact
         others |= {report.node for report in reports if report.address and key in report.shared_settings}
         if not count or not others:  # a client agent's report can outlast the difference
             continue
