@@ -101,7 +101,10 @@ class PromotionCheckTests(LoggingTestCase):
         self.assertIn("All global tokens", self.check()["Findings"]["unreplicated-tokens"])
         check = self.check(token="11111111-2222-3333-4444-555555555555")
         self.assertEqual((check["Limited"], check["Ready"]), (True, False))
-        self.assertEqual([*check["Findings"]], ["unchecked-token", "no-management-token", "unreplicated-tokens"])
+        self.assertEqual(
+            [*check["Findings"]],
+            ["unchecked-token", "no-management-token", "unreplicated-tokens", "surviving-machines"],
+        )
         self.assertNotIn("server1", str(check))
         server = self.cluster["dc2-server1"]
         server.kill()

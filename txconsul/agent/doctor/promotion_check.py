@@ -149,7 +149,12 @@ class PromotionChecker:
         copies_keys = any(row.source_datacenter == primary for row in server.key_replications())
         if authorizer is None:
             return assess_without_token(
-                self._datacenter, primary, server.acl.replicates_tokens, has_remaining_tokens(server), copies_keys
+                self._datacenter,
+                primary,
+                server.acl.replicates_tokens,
+                has_remaining_tokens(server),
+                copies_keys,
+                configuration.connect.enabled,
             )
         primary_responds = await self._primary_responds(server)
         jobs = self._jobs()

@@ -357,7 +357,8 @@ class CertificateAuthority(Service):
             pem: str = await (await self._state.provider(present)).cross_sign(read_certificate(root.root_cert))
         except (InvalidRequest, CAUnavailable, PluginTimedOut) as error:
             raise InvalidRequest(
-                f"error having the old CA cross-sign the new root: {error}. To skip that, {skip_cross_signing()}"
+                f"error having the old CA cross-sign the new root: {error}. To skip that, set ForceWithoutCrossSigning "
+                f"in a request of the HTTP API, or {skip_cross_signing()}"
             ) from None
         return pem
 

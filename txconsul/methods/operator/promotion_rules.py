@@ -116,7 +116,12 @@ def assess_promotion(facts: PromotionFacts) -> PromotionCheck:
 
 
 def assess_without_token(
-    datacenter: str, primary: str, replicates_tokens: bool, has_remaining_tokens: bool, copies_keys: bool
+    datacenter: str,
+    primary: str,
+    replicates_tokens: bool,
+    has_remaining_tokens: bool,
+    copies_keys: bool,
+    has_mesh: bool,
 ) -> PromotionCheck:
     """Assess a promotion only by public facts, which C{/v1/acl/replication} and earlier changes of primary show."""
     if replicates_tokens:
@@ -130,8 +135,15 @@ def assess_without_token(
             *_check_uncompared_tokens(datacenter, primary, has_remaining_tokens),
         ]
     facts = PromotionFacts(
-        datacenter=datacenter, primary=primary, now=0, primary_responds=False, servers={}, copies_keys=copies_keys
+        datacenter=datacenter,
+        primary=primary,
+        now=0,
+        primary_responds=False,
+        servers={},
+        copies_keys=copies_keys,
+        has_mesh=has_mesh,
     )
+    findings += _check_mesh(facts)
     return PromotionCheck(
         datacenter=datacenter,
         primary_datacenter=primary,
