@@ -85,7 +85,7 @@ class EncryptionTests(Following, FaultTestCase):
         for server in self.cluster.servers:
             self.assertEqual([member["Status"] for member in self.do(server, "GET", "agent/members")], [1, 1])
 
-    @follows(settings.encrypt_gossip)
+    @follows(settings.encrypt_wan_link)
     def test_gossip(self):
         """The advised rounds encrypt gossip without cutting an agent off."""
         rounds = re.split(r"First|Then", self.advice.partition("For gossip")[2])[1:]
@@ -96,7 +96,7 @@ class EncryptionTests(Following, FaultTestCase):
                 self.assertServed()
         self.assertEqual(self.unencrypted(), {"calls"})
 
-    @follows(settings.encrypt_calls)
+    @follows(settings.encrypt_wan_link)
     def test_calls(self):
         """The steps of the named section encrypt RPC without cutting an agent off."""
         (self.folder / "ca").write_bytes(certificate_pem(CA[0]))

@@ -37,6 +37,7 @@ from txconsul.records.base import Record
 from txconsul.records.command import Command
 from txconsul.records.operator.replication_sources import PendingDeletions
 from txconsul.records.query import Context, QueryOptions
+from txconsul.remedies.tokens import REPLICATION_RULES
 from txconsul.scheduling.alarm import Alarm
 from txconsul.scheduling.query_loop import Incomplete, follow
 from txconsul.state.commands import encode_command
@@ -67,7 +68,7 @@ REPEATS_MAX = 12
 #: Only lists of config entries are filtered. A token that may list the other types may read all of them.
 _HIDDEN_ENTRIES = (
     "acl.tokens.replication may not read some of them, so these are missing or outdated here, deny intentions too."
-    ' It needs operator = "write" and service_prefix "" { policy = "read" intentions = "read" }'
+    f" It needs the rules {REPLICATION_RULES}"
 )
 _NO_TOKEN = "acl.tokens.replication is not set"
 

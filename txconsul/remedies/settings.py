@@ -2,7 +2,20 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
+
+from txconsul.records.operator.doctor import WAN_CALLS, WAN_GOSSIP
 from txconsul.remedies.wording import manual
+
+_ENCRYPTION = {
+    WAN_CALLS: "For calls, give all agents of all datacenters certificates of one CA, and follow"
+    f" {manual('tls.md', 'Switch TLS on in a running datacenter')}. Setting verify_incoming at the servers first would"
+    " cut off their client agents and the other datacenters.",
+    WAN_GOSSIP: "For gossip, all agents of all datacenters need one key from txconsul keygen: a key at the servers"
+    " alone cuts off their client agents. Restart all agents one by one, in three rounds, and skip the rounds that are"
+    " done. First set encrypt to the key, with encrypt_verify_incoming = false and encrypt_verify_outgoing = false."
+    " Then set encrypt_verify_outgoing = true. Then set encrypt_verify_incoming = true.",
+}
 
 
 def enable_acls() -> str:
@@ -30,20 +43,6 @@ def deny_connections_by_default() -> str:
     return 'Set default_intention_policy = "deny" at such an agent, and restart it.'
 
 
-def encrypt_calls() -> str:
-    """Return the advice for RPC between datacenters that has no TLS."""
-    steps = manual("tls.md", "Switch TLS on in a running datacenter")
-    return (
-        f"For calls, give all agents of all datacenters certificates of one CA, and follow {steps}. Setting"
-        " verify_incoming at the servers first would cut off their client agents and the other datacenters."
-    )
-
-
-def encrypt_gossip() -> str:
-    """Return the steps for gossip between datacenters that is not encrypted."""
-    return (
-        "For gossip, all agents of all datacenters need one key from txconsul keygen: a key at the servers alone cuts"
-        " off their client agents. Restart all agents one by one, in three rounds, and skip those that are done. First"
-        " set encrypt to the key, with encrypt_verify_incoming = false and encrypt_verify_outgoing = false. Then set"
-        " encrypt_verify_outgoing = true. Then set encrypt_verify_incoming = true."
-    )
+def encrypt_wan_link(traffic: Collection[str]) -> str:
+    """Return the steps that encrypt these kinds of traffic between datacenters."""
+    return " ".join(steps for name, steps in _ENCRYPTION.items() if name in traffic)

@@ -6,6 +6,7 @@ from txconsul.agent.agent_warnings import AgentWarnings
 from txconsul.agent.local.local_state import LocalState
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.records.operator.client_problems import MISSING_INTENTION_POLICY
+from txconsul.remedies.settings import deny_connections_by_default
 
 #: The kinds of proxies that apply intentions. Other gateways leave that to the proxy of the destination.
 _ENFORCING_KINDS = ("connect-proxy", "terminating-gateway")
@@ -42,7 +43,7 @@ class PolicyComparison:
                 MISSING_INTENTION_POLICY,
                 "The servers deny connections without an intention, but this agent's proxies and native services allow"
                 " them: neither default_intention_policy nor acl.default_policy is deny here."
-                ' Set default_intention_policy = "deny", and restart the agent',
+                f" {deny_connections_by_default()}",
             )
         else:
             self._warnings.remove(MISSING_INTENTION_POLICY)

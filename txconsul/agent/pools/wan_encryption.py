@@ -9,7 +9,8 @@ from txconsul.agent.pools.pools import Pools
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.gossip.pool import GossipPool
 from txconsul.interfaces import ISecureNetwork
-from txconsul.records.operator.doctor import WAN_CALLS, WAN_GOSSIP, WAN_REMEDIES
+from txconsul.records.operator.doctor import WAN_CALLS, WAN_GOSSIP
+from txconsul.remedies.settings import encrypt_wan_link
 from txconsul.serf.members import Member
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.outputs import Event, EventKind, MemberEvent, MembersChanged
@@ -76,5 +77,5 @@ class WANEncryption:
             self._log.warn(
                 "The WAN link has no TLS, so others can read and change its {traffic}. {remedy}",
                 traffic=" and ".join(traffic),
-                remedy=" ".join(WAN_REMEDIES[name] for name in traffic),
+                remedy=encrypt_wan_link(traffic),
             )

@@ -27,6 +27,7 @@ from txconsul.records.acl.objects import (
     ACLTokenBootstrapRequest,
 )
 from txconsul.records.command import Command
+from txconsul.remedies.tokens import delete_initial_management_token
 from txconsul.scheduling.alarm import Alarm
 from txconsul.state.acl.hashes import policy_hash, token_hash
 
@@ -129,6 +130,7 @@ class ACLInitialization(Service):
         await self._server.term.propose(Command.ACL_TOKEN_SET, ACLTokenBatchSetRequest(tokens=(token,)))
         self._log.warn(
             "Created the management token {accessor} from acl.tokens.initial_management, since no token had that"
-            " secret. To delete it for good, first remove the setting from all servers and restart them",
+            " secret. {remedy}",
             accessor=token.accessor_id,
+            remedy=delete_initial_management_token(),
         )

@@ -48,12 +48,8 @@ COUNTED_SECONDS_MAX = 60
 #: What agents of Consul and of older releases ignore.
 RATE_LIMITS, LOCALITY_ROUTING = "rate limits", "locality-aware routing"
 NEWER_SETTINGS = "the settings of Consul 2"
-#: The traffic of the WAN link, and how to encrypt each.
+#: The kinds of traffic of the WAN link.
 WAN_CALLS, WAN_GOSSIP = "calls", "gossip"
-WAN_REMEDIES = {
-    WAN_CALLS: "For calls, set certificates, verify_incoming and verify_outgoing in tls.internal_rpc.",
-    WAN_GOSSIP: 'For gossip, set transports.wan = "tls", or a key with encrypt and encrypt_verify_outgoing.',
-}
 
 #: A time that is omitted if it is not known.
 OptionalTime = Annotated[bytes | None, TIME, OMIT_JSON]

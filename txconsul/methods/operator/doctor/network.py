@@ -12,7 +12,8 @@ from txconsul.records.operator.doctor import (
     CRITICAL,
     NODES,
     SERVERS,
-    WAN_REMEDIES,
+    WAN_CALLS,
+    WAN_GOSSIP,
     WARNING,
     AgentReport,
     Examination,
@@ -20,6 +21,7 @@ from txconsul.records.operator.doctor import (
     Finding,
 )
 from txconsul.remedies.datacenters import WAN_COMMANDS, remove_failed_datacenter
+from txconsul.remedies.settings import encrypt_wan_link
 
 
 def check_network(examination: Examination) -> Iterator[Finding]:
@@ -143,7 +145,7 @@ def _check_admission(report: AgentReport) -> Iterator[Finding]:
 def _check_wan_encryption(examination: Examination) -> Iterator[Finding]:
     """Yield one finding for all servers whose WAN link has no TLS, since they usually share their configuration."""
     reports = [report for report in examination.reports if report.unencrypted_wan]
-    traffic = [name for name in WAN_REMEDIES if any(name in report.unencrypted_wan for report in reports)]
+    traffic = [name for name in (WAN_CALLS, WAN_GOSSIP) if any(name in report.unencrypted_wan for report in reports)]
     if traffic:
         names = [report.node for report in reports]
         yield Finding(
@@ -151,7 +153,7 @@ def _check_wan_encryption(examination: Examination) -> Iterator[Finding]:
             title="The WAN link has no TLS",
             cause=f"The WAN link of {join_names(names)} has no TLS, so others can read and change its "
             f"{' and '.join(traffic)}.",
-            action=" ".join(WAN_REMEDIES[name] for name in traffic),
+            action=encrypt_wan_link(traffic),
             severity=WARNING,
             area=SERVERS,
             subject=only_name(names),
