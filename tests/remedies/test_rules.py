@@ -16,6 +16,17 @@ from tests.remedies import FOLLOWED
 from tests.sources import PACKAGE, modules
 
 DOCS = PACKAGE.parent / "docs"
+#: Words of the steps that have done harm when one message worded them by itself.
+STEPS = re.compile(
+    r"txconsul (force-leave|acl set-agent-token|operator (remove-agent|raft remove-peer|datacenter (forget|confirm)))"
+    r"|empty data directory|ForceWithoutCrossSigning with"
+)
+#: The modules outside of C{txconsul.remedies} that may have such words, and why.
+OTHER_PLACES = {
+    "txconsul.agent.server.read_replica": "it introduces the steps of start_empty",
+    "txconsul.leader.secure.removal": "a refusal names the right command",
+    "txconsul.methods.operator.doctor.wording": "findings are recognized by a command",
+}
 
 
 def modules_of(package):
@@ -43,6 +54,13 @@ def names(remedies):
 
 def sources():
     return [path.read_text() for path in modules().values() if path.is_relative_to(PACKAGE)]
+
+
+def texts_in(path):
+    """Return the strings of a module, without docstrings, and so without the help of commands."""
+    tree = ast.parse(path.read_text())
+    docstrings = {node.value for node in ast.walk(tree) if isinstance(node, ast.Expr)}
+    return [str(node.value) for node in ast.walk(tree) if isinstance(node, ast.Constant) and node not in docstrings]
 
 
 class RemedyTests(SynchronousTestCase):
@@ -73,3 +91,13 @@ class RemedyTests(SynchronousTestCase):
         self.assertIn(("acl.md", "Switch it on"), sections)
         for page, heading in sections:
             self.assertIn(heading, re.findall(r"^#+ (.*)$", (DOCS / page).read_text(), re.MULTILINE), page)
+
+    def test_oneHome(self):
+        """Only the remedies word the steps that remove an agent or a datacenter, empty a directory or set a token."""
+        places = {
+            name
+            for name, path in modules().items()
+            if name.startswith("txconsul.") and not name.startswith("txconsul.remedies")
+            if STEPS.search(path.read_text()) and any(map(STEPS.search, texts_in(path)))
+        }
+        self.assertEqual(places, set(OTHER_PLACES))

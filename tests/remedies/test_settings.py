@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from functools import partial
 from pathlib import Path
 
 from tests import slow
@@ -81,9 +82,11 @@ class EncryptionTests(Following, FaultTestCase):
         return {re.search(r"change its (.*)\.", cause)[1] for cause in causes}
 
     def assertServed(self):
-        self.assertUnharmed(is_closed=False)
+        """Wait for the client agents, since a restarted server in memory has no file with its members."""
         for server in self.cluster.servers:
-            self.assertEqual([member["Status"] for member in self.do(server, "GET", "agent/members")], [1, 1])
+            members = partial(self.do, server, "GET", "agent/members")
+            self.cluster.until(lambda members=members: [one["Status"] for one in members()] == [1, 1], 60)
+        self.assertUnharmed(is_closed=False)
 
     @follows(settings.encrypt_wan_link)
     def test_gossip(self):

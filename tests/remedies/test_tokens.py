@@ -72,7 +72,8 @@ class CommonTokens(Following):
         (advice,) = {self.finding(agent, "missing-permission")["Action"] for agent in (self.leader, self.client)}
         flag, path = re.search(r"no service needs a token with (\S+ \S+) .* PUT /v1/(\S+)\.", advice).groups()
         secret = re.search(r"SecretID: +(\S+)", self.command(self.client, "acl", "token", "create", *flag.split()))[1]
-        self.do(self.client, "PUT", path, {**check, "status": "warning"}, secret)
+        self.do(self.client, "PUT", path, check, secret)
+        self.do(self.client, "PUT", "agent/check/warn/disk")
         self.until_found(self.leader, None, 120)
         self.assertEqual([one["CheckID"] for one in self.do(self.leader, "GET", "health/state/warning")], ["disk"])
         self.assertUnharmed()

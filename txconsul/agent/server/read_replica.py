@@ -28,6 +28,7 @@ from txconsul.methods.operator import status
 from txconsul.metrics.jobs import NoJob
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.raft.status import ReadIndex, ReadIndexRequest
+from txconsul.remedies.data_directory import AgentFacts, start_empty
 from txconsul.serf.members import Member
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.server_members import READ_REPLICAS, ServerParts, without_replica_support
@@ -108,8 +109,9 @@ class ReadReplica(Service):
                     self._warnings.warn(
                         "another cluster",
                         "This read replica refuses the leader {leader}: none of the servers that it knows is left. It"
-                        " joins if it starts with another, empty data directory. Keep the present one",
+                        " joins only with another, empty data directory. {steps}",
                         leader=leader,
+                        steps=start_empty(AgentFacts(bootstraps=False)),
                     )
                 return False
         self._accepted_leader = leader

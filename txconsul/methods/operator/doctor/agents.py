@@ -220,11 +220,6 @@ def _check_permissions(report: AgentReport, datacenter: str) -> Iterator[Finding
         )
 
 
-def service_token_advice() -> tuple[str, tuple[str, ...]]:
-    """Return the advice for a service or check whose token is refused, and the commands that the advice names."""
-    return tokens.give_registration_token("", "DATACENTER", may_be_of_node=True)
-
-
 def _check_ignored_settings(examination: Examination) -> Iterator[Finding]:
     for feature, agents in examination.ignoring_agents.items():
         yield Finding(
