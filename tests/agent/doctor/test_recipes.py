@@ -232,7 +232,7 @@ class TableTests(SynchronousTestCase):
         """
         found = {heading for heading, text in sections().items() if re.search(r"(?m)^( *\$ |1\. )", text)}
         self.assertEqual(found - {"Ask the doctor", *RECIPES}, set())
-        tests = Path(__file__).read_text() + Path(__file__).with_name("test_advice.py").read_text()
+        tests = Path(__file__).read_text() + (DOCS.parent / "tests/remedies/test_advice.py").read_text()
         for name in ("test_leaking_plugin.py", "test_failed_entry.py"):
             tests += (DOCS.parent / "tests/real" / name).read_text()
         for heading, name in RECIPES.items():

@@ -1,4 +1,4 @@
-"""Runs the commands that findings print, and sees the findings go."""
+"""Runs the commands that findings print, and sees the findings go without harm to the cluster."""
 
 from __future__ import annotations
 
@@ -22,9 +22,12 @@ from tests.agent.doctor.traffic import DNS_PORT
 from tests.cli.invoking import invoke
 from tests.connect.making import supplied_root
 from tests.net.tls.issued import SERVER, STRANGER
+from tests.remedies import follows
+from tests.remedies.following import Following
 from txconsul.agent.secure.operator_parts import UnadmittedMembers
 from txconsul.agent.secure.renewal import CredentialsRenewal
 from txconsul.methods.operator import doctor
+from txconsul.remedies import gossip_keys, membership
 from txconsul.state.secure import secure_state
 
 OTHER_KEY = "A" * 43 + "="
@@ -36,20 +39,20 @@ NOT_RUN = {
 
 
 def failed_server(test):
-    test.start(4, 0, autopilot={"cleanup_dead_servers": False})
+    test.start(4, 1, autopilot={"cleanup_dead_servers": False})
     test.followers[0].kill()
     test.cluster.advance(20)
     return test.leader, {}
 
 
 def removed_server(test):
-    test.start(5, 0)
+    test.start(5, 1)
     test.followers[0].kill()
     return test.leader, {}
 
 
 def lost_zone(test):
-    test.start(4, 0, autopilot={"redundancy_zone_tag": "zone"})
+    test.start(4, 1, autopilot={"redundancy_zone_tag": "zone"})
     for server, zone in zip([test.leader, *test.followers], "abcd", strict=True):
         server.configuration["node_meta"] = {"zone": zone}
         test.do(server, "PUT", "agent/reload")
@@ -147,7 +150,7 @@ def enabled_gate(test):
 
 
 def two_voters(test):
-    test.start(3, 0)
+    test.start(3, 1)
     test.do(test.followers[0], "PUT", "agent/leave")
     test.cluster.until(lambda: not test.followers[0].is_up)
     return test.leader, {"then": test.cluster.start}
@@ -168,7 +171,7 @@ def unadmitted_member(test):
     test.do(test.leader, "DELETE", "operator/agent/client1")
     test.cluster.advance(3)
     test.cluster.result(test.client.agent.pools.join([test.leader.address]))
-    return test.leader, {}
+    return test.leader, {"finally": test.client.kill}
 
 
 def missing_agent(test):
@@ -201,7 +204,8 @@ def early_root(test):
 
 
 #: Each makes a fault. It returns the agent to ask, and what an operator fills in; with a list, the command runs for
-#: each value. "at" is where the commands run, and "then" does what the advice says in words.
+#: each value. "at" is where the commands run, and "then" does what the advice says in words. "finally" stops
+#: a machine that is meant to stay shut out.
 FAULTS = {
     enabled_gate: "unimplemented-feature",
     limit_of_zero: "rate-limited",
@@ -230,8 +234,14 @@ PLAIN_FAULTS = {
 SECURED_FAULTS = {unadmitted_member: "unadmitted-member"}
 
 
-class CommonAdvice:
+@follows(membership.replace_lost_zone, membership.find_missing_agent, gossip_keys.spread_gossip_key)
+class CommonAdvice(Following):
     """The tests for both kinds of clusters."""
+
+    def start(self, *arguments, **more):
+        super().start(*arguments, **more)
+        self.has_acls = more.get("acl") != {}
+        self.acknowledge()
 
     def repair(self, fault, problem):
         agent, values = fault(self)
@@ -246,6 +256,8 @@ class CommonAdvice:
         values.get("then", list)()
         self.until_found(agent, None)
         self.check_repair()
+        values.get("finally", list)()
+        self.assertUnharmed(is_closed=self.has_acls)
 
     def check_repair(self):
         """Check what the doctor cannot see."""
@@ -408,6 +420,7 @@ class SecuredAdviceTests(CommonAdvice, SecuredFaultTestCase):
         self.client.start()
         self.cluster.advance(3)
         self.until_found(self.client, None)
+        self.assertUnharmed()
 
 
 def _add_tests(case, faults):
