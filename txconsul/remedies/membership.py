@@ -42,6 +42,11 @@ def remove_peer(address: str) -> Steps:
     return Steps(f"Start it. If it will not come back, the leader removes it, or you can: {command}", (command,))
 
 
+def remove_running_server() -> str:
+    """Return the step that removes a server which runs. Unlike a mere stop, it makes the quorum smaller first."""
+    return 'To remove a running server, run "txconsul leave" there'
+
+
 def replace_lost_zone(names: Sequence[str], *, is_secured: bool) -> Steps:
     """Return the steps for a redundancy zone whose servers, C{names}, have all failed."""
     commands = tuple([removal_command(name, is_secured=is_secured) for name in names])

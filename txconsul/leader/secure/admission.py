@@ -17,6 +17,7 @@ from txconsul.leader.catalog.member_index import node_id_of
 from txconsul.raft.autopilot import ChangeKind, ServerChange
 from txconsul.records.raft.status import ServerIdentity
 from txconsul.records.secure.cluster import SERVER, AgentRecord
+from txconsul.remedies.membership import remove_running_server
 from txconsul.serf.members import Member
 from txconsul.state.secure import SecureState, secure_state
 
@@ -112,4 +113,4 @@ class SecuredAdmission:
             return ""
         if found.id != change.id or found.is_leaving:
             return ""
-        return f'the server at {address} still responds, whatever gossip says. To remove it, run "txconsul leave" there'
+        return f"the server at {address} still responds, whatever gossip says. {remove_running_server()}"

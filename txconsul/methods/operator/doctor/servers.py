@@ -340,7 +340,7 @@ def _check_read_replicas(examination: Examination) -> Iterator[Finding]:
             problem="replica-unsupported",
             title="Older servers do not support read replicas",
             cause=cause,
-            action=f"Upgrade or remove {older}.",
+            action=f"Upgrade or remove {older}, one at a time. {membership.remove_running_server()}.",
             severity=WARNING,
             area=SERVERS,
             subject=only_name(examination.older_servers),

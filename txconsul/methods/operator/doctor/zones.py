@@ -100,7 +100,8 @@ def _unsupported(names: Sequence[str]) -> Finding:
         title="Older servers do not support redundancy zones",
         cause=f"These servers do not support redundancy zones: {join_names(names)}. While one of them leads, all "
         "servers get a vote.",
-        action=f"Remove {join_names(names)}. Or upgrade them, and then set redundancy_zone_tag again.",
+        action=f"Upgrade {join_names(names)}, and then set redundancy_zone_tag again. Or remove them, one at a time. "
+        f"{membership.remove_running_server()}.",
         severity=WARNING,
         area=SERVERS,
         subject=only_name(names),
