@@ -212,6 +212,15 @@ class ChangedServers(Membership):
         self.start_new(new, finding["Action"], self.leader)
         self.assertRepaired()
 
+    @follows(membership.remove_running_server)
+    def test_removeRunningServer(self):
+        """After one of two voters was removed as advised, the other one still commits writes."""
+        self.begin(2)
+        self.command(self.leader, re.search(r'"txconsul (\w+)"', membership.remove_running_server())[1])
+        self.cluster.until(lambda: not self.leader.is_up)
+        self.do(self.client, "PUT", "kv/later")
+        self.assertRepaired()
+
     def test_serverIsOnlyCutOff(self):
         """Removing a server that is only cut off loses no write, and it can return."""
         self.begin(3)
