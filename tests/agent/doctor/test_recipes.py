@@ -22,6 +22,7 @@ DOCS = Path(__file__).parents[3] / "docs"
 RECIPES = {
     "A server was removed": "test_removed_server",
     "Damaged files": "test_damagedFiles",
+    "Start with an empty data directory": "test_damagedFile",
     "Less protection than before": "test_lessProtection",
     "Full disk": "test_fullDisk",
     "Two clusters in one datacenter": "test_twoClusters",
@@ -78,7 +79,7 @@ class DiskRecipes(Operator):
         After two of three servers are lost, the documented commands let the last server go on alone. The printed next
         steps fit the kind of cluster, and all is healthy once the others have restarted with empty data directories.
         """
-        compare, go_on, *secured = commands("Most servers are lost")
+        compare, go_on = commands("Most servers are lost")
         for server in self.others:
             server.kill()
         self.until_found(self.server, "lost-quorum")
@@ -86,7 +87,7 @@ class DiskRecipes(Operator):
         self.assertIn("Newest entry", self.run_line(compare))
         steps = self.run_line(go_on)
         is_secured = self.kind.method == INVITATION
-        self.assertEqual([line in steps for line in secured], [is_secured] * 2)
+        self.assertEqual([command in steps for command in ("remove-agent", "invite create -server")], [is_secured] * 2)
         self.assertEqual("retry_join" in steps, not is_secured)
         self.server.start()
         self.server.do("GET", "kv/late", token=self.root)
@@ -232,7 +233,7 @@ class TableTests(SynchronousTestCase):
         """
         found = {heading for heading, text in sections().items() if re.search(r"(?m)^( *\$ |1\. )", text)}
         self.assertEqual(found - {"Ask the doctor", *RECIPES}, set())
-        tests = Path(__file__).read_text() + (DOCS.parent / "tests/remedies/test_advice.py").read_text()
+        tests = "".join(path.read_text() for path in (Path(__file__), *DOCS.parent.glob("tests/remedies/test_*.py")))
         for name in ("test_leaking_plugin.py", "test_failed_entry.py"):
             tests += (DOCS.parent / "tests/real" / name).read_text()
         for heading, name in RECIPES.items():

@@ -23,10 +23,10 @@ from txconsul.consensus import Consensus
 from txconsul.errors import TxconsulError, Unavailable
 from txconsul.gossip.pool import GossipPool
 from txconsul.methods.operator import status
-from txconsul.methods.operator.doctor.separate_clusters import WAY_OUT
 from txconsul.metrics.jobs import NoJob
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.catalog.requests import DCSpecificRequest
+from txconsul.remedies.membership import merge_clusters
 from txconsul.serf.members import Member
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.server_members import ServerParts, server_of
@@ -102,7 +102,7 @@ class SeparateClusters(Service):
                     own=self._pool.name,
                     name=name,
                     address=server.address,
-                    way_out=WAY_OUT,
+                    way_out=merge_clusters(),
                 )
                 return
             if is_separate is False:

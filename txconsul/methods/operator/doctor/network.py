@@ -6,8 +6,8 @@ from collections.abc import Iterator
 
 from txconsul.language.go.time import unpack_time
 from txconsul.methods.operator.doctor import conditions
-from txconsul.methods.operator.doctor.server_summary import best_report
-from txconsul.methods.operator.doctor.wording import NAMES_MAX, force_leave, join_names, only_name
+from txconsul.methods.operator.doctor.server_summary import best_report, is_secured
+from txconsul.methods.operator.doctor.wording import NAMES_MAX, join_names, only_name
 from txconsul.records.operator.doctor import (
     CRITICAL,
     NODES,
@@ -21,6 +21,7 @@ from txconsul.records.operator.doctor import (
     Finding,
 )
 from txconsul.remedies.datacenters import WAN_COMMANDS, remove_failed_datacenter
+from txconsul.remedies.membership import removal_command
 from txconsul.remedies.settings import encrypt_wan_link
 
 
@@ -79,17 +80,18 @@ def _check_clients(examination: Examination) -> Iterator[Finding]:
         count -= 1
     names = sorted(first_failures)
     observers = (conditions.reachable(reports[0].node),) if len(reports) == 1 else ()
+    secured = is_secured(examination)
     if count == len(names) <= NAMES_MAX:
-        yield from [_failed_client(first_failures[name], observers) for name in names]
+        yield from [_failed_client(first_failures[name], observers, secured) for name in names]
         return
     title = "1 client agent has failed" if count == 1 else f"{count} client agents have failed"
-    command = "txconsul members -status=failed"
+    command, removal = "txconsul members -status=failed", removal_command(is_secured=secured)
     yield Finding(
         problem="failed-node",
         title=title,
         cause=f"{title}: {join_names(names, count)}." if names else f"{title}. Names need the permission node:read.",
-        action=f"Start the agents. This lists them: {command}. For each that will not come back: {force_leave('NAME')}",
-        commands=(command, force_leave("NAME")),
+        action=f"Start the agents. This lists them: {command}. For each that will not come back: {removal}",
+        commands=(command, removal),
         severity=WARNING,
         area=NODES,
         since=min([client.failed_at for client in first_failures.values()], key=unpack_time, default=None),
@@ -99,13 +101,13 @@ def _check_clients(examination: Examination) -> Iterator[Finding]:
     )
 
 
-def _failed_client(client: FailedClient, observers: tuple[str, ...]) -> Finding:
+def _failed_client(client: FailedClient, observers: tuple[str, ...], secured: bool) -> Finding:
     """
     Return the finding for one failed client agent.
 
     @param observers: what must hold so that the failure is not only the view of an agent that is cut off.
     """
-    command = force_leave(client.node)
+    command = removal_command(client.node, is_secured=secured)
     where = f" at {client.address}, which it advertises (advertise_addr)" if client.address else ""
     return Finding(
         problem="failed-node",

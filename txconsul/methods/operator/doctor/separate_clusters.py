@@ -10,9 +10,6 @@ from txconsul.methods.operator.doctor.wording import join_names
 from txconsul.records.operator.doctor import CRITICAL, SERVERS, AgentReport, Examination, Finding
 from txconsul.remedies import membership
 
-#: The advice of the log.
-WAY_OUT = membership.merge_clusters()
-
 
 def check_separate_clusters(examination: Examination) -> Finding | None:
     """

@@ -5,8 +5,6 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 
-from txconsul.remedies.membership import removal_command
-
 DAY = 86400
 #: The most names in one sentence.
 NAMES_MAX = 5
@@ -33,11 +31,6 @@ def join_names(names: Sequence[str], count: int = 0) -> str:
 def only_name(names: Sequence[str]) -> str:
     """Return the only name in C{names}, or an empty string if there are none or several."""
     return names[0] if len(names) == 1 else ""
-
-
-def force_leave(node: str) -> str:
-    """Return the command line that removes a lost agent. For a secured cluster, C{adapt_advice} replaces it."""
-    return removal_command(node, is_secured=False)
 
 
 def plain_error(message: str) -> str:

@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 
 from msgspec.structs import replace
 
-from txconsul.methods.operator.doctor.wording import SET_AGENT_TOKEN, force_leave
+from txconsul.methods.operator.doctor.wording import SET_AGENT_TOKEN
 from txconsul.records.operator import client_problems as codes
 from txconsul.records.operator.doctor import AgentReport, Finding
 from txconsul.remedies import datacenters, invitations, membership
@@ -47,21 +47,8 @@ def _adapt(finding: Finding) -> Finding:
     if finding.problem == "failed-datacenter":
         return _forget_datacenter(finding)
     if SET_AGENT_TOKEN in finding.commands:
-        finding = replace(finding, action=f"{_DELETED_TOKEN} {finding.action}")
-    names = (*finding.nodes, "NAME")
-    removals = {force_leave(name): membership.removal_command(name, is_secured=True) for name in names}
-    commands = tuple([removals.get(command, command) for command in finding.commands])
-    return replace(finding, action=_with_commands(finding, commands), commands=commands)
-
-
-def _with_commands(finding: Finding, commands: Sequence[str]) -> str:
-    """Return the action with other commands. One name may be the start of another, so they are replaced in order."""
-    rewritten, remaining = "", finding.action
-    for old, new in zip(finding.commands, commands, strict=True):
-        before, found, after = remaining.partition(old)
-        if found:
-            rewritten, remaining = rewritten + before + new, after
-    return rewritten + remaining
+        return replace(finding, action=f"{_DELETED_TOKEN} {finding.action}")
+    return finding
 
 
 def _forget_datacenter(finding: Finding) -> Finding:
