@@ -332,7 +332,8 @@ OPERATIONS = {
         Usage("PUT agent/force-leave/{node}", "Marks a failed member as left.", "wan prune"),
         Usage(
             "PUT agent/reload",
-            "Reads the configuration files again. `X-Consul-Needs-Restart` names changes that were not applied.",
+            "Reads the configuration files again. `X-Consul-Needs-Restart` names changes that were not applied, and"
+            " `X-Consul-Warning` the tokens that were kept, dropped or hidden.",
             "expect-agent",
             returns=None,
         ),
@@ -343,8 +344,10 @@ OPERATIONS = {
         ),
         Usage(
             "PUT agent/token/{name}",
-            "Sets one of the agent's own tokens, such as `agent` or `dns`.",
+            "Sets one of the agent's own tokens, such as `agent` or `dns`. `X-Consul-Warning` says if a reload"
+            " would undo that.",
             body={"Token": str},
+            returns=None,
         ),
         Usage("GET agent/metrics", "Shows the agent's metrics.", "format:metrics", returns=(dict[str, object], TEXT)),
         Usage(

@@ -25,7 +25,12 @@ def warning_line(warnings: Sequence[str]) -> str:
     return line if len(line) <= WARNING_BYTES_MAX else line[: WARNING_BYTES_MAX - len(_CUT)] + _CUT
 
 
+def warning_head(warnings: Sequence[str]) -> bytes:
+    """Return the header's line for the head of a response; empty if there are no warnings."""
+    line = warning_line(warnings)
+    return f"X-Consul-Warning: {line}\r\n".encode() if line else b""
+
+
 def render_with_warnings(api: API, call: RouteCall, result: object, warnings: Sequence[str]) -> HTTPResponse:
     """Return the result of a write as JSON, with the header if there are warnings."""
-    line = warning_line(warnings)
-    return json_value(api.settings, result, call.pretty, f"X-Consul-Warning: {line}\r\n".encode() if line else b"")
+    return json_value(api.settings, result, call.pretty, warning_head(warnings))

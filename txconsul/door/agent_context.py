@@ -383,6 +383,8 @@ class AgentContext:
     @ivar parse_in_thread: for long texts of users.
     @ivar leave: leaves the pools, then stops the agent; a Deferred that fires with why that is incomplete, if it is.
     @ivar reload: reloads the configuration. Its result has the keys of the changed settings that need a restart.
+    @ivar reload_warnings: returns what the last reload has done with tokens that were set by the HTTP API.
+    @ivar token_warnings: takes the name of a token that was just set, and returns the warnings about it.
     """
 
     pools: MemberPools | None = None
@@ -405,4 +407,6 @@ class AgentContext:
     count_requests: Callable[[int], Deferred[RequestCounts]] | None = None
     parse_in_thread: Parser = maybeDeferred
     leave: Callable[[], Deferred[str]] = lambda: succeed("")
-    reload: Callable[[], Deferred[tuple[str, ...]] | tuple[str, ...]] = lambda: ()
+    reload: Callable[[], Deferred[tuple[str, ...]]] = lambda: succeed(())
+    reload_warnings: Callable[[], Sequence[str]] = lambda: ()
+    token_warnings: Callable[[str], Sequence[str]] = lambda name: ()

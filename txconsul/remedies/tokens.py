@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shlex
+from collections.abc import Sequence
 
 from txconsul.remedies.wording import Steps
 
@@ -11,7 +12,7 @@ REPLICATION_RULES = 'acl = "write" operator = "write" service_prefix "" { policy
 
 
 def _set_command(kind: str) -> str:
-    return f"txconsul acl set-agent-token {kind} SECRET_ID"
+    return f"txconsul acl set-agent-token {kind.removeprefix('agent_')} SECRET_ID"  # the command says "recovery"
 
 
 def _identity(node: str, datacenter: str) -> str:
@@ -91,6 +92,17 @@ def give_replication_token(*, is_secured: bool) -> Steps:
         f" {use}.{_keep('replication', is_secured)}"
     )
     return Steps(text, (use,))
+
+
+def replace_configured_token(kind: str) -> str:
+    """Return the step that keeps a reload from undoing C{set-agent-token}."""
+    return f"To prevent that, give acl.tokens.{kind} the same value in the agent's configuration."
+
+
+def replace_stored_token(kinds: Sequence[str]) -> str:
+    """Return the steps for stored tokens that differ from those of the configuration. Either may be the newer one."""
+    command = _set_command(kinds[0] if len(kinds) == 1 else "TYPE")
+    return f"If the configuration has the new token, set it with {command}. Otherwise put the stored one there."
 
 
 def replace_management_default(kind: str = "") -> str:

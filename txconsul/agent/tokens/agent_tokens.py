@@ -19,6 +19,7 @@ from twisted.python.failure import Failure
 
 from txconsul.codec import json
 from txconsul.errors import NotFound
+from txconsul.remedies.tokens import replace_configured_token, replace_stored_token
 from txconsul.storage.file_writer import Content, FileWriter, WriteFailed
 
 #: Each kind of token with its names in the HTTP API; the last one is its name in the configuration.
@@ -37,6 +38,13 @@ _KINDS = {
 #: The kinds that requests without a token get.
 DEFAULT_KINDS = ("default", "dns")
 _FILE = "acl-tokens.json"
+#: What a reload does with a token of the HTTP API. All of these sentences must fit into one warning of a response.
+_KEPT = "The reload kept these tokens of set-agent-token, which a restart loses: {}."
+_REPLACED = "The reload replaced these tokens of set-agent-token with those of the configuration: {}."
+_DROPPED = (
+    "The reload dropped these tokens of set-agent-token, since their kind was removed from the configuration: {}."
+)
+_HIDES = "These stored tokens stay in use, and hide different ones in the configuration: {}."
 
 
 def kind_of(name: str) -> str:
@@ -55,6 +63,7 @@ class AgentTokens:
     """
     @param configured: the tokens of C{acl.tokens}, by name.
     @param file: stores the tokens that were set by the HTTP API; None to store none.
+    @ivar reload_warnings: what the last reload has done with the tokens of the HTTP API. They name no secret.
     """
 
     _log = Logger("txconsul.agent")
@@ -70,6 +79,7 @@ class AgentTokens:
         self._file = file
         self._writer = writer or FileWriter()
         self._set = self._read()
+        self.reload_warnings: list[str] = []
         self._listeners: list[Callable[[], object]] = []
         for name in sorted(self._set.keys() & self._configured.keys()):
             self._log.warn(
@@ -152,13 +162,47 @@ class AgentTokens:
         if changed:
             self._call_listeners()
         self._log.info("Updated agent's ACL token: token={name}", name=name)
+        for warning in self.warnings_about(name):
+            self._log.warn("{text}", text=warning)
         return self._write()
 
+    def warnings_about(self, name: str) -> list[str]:
+        """Return a warning if a reload would replace this token of the HTTP API with that of the configuration."""
+        kind = kind_of(name)
+        if self._effect_of_reload(kind, self._configured) != _REPLACED:
+            return []
+        cause = f"The configuration has another {kind} token, which returns at the next reload or restart."
+        return [f"{cause} {replace_configured_token(kind)}"]
+
     def configure(self, configured: Mapping[str, str]) -> None:
-        """Use the tokens of a reloaded configuration. Tokens that are stored in the file still take precedence."""
+        """
+        Use the tokens of a reloaded configuration, and log what becomes of those of the HTTP API.
+
+        A stored token still takes precedence. Without a file, a token stays only if neither the former nor the new
+        configuration has one of its kind, since people undo and revoke tokens by a reload. An empty token never stays.
+        """
+        effects = {kind: self._effect_of_reload(kind, configured) for kind in sorted(self._set)}
         self._configured = dict(configured)
-        self._set = {} if self._file is None else self._tokens_to_store()
+        self._set = {
+            kind: token
+            for kind, token in self._set.items()
+            if token and (self._file is not None or effects[kind] == _KEPT)
+        }
+        self.reload_warnings = _describe(effects)
+        for warning in self.reload_warnings:
+            self._log.warn("{text}", text=warning)
         self._call_listeners()
+
+    def _effect_of_reload(self, kind: str, configured: Mapping[str, str]) -> str:
+        """Return the sentence for what a reload does with a token of the HTTP API; empty if that needs no warning."""
+        token, new = self._set.get(kind), configured.get(kind, "")
+        if token is None or token == new:
+            return ""
+        if token and self._file is not None:
+            return _HIDES if new else ""
+        if new:
+            return _REPLACED
+        return _DROPPED if self._configured.get(kind) else _KEPT
 
     def use_issued(self, issued: Mapping[str, str]) -> None:
         """Use the tokens that the servers of a secured cluster have issued, for the kinds that have no other."""
@@ -199,6 +243,16 @@ class AgentTokens:
         return self._writer.write({self._file: Content(json.encode(self._tokens_to_store()), sync=True)}).addErrback(
             _raise_write_failed
         )
+
+
+def _describe(effects: Mapping[str, str]) -> list[str]:
+    """Return one warning for each effect of a reload, with the kinds of tokens that it applies to."""
+    warnings = []
+    for effect in (_DROPPED, _REPLACED, _KEPT, _HIDES):
+        if kinds := [kind for kind in effects if effects[kind] == effect]:
+            advice = f" {replace_stored_token(kinds)}" if effect == _HIDES else ""
+            warnings.append(effect.format(", ".join(kinds)) + advice)
+    return warnings
 
 
 class TokenGuard(typing.Protocol):

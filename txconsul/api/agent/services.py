@@ -6,7 +6,7 @@ Source: Consul's documentation of the agent HTTP API, services and checks.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 import msgspec
 from twisted.internet.defer import Deferred
@@ -27,6 +27,7 @@ from txconsul.api.route_definition import (
     required_name,
     respond,
 )
+from txconsul.api.write_warnings import warning_head
 from txconsul.codec.json import BadJSON, parse
 from txconsul.door.method_registry import AgentResponse, Method
 from txconsul.errors import BadRequest, Conflict, InvalidRequest
@@ -235,10 +236,15 @@ def _puts(method: Method[R, object], build: Build[R]) -> dict[str, Action]:
     return {"PUT": calls(method, build, render_nothing, _check_expected_agent)}
 
 
-def _render_reload(api: API, call: RouteCall, keys: tuple[str, ...]) -> HTTPResponse:
-    """Name the settings that need a restart in a header. The body is empty, as in Consul."""
+def _render_reload(api: API, call: RouteCall, result: services.Reloaded) -> HTTPResponse:
+    """Put the settings that need a restart and the warnings into headers. The body is empty, as in Consul."""
+    keys = result.needs_restart
     head = f"X-Consul-Needs-Restart: {', '.join(keys)}\r\n".encode() if keys else b""
-    return bytes_response(api.settings, b"", head + JSON)
+    return bytes_response(api.settings, b"", head + warning_head(result.warnings) + JSON)
+
+
+def _render_warnings(api: API, call: RouteCall, warnings: Sequence[str]) -> HTTPResponse:
+    return bytes_response(api.settings, b"", warning_head(warnings) + JSON)
 
 
 def _check_expected_agent(api: API, target: RequestTarget, path_suffix: bytes) -> None:
@@ -260,7 +266,7 @@ def _token_request(api: API, call: RouteCall, request: Request) -> records.Token
 
 
 ROUTES = [
-    Route(b"/v1/agent/token/", {"PUT": calls(control.token, _token_request, render_nothing, tenancy=IGNORED)}),
+    Route(b"/v1/agent/token/", {"PUT": calls(control.token, _token_request, _render_warnings, tenancy=IGNORED)}),
     Route(b"/v1/agent/reload", {"PUT": calls(services.reload, _request_by_id, _render_reload, _check_expected_agent)}),
     Route(b"/v1/agent/services", _gets(services.services, _list_request, render_value)),
     Route(b"/v1/agent/checks", _gets(services.checks, _list_request, _render_checks)),

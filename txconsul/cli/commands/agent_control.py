@@ -179,7 +179,8 @@ def reload(call: Call) -> None:
 
       Makes the agent read its configuration files again, as SIGHUP does, and
       apply what has changed, such as services and checks. A warning names the
-      changed settings that need a restart; the exit status is still 0.
+      changed settings that need a restart, and another says what has become of
+      the tokens of "acl set-agent-token". The exit status is still 0.
     """
     response = call.client().call("PUT", "/v1/agent/reload", error_prefix="Error reloading")
     call.print("Configuration reload triggered")

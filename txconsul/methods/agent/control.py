@@ -6,7 +6,7 @@ Source: Consul's documentation of the agent HTTP API.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from ipaddress import ip_address
 from typing import Any
 
@@ -158,9 +158,12 @@ def leave(server: DoorContext, request: DCSpecificRequest, authorizer: Authorize
 
 
 @server("Agent.Token", TokenRequest, Rule.AGENT)
-def token(server: DoorContext, request: TokenRequest, authorizer: Authorizer) -> Deferred[None] | None:
-    """Replace one of the agent's own tokens, such as C{default} or C{agent}."""
+async def token(server: DoorContext, request: TokenRequest, authorizer: Authorizer) -> Sequence[str]:
+    """Replace one of the agent's own tokens, such as C{default} or C{agent}, and return the warnings about it."""
     if server.token_resolver is None:
         raise ACLDisabled()
     authorizer.require("write", "agent", server.own_name)
-    return require_part(server.agent.tokens, "This server has no agent around it").set(request.name, request.token)
+    stored = require_part(server.agent.tokens, "This server has no agent around it").set(request.name, request.token)
+    if stored is not None:
+        await stored
+    return server.agent.token_warnings(request.name)

@@ -6,6 +6,7 @@ Source: Consul's documentation of the agent HTTP API, services and checks.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from functools import partial
 from typing import NamedTuple
 
@@ -290,10 +291,15 @@ def maintenance(server: DoorContext, request: MaintenanceRequest, authorizer: Au
     return _wait_for_sync(server, stored)
 
 
+class Reloaded(NamedTuple):
+    """The keys of the changed settings that need a restart, and the warnings about the agent's tokens."""
+
+    needs_restart: tuple[str, ...]
+    warnings: Sequence[str]
+
+
 @server("Agent.Reload", LocalRequest, Rule.AGENT)
-def reload(
-    server: DoorContext, request: LocalRequest, authorizer: Authorizer
-) -> Deferred[tuple[str, ...]] | tuple[str, ...]:
-    """Reload the configuration, and return the keys of the changed settings that need a restart."""
+def reload(server: DoorContext, request: LocalRequest, authorizer: Authorizer) -> Deferred[Reloaded]:
+    """Reload the configuration, and return what the operator should know about the result."""
     authorizer.require("write", "agent", server.own_name)
-    return server.agent.reload()
+    return server.agent.reload().addCallback(lambda keys: Reloaded(keys, server.agent.reload_warnings()))

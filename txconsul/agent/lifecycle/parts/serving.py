@@ -117,6 +117,8 @@ class ServingParts:
             parse_in_thread=self.api.parse_in_thread,
             leave=leaving.leave,
             reload=lambda: reloading.reload().addCallback(lambda _: basic.warnings.unapplied_settings),
+            reload_warnings=lambda: basic.tokens.reload_warnings,
+            token_warnings=basic.tokens.warnings_about,
         )
         basic.tokens.listen(self._on_tokens_changed)
         if configuration.acl.sends_tokens:

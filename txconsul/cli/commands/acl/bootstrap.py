@@ -71,5 +71,6 @@ def set_agent_token(call: Call) -> None:
     if kind not in _TYPES:
         raise Failed("Unknown token type")
     error_prefix = f"Failed to set ACL token {go_quoted(kind)}"
-    client.call("PUT", api_path("/v1/agent/token", kind), body={"Token": secret}, error_prefix=error_prefix).read()
+    path = api_path("/v1/agent/token", "agent_recovery" if kind == "recovery" else kind)
+    client.call("PUT", path, body={"Token": secret}, error_prefix=error_prefix).read()
     call.print(f"ACL token {go_quoted(kind)} set successfully")
