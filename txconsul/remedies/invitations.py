@@ -67,6 +67,7 @@ That machine also knew the following. If it is lost, replace them:
 That machine also knew the following. If it is lost, replace them:
   - Every ACL token. First replace the management token and others with acl:write, since they can invite it again:
         txconsul acl token list, txconsul acl token clone, txconsul acl token delete
+    See {manual("secure.md", "Replace the management token")}.
     The replication token is replaced by itself. Do not delete an agent's token, which can write only that agent's
     node; to replace it, remove the agent and invite it again.
   - The gossip keys of {datacenter} and of the WAN:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import shlex
 from collections.abc import Sequence
 
-from txconsul.remedies.wording import Steps
+from txconsul.remedies.wording import Steps, manual
 
 #: The rules that a replication token needs. With fewer, intentions do not arrive, and a secondary signs nothing.
 REPLICATION_RULES = 'acl = "write" operator = "write" service_prefix "" { policy = "read" intentions = "read" }'
@@ -117,6 +117,12 @@ def replace_management_default(kind: str = "") -> str:
         f"Replace it with a token that has fewer permissions: {_set_command(kind)}.{which} If acl.tokens.{kind} of the"
         " agent's configuration has the old token, replace it there too, or a reload or restart may bring it back."
     )
+
+
+def renew_management_file() -> str:
+    """Return the steps for a first server whose C{management.token} has a token that no longer exists."""
+    section = manual("secure.md", "Replace the management token")
+    return f"Write the secret of the new one into that file, or leave out -management; see {section}."
 
 
 def delete_initial_management_token() -> str:

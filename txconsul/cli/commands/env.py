@@ -10,8 +10,10 @@ from time import sleep
 from typing import Any
 
 from txconsul.cli.command_call import Call, Failed, command
+from txconsul.errors import is_acl_not_found
 from txconsul.language.go.flags import BOOL, STRING, Flag
 from txconsul.net.os_errors import system_error
+from txconsul.remedies.tokens import renew_management_file
 
 #: The data directories of C{twist txconsul}, and of the systemd unit and the image in C{contrib}.
 DATA_DIRS = ("txconsul-data", "/var/lib/txconsul")
@@ -33,7 +35,8 @@ def run(call: Call) -> None:
 
       Prints the environment variables with which commands and Consul's clients
       reach the agent of a secured cluster on this machine: its addresses, and the
-      file of its certificate authority. It prints no secret.
+      file of its certificate authority. It prints no secret. With -management it
+      fails if the leader confirms that the token of that file no longer exists.
 
           $ eval "$(txconsul env -management)"
 
@@ -49,7 +52,32 @@ def run(call: Call) -> None:
     variables = _variables(ports, os.path.join(directory, "secure", "ca.pem"))
     if call.flags["management"]:
         variables["CONSUL_HTTP_TOKEN_FILE"] = _token_file(directory, bool(ports.get("founder")))
+        if _is_token_gone(call, variables):
+            raise Failed(
+                f"The token in {variables['CONSUL_HTTP_TOKEN_FILE']} was deleted, or has expired. "
+                f"{renew_management_file()}"
+            )
     call.print_lines((line_template.format(name, shell_quoted(value)) for name, value in variables.items()), raw=True)
+
+
+def _is_token_gone(call: Call, variables: dict[str, str]) -> bool:
+    """
+    Return whether the leader confirms that the token of these variables does not exist.
+
+    The agent is asked first, since it responds without a leader too. If it misses the token, it may only lag behind.
+    """
+    from txconsul.cli.api_client import ApiError
+    from txconsul.net.http.agent_settings import BadSettings, read_settings
+
+    def is_missing(consistency: str) -> bool:
+        try:
+            client = call.connect(read_settings(call.flags, variables, call.print_error))
+            client.call("GET", "/v1/acl/token/self", {consistency: ""}).read()
+        except (ApiError, BadSettings) as error:
+            return is_acl_not_found(error)
+        return False
+
+    return is_missing("stale") and is_missing("consistent")
 
 
 def shell_quoted(text: str) -> str:
