@@ -33,6 +33,16 @@ class StepRunner(typing.Protocol):
     def __call__(self, steps: Steps[V], /) -> V | Deferred[V]: ...
 
 
+class DefaultTokenFeed(typing.Protocol):
+    """Gives streams each new default token; see L{txconsul.agent.tokens.stream_tokens.StreamTokens}."""
+
+    default: str
+
+    def follow(self, token: str, on_change: Callable[[str], object]) -> None: ...
+
+    def unfollow(self, on_change: Callable[[str], object]) -> None: ...
+
+
 @dataclass(eq=False, repr=False)
 class API:
     """
@@ -42,6 +52,7 @@ class API:
     @ivar do_long: runs steps, and returns their result or a Deferred.
     @ivar budget: for the caches of the API and of its listeners.
     @ivar bodies: the calls that have a cached body.
+    @ivar stream_tokens: None outside an agent.
     """
 
     door: ICaller
@@ -54,6 +65,7 @@ class API:
     instances: RenderedInstances
     log: ThrottledLog
     true_response: HTTPResponse
+    stream_tokens: DefaultTokenFeed | None = None
 
 
 class Tenancy(NamedTuple):

@@ -428,6 +428,7 @@ class AgentQuery(Generic[R]):
         watch: Callable[[Callable[[], object]], Callable[[], None]],
         read: Callable[[], R],
         is_new: Callable[[R], bool],
+        token: str = "",
     ) -> None:
         """
         Start the timeout, and watch for changes.
@@ -435,10 +436,13 @@ class AgentQuery(Generic[R]):
         @param server: the agent's clock, and whether it is stopping. This may be a client agent.
         @param seconds: the timeout. When it expires, the check for a change runs with C{force}, and so always responds.
         @param watch: registers a callback for each change, and returns a function that unregisters it.
-        @param read: returns the current response.
+        @param read: returns the current response. If it raises L{TokenUnresolved}, it is called again after the lookup.
         @param is_new: returns whether a response ends the wait.
+        @param token: the request's.
         """
         self._server = server
+        self._is_due = self._is_resolving = False
+        self._release_token = server.keep_token_current(token)
         self._read = read
         self._is_new = is_new
         self.done: Deferred[R] = Deferred(lambda _: self._stop_waiting())
@@ -451,22 +455,36 @@ class AgentQuery(Generic[R]):
 
         @param force: the time is up, so fire C{done} in any case.
         """
-        if self.done.called:
+        self._is_due |= force
+        if self.done.called or self._is_resolving:
             return
         try:
             response = self._read()
+        except TokenUnresolved as unresolved:
+            self._is_resolving = True
+            unresolved.known.addCallbacks(self._on_resolved, self._fail)
         except Exception as error:
-            self._stop_waiting()
-            self.done.errback(error)
+            self._fail(error)
         else:
-            if force or self._server.closing or self._is_new(response):
+            if self._is_due or self._server.closing or self._is_new(response):
                 self._stop_waiting()
                 self.done.callback(response)
+
+    def _on_resolved(self, _: object) -> None:
+        self._is_resolving = False
+        self._check_for_change()
+
+    def _fail(self, reason: Failure | Exception) -> None:
+        """Fail C{done}, unless it was cancelled during the lookup of the token."""
+        if not self.done.called:
+            self._stop_waiting()
+            self.done.errback(reason)
 
     def _stop_waiting(self) -> None:
         """Cancel the watch and the timeout, and drop both references, so that no reference cycle remains."""
         stop, self._stop = self._stop, lambda: None  # it refers to this query, as the timer does
         stop()
+        self._release_token()
         timer, self._timer = self._timer, None
         if timer is not None and timer.active():
             timer.cancel()

@@ -102,6 +102,8 @@ class DoorContext:
     @ivar other_datacenters: returns the names of the other datacenters, the nearest first.
     @ivar is_silent: returns whether all servers of another datacenter are suspected.
     @ivar token_resolver: finds the permissions of a token; None while ACLs are disabled.
+    @ivar keep_token_current: renews a cached token until the returned function is called. Only C{async-cache} needs
+        that, since it would give a request that has waited the permissions from its start.
     @ivar token_uses: when this server last saw each token; None in a client agent, and while ACLs are disabled.
     @ivar acl_default_allow: whether C{acl.default_policy} is C{allow}. For intentions it counts also while ACLs are
         disabled.
@@ -137,6 +139,7 @@ class DoorContext:
     other_datacenters: Callable[[], list[str]] = list
     is_silent: Callable[[str], bool] = lambda datacenter: False
     token_resolver: TokenResolver | None
+    keep_token_current: Callable[[str], Callable[[], None]] = lambda token: lambda: None
     token_uses: TokenUses | None = None
     acl_default_allow: bool
     agent: AgentContext = field(default_factory=AgentContext)
@@ -173,13 +176,22 @@ class DoorContext:
             self.token_uses.add(authorizer.accessor, self.clock.seconds())
         return _ONLY_INTENTIONS_DENY if authorizer is ALLOW_ALL and not self.acl_default_allow else authorizer
 
+    def current(self, authorizer: Authorizer) -> Authorizer:
+        """
+        Return the permissions that a new request would have, for one that has waited.
+
+        @raise PermissionDenied: the token is gone.
+        @raise TokenUnresolved: a lookup runs.
+        """
+        return authorizer if authorizer.decision is None else self.authorizer(authorizer.secret)
+
     def renewed(self, authorizer: Authorizer) -> Authorizer:
         """
         Look up a token's permissions again for a request that has waited. While a lookup runs, return the old ones.
         @raise PermissionDenied: the token is gone.
         """
         try:
-            return authorizer if authorizer.decision is None else self.authorizer(authorizer.secret)
+            return self.current(authorizer)
         except TokenUnresolved as error:
             error.known.addErrback(lambda _: None)
             return authorizer

@@ -6,7 +6,7 @@ A stream is lines of JSON. It keeps only the newest update of each subscription,
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from functools import partial
 from hashlib import blake2b
 
@@ -15,12 +15,13 @@ from twisted.internet.defer import CancelledError, Deferred
 
 from txconsul.agent.mesh.subscription_values import SubscribedValue, SubscriptionReader
 from txconsul.agent.requests.agent_cache import AgentCache
+from txconsul.agent.tokens.stream_tokens import StreamTokens
 from txconsul.basics.backoff import Backoff
 from txconsul.codec import json
 from txconsul.door.door_context import DoorContext
-from txconsul.errors import PermissionDenied, StoredDataDropped, TxconsulError
+from txconsul.errors import PermissionDenied, StoredDataDropped, TxconsulError, is_acl_not_found
 from txconsul.metrics.jobs import NoJob
-from txconsul.records.mesh.subscriptions import HEARTBEAT_SECONDS, MeshSubscribeRequest, MeshSubscription
+from txconsul.records.mesh.subscriptions import HEARTBEAT_SECONDS, MeshSubscribeRequest
 from txconsul.scheduling.alarm import Alarm
 from txconsul.scheduling.query_loop import follow
 from txconsul.steps import Steps
@@ -36,7 +37,9 @@ class SubscriptionStreams(Service):
 
     jobs = NoJob("each program is sent the errors of its queries, and logs them")
 
-    def __init__(self, context: DoorContext, cache: AgentCache, *, translates_addresses: bool) -> None:
+    def __init__(
+        self, context: DoorContext, cache: AgentCache, tokens: StreamTokens, *, translates_addresses: bool
+    ) -> None:
         """
         Begin without streams.
 
@@ -44,15 +47,15 @@ class SubscriptionStreams(Service):
         """
         self._context = context
         self._cache = cache
+        self._tokens = tokens
         self._translates_addresses = translates_addresses
         self._streams: set[_Stream] = set()
 
     def open(self, request: MeshSubscribeRequest) -> Iterator[bytes | Deferred[bytes]]:
-        """Return the body of a stream."""
+        """Return the body of a stream. If the request has no token, the stream follows the default token."""
         context, cache = self._context, self._cache
-        reader = SubscriptionReader(context, cache, request.token, translates_addresses=self._translates_addresses)
-        watch_token = partial(cache.watch_token, request.token)
-        return _Stream(context, reader, request.subscriptions, watch_token, self._streams)
+        make_reader = partial(SubscriptionReader, context, cache, translates_addresses=self._translates_addresses)
+        return _Stream(context, make_reader, request, cache.watch_token, self._tokens, self._streams)
 
     def stopService(self) -> None:
         """End all streams."""
@@ -67,14 +70,18 @@ class _Stream(Iterator["bytes | Deferred[bytes]"]):
     def __init__(
         self,
         context: DoorContext,
-        reader: SubscriptionReader,
-        subscriptions: Sequence[MeshSubscription],
-        watch_token: Callable[[Callable[[], object]], Callable[[], None]],
+        make_reader: Callable[[str], SubscriptionReader],
+        request: MeshSubscribeRequest,
+        watch_token: Callable[[str, Callable[[], object]], Callable[[], None]],
+        tokens: StreamTokens,
         open_streams: set[_Stream],
     ) -> None:
         self._context = context
-        self._reader = reader
-        self._subscriptions = subscriptions
+        self._make_reader = make_reader
+        self._subscriptions = subscriptions = request.subscriptions
+        self._has_own_token = bool(request.token)
+        self._first_token = request.token or tokens.default
+        self._tokens = tokens
         self._watch_token = watch_token
         self._open_streams = open_streams
         #: For each subscription, what the program has or will get: a digest, or an error. And whether it was stored.
@@ -92,14 +99,25 @@ class _Stream(Iterator["bytes | Deferred[bytes]"]):
         if self not in self._open_streams:
             self._open_streams.add(self)
             self._heartbeat = Alarm(self._context.clock, partial(self._send, b"\n"))
-            self._stop_watching = self._watch_token(self._start_queries)
-            self._start_queries()
+            self._use_token(self._first_token)
+            if not self._has_own_token:
+                self._tokens.follow(self._first_token, self._change_token)
             return b"\n"
         if self._unsent:
             return self._unsent.pop(next(iter(self._unsent)))
         self._heartbeat.start(HEARTBEAT_SECONDS)
         self._waiting = Deferred(lambda _: self._on_cancelled())
         return self._waiting
+
+    def _use_token(self, token: str) -> None:
+        self._reader = self._make_reader(token)
+        self._stop_watching = self._watch_token(token, self._start_queries)
+        self._start_queries()
+
+    def _change_token(self, token: str) -> None:
+        """Read all values again with a new default token. The program keeps those that it has meanwhile."""
+        self._stop_watching()
+        self._use_token(token)
 
     def _on_cancelled(self) -> None:
         self._waiting = None
@@ -111,6 +129,7 @@ class _Stream(Iterator["bytes | Deferred[bytes]"]):
         if self in self._open_streams:
             self._open_streams.remove(self)
             self._heartbeat.close()
+            self._tokens.unfollow(self._change_token)
             self._stop_watching()
             del self._stop_watching  # it refers to this object, and frozen cycles are never freed
             self._unsent.clear()
@@ -165,6 +184,8 @@ class _Stream(Iterator["bytes | Deferred[bytes]"]):
             self._put(number, b'%b,"Value":%b}\n' % (head[:-1], value.text))
 
     def _on_error(self, number: int, error: TxconsulError) -> None:
+        if is_acl_not_found(str(error)) and self._tokens.is_about_to_switch(self._change_token):
+            return
         is_withdrawn = isinstance(error, PermissionDenied | StoredDataDropped)
         if self._sent[number][0] != str(error) and (is_withdrawn or number not in self._unsent):
             self._sent[number] = str(error), False

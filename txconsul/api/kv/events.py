@@ -14,11 +14,12 @@ from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
-from txconsul.api.actions import API, Action, RouteCall
+from txconsul.api.actions import API, Action, DefaultTokenFeed, RouteCall
 from txconsul.api.kv.extensions import WRITE, call_extension
+from txconsul.api.request_dispatch import own_token
 from txconsul.api.request_target import RequestTarget, read_wait
 from txconsul.api.route_definition import Route, call_door, datacenter, render_result
-from txconsul.errors import BadRequest, NotYetUpgraded, TooManyRequests, TxconsulError
+from txconsul.errors import BadRequest, NotYetUpgraded, PermissionDenied, TooManyRequests, TxconsulError
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
 from txconsul.language.duration import SECOND
@@ -28,6 +29,7 @@ from txconsul.methods.kv.events import EventsDisabled
 from txconsul.records.kv.events import KVEvents
 from txconsul.records.kv.keys import KeyRequest
 from txconsul.records.query import Context, QueryOptions
+from txconsul.state.kv_events.history import progress_line
 
 _LINES = b"Content-Type: application/x-ndjson\r\n"
 #: Without the last header, nginx holds events back until its buffer is full.
@@ -69,9 +71,11 @@ def _serve_events(api: API, call: RouteCall, request: Request) -> HTTPResponse |
     )
     # The first response comes at once, so that the client learns now whether there will be a stream.
     first_request = replace(key_request, options=replace(key_request.options, max_query_time=1))
+    tokens = None if own_token(request) else api.stream_tokens
 
     def start_stream(api: API, call: RouteCall, batch: KVEvents) -> HTTPResponse:
-        return HTTPResponse(200, api.settings.common_head + _STREAM, _Stream(api, call.context, key_request, batch))
+        stream = _Stream(api, call.context, key_request, batch, tokens)
+        return HTTPResponse(200, api.settings.common_head + _STREAM, stream)
 
     try:
         response = render_result(api, _read_events(api, first_request, call.context), call, start_stream)
@@ -122,37 +126,71 @@ def as_stream(lines: bytes) -> bytes:
 class _Stream(Iterator["bytes | Deferred[bytes]"]):
     """
     The body of a stream. It ends when reading its next events fails: the client connects again, and gets the reason.
+
+    @ivar _tokens: None if the request has its own token.
+    @ivar _sent_index: the last index that the client got. A new token reads on from there.
+    @ivar _is_cleared: whether the default token was removed. Only events then raise the client's index, so that it
+        still gets the hidden ones if a token returns.
     """
 
-    def __init__(self, api: API, context: Context, key_request: KeyRequest, first: KVEvents) -> None:
+    def __init__(
+        self, api: API, context: Context, key_request: KeyRequest, first: KVEvents, tokens: DefaultTokenFeed | None
+    ) -> None:
         self._api = api
         self._context = context
         self._request = key_request
         self._first: KVEvents | None = first
-        self._has_ended = False
+        self._tokens = tokens
+        self._sent_index = first.index
+        self._reading: Deferred[bytes] | None = None
+        self._has_ended = self._is_cleared = False
 
     def __next__(self) -> bytes | Deferred[bytes]:
         if self._has_ended:
             raise StopIteration
         first_batch, self._first = self._first, None
         if first_batch is not None:
+            if self._tokens is not None:
+                self._tokens.follow(self._context.token, self._change_token)
             return self._next_part(first_batch)
         try:
             result = call_door(self._api.door, events.events, self._request, self._context)
         except TxconsulError:
-            raise StopIteration from None
+            return self._on_failure(Failure(), self._context)
         if isinstance(result, Deferred):
-            return result.addCallbacks(self._next_part, self._end)
+            self._reading = result.addCallbacks(self._next_part, self._on_failure, errbackArgs=(self._context,))
+            return self._reading
         return self._next_part(result)
 
     def _next_part(self, batch: KVEvents) -> bytes:
         self._request = _with_index(self._request, batch.index)
+        if self._is_cleared and batch.lines == progress_line(batch.index):
+            return as_stream(progress_line(self._sent_index))
+        self._sent_index = batch.index
         return as_stream(batch.lines)
 
-    def _end(self, reason: Failure) -> bytes:
-        reason.trap(TxconsulError)
-        self._has_ended = True
+    def _change_token(self, token: str) -> None:
+        """Read on with another token. The read that waits with the former one is cancelled."""
+        self._context, self._is_cleared = replace(self._context, token=token), not token
+        self._request = _with_index(self._request, self._sent_index)
+        if self._reading is not None:
+            self._reading.cancel()
+
+    def _on_failure(self, reason: Failure, context: Context) -> bytes:
+        """End the stream, unless the read has failed with a token that is replaced."""
+        self._reading = None
+        if self._tokens is not None and reason.check(PermissionDenied) and context.token != self._tokens.default:
+            self._change_token(self._tokens.default)
+        if context is self._context:
+            self.close()
+            reason.trap(TxconsulError)
         return b""
+
+    def close(self) -> None:
+        """End the stream."""
+        self._has_ended = True
+        if self._tokens is not None:
+            self._tokens.unfollow(self._change_token)
 
 
 ROUTES = [Route(b"/v1/txconsul/kv/events", {"GET": Action(_serve_events, _events_request), "PUT": WRITE})]

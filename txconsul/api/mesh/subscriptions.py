@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from txconsul.api.actions import API, RouteCall
+from txconsul.api.request_dispatch import own_token
 from txconsul.api.route_definition import Route, calls, read_body
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
@@ -18,7 +19,7 @@ _HEAD = b"Content-Type: application/x-ndjson\r\nCache-Control: no-store\r\nX-Acc
 
 
 def _subscribe_request(api: API, call: RouteCall, request: Request) -> MeshSubscribeRequest:
-    return replace(read_body(MeshSubscribeRequest, request.body), datacenter="", token=call.context.token)
+    return replace(read_body(MeshSubscribeRequest, request.body), datacenter="", token=own_token(request))
 
 
 def _render_stream(api: API, call: RouteCall, lines: Iterator[object]) -> HTTPResponse:

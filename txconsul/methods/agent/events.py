@@ -178,6 +178,7 @@ def list_(
         server,
         bounded_seconds(request.options.max_query_time, LIST_SECONDS_MAX, LIST_SECONDS_MAX),
         _event_buffer(server).watch,
-        lambda: _readable_events(server, request, server.renewed(authorizer)),
+        lambda: _readable_events(server, request, server.current(authorizer)),
         lambda response: response.index != last_index,
+        authorizer.secret,
     ).done

@@ -144,19 +144,13 @@ def service(
         return merging.addCallback(lambda _: _service_with_hash(server, request.id, authorizer))
     if not request.hash or request.hash != current.content_hash or server.closing:
         return current
-
-    def read_again() -> AgentServiceResponse:
-        """The service, if the token may still read it."""
-        nonlocal authorizer
-        authorizer = server.renewed(authorizer)
-        return _service_with_hash(server, request.id, authorizer)
-
     return AgentQuery(
         server,
         bounded_seconds(request.options.max_query_time, server.default_query_time, server.max_query_time),
         partial(_local_services(server).watch, request.id),
-        read_again,
+        lambda: _service_with_hash(server, request.id, server.current(authorizer)),
         lambda current: current.content_hash != request.hash,
+        authorizer.secret,
     ).done
 
 

@@ -35,6 +35,7 @@ from txconsul.agent.mesh.subscription_streams import SubscriptionStreams
 from txconsul.agent.monitoring.debug_config import CurrentDebugConfig
 from txconsul.agent.timeline.collector import TimelineCollector
 from txconsul.agent.tokens.default_token import with_token
+from txconsul.agent.tokens.stream_tokens import StreamTokens
 from txconsul.api.agent.readiness import readiness_routes
 from txconsul.api.request_dispatch import APIDispatcher
 from txconsul.dns.server import DNSServer
@@ -74,6 +75,10 @@ class ServingParts:
         self._leaving, self.is_stopping = leaving, False
         configuration, stores, context = basic.configuration, basic.stores, requests.context
         self.api = self._make_api()
+        self.api.stream_tokens = self._stream_tokens = StreamTokens(context)
+        self._stream_tokens.setServiceParent(basic.parent)
+        if configuration.acl.down_policy == "async-cache":
+            context.keep_token_current = lambda token: requests.cache.watch_token(token, lambda: None)
         requests.delegate.rate_limiters.on_address_limits(self.api.pass_addresses)
         self.auditing = Auditing(
             self.api,
@@ -91,7 +96,9 @@ class ServingParts:
         self.introspection = self._make_introspection(reloading)
         self.listeners = self._make_listeners(self.api, self.auditing, self.introspection)
         examiner = self._make_examiner(self.listeners)
-        streams = SubscriptionStreams(context, requests.cache, translates_addresses=configuration.translate_wan_addrs)
+        streams = SubscriptionStreams(
+            context, requests.cache, self._stream_tokens, translates_addresses=configuration.translate_wan_addrs
+        )
         streams.setServiceParent(basic.parent)
         context.agent = AgentContext(
             pools=cluster.pools,
@@ -378,6 +385,7 @@ class ServingParts:
         self._requests.token_guard.on_changed()
         if resolver is not None:
             resolver.recover_with(tokens.recovery)
+        self._stream_tokens.change(tokens.default)
         if self.listeners.dns is not None:
             self.listeners.dns.forget()
         self._local.catalog.anti_entropy.compare_soon()

@@ -1,0 +1,226 @@
+"""Streams without a token follow the default token, and waiting queries of an agent notice a deleted token."""
+
+from __future__ import annotations
+
+import json
+import re
+
+from twisted.internet.protocol import Factory, Protocol
+from twisted.trial.unittest import SynchronousTestCase
+
+from txconsul.testing import MemoryCluster
+
+ROOT = "11111111-1111-4111-8111-111111111111"
+RULES = " ".join(f'{kind}_prefix "" {{ policy = "write" }}' for kind in ("key", "service", "node", "event"))
+KINDS = ("leaf", "intentions", "default-policy")
+SUBSCRIPTIONS = json.dumps({"Subscriptions": [{"Kind": kind, "Name": "web"} for kind in KINDS]})
+
+
+class Stream(Protocol):
+    text, is_open = "", True
+
+    def dataReceived(self, data):
+        self.text += data.decode()
+
+    def connectionLost(self, reason):
+        self.is_open = False
+
+    @property
+    def keys(self):
+        return re.findall(r'"Key":"(\w+)"', self.text)
+
+    @property
+    def is_withdrawn(self):
+        return '"Withdrawn":true' in self.text
+
+
+class TokenTestCase(SynchronousTestCase):
+    name, down_policy, datacenters = "client1", "extend-cache", ("dc1",)
+
+    def setUp(self):
+        acl = {"enabled": True, "default_policy": "deny", "down_policy": self.down_policy, "token_ttl": "5s"}
+        acl["tokens"] = {"initial_management": ROOT, "agent": ROOT, "agent_recovery": "recovery"}
+        acl["tokens"]["replication"] = ROOT
+        configuration = {"acl": acl, "kv_events": {"enabled": True}, "primary_datacenter": "dc1"}
+        self.cluster = MemoryCluster(1, 1, datacenters=self.datacenters, configuration=configuration).start()
+        self.addCleanup(self.cluster.stop)
+        self.agent = self.cluster[self.name]
+        self.ask("PUT", "acl/policy", {"Name": "all", "Rules": RULES})
+        self.old, self.new = (self.ask("PUT", "acl/token", {"Policies": [{"Name": "all"}]}).json() for _ in "12")
+        self.set_default(self.old["SecretID"])
+
+    def ask(self, method, path, body=None, agent=None, token=ROOT):
+        agent = agent or self.cluster["server1"]
+        response = agent.ask(method, f"/v1/{path}", json.dumps(body), {"X-Consul-Token": token})
+        self.assertEqual(response.status, 200, response.body)
+        return response
+
+    def set_default(self, secret):
+        self.ask("PUT", "agent/token/default", {"Token": secret}, self.agent, "recovery")
+
+    def delete_old(self):
+        self.ask("DELETE", f"acl/token/{self.old['AccessorID']}")
+
+    def put(self, key):
+        self.ask("PUT", f"kv/{key}", 1)
+        self.cluster.advance(1)
+
+    def open(self, line, body=""):
+        stream, address = Stream(), f"tcp:{self.agent.address}:8500"
+        self.cluster.result(self.cluster.client.connect(address, Factory.forProtocol(lambda: stream)))
+        head = f"{line} HTTP/1.0\r\nAccept: text/event-stream\r\nContent-Length: {len(body)}\r\n\r\n"
+        stream.transport.write((head + body).encode())
+        self.cluster.advance(3)
+        self.assertIn("200 OK", stream.text)
+        return stream
+
+    def follow_keys(self, query=""):
+        return self.open(f"GET /v1/txconsul/kv/events{query}")
+
+    def subscribe(self, query=""):
+        stream = self.open(f"POST /v1/txconsul/mesh/subscribe{query}", SUBSCRIPTIONS)
+        self.assertEqual(stream.text.count('"Value"'), len(KINDS))
+        return stream
+
+
+class ClientStreamTests(TokenTestCase):
+    def test_replaced(self):
+        """Streams lose nothing if the former token is deleted right after its replacement."""
+        keys, mesh = self.follow_keys(), self.subscribe()
+        self.set_default(self.new["SecretID"])
+        self.delete_old()
+        self.put("a")
+        self.cluster.advance(15)
+        self.put("b")
+        self.assertEqual((keys.keys, keys.is_open, mesh.is_withdrawn, mesh.is_open), (["a", "b"], True, False, True))
+
+    def test_cleared(self):
+        """Streams lose their access with the default token."""
+        keys, mesh = self.follow_keys(), self.subscribe()
+        self.set_default("")
+        self.put("a")
+        self.assertEqual((keys.keys, keys.is_open, mesh.is_withdrawn), ([], True, True))
+
+    def test_brieflyCleared(self):
+        """The events from the time without a token follow when it is back."""
+        keys = self.follow_keys()
+        self.put("a")
+        self.set_default("")
+        self.put("b")
+        self.cluster.advance(25)
+        self.set_default(self.old["SecretID"])
+        self.put("c")
+        self.assertEqual(keys.keys, ["a", "b", "c"])
+
+    def test_unknown(self):
+        """A token that the servers do not know ends the access."""
+        keys, mesh = self.follow_keys(), self.subscribe()
+        self.set_default("22222222-1111-4111-8111-111111111111")
+        self.cluster.advance(3)
+        self.put("a")
+        self.assertEqual((keys.keys, keys.is_open, mesh.is_withdrawn), ([], False, True))
+
+    def test_equal(self):
+        """Setting the same token sends nothing."""
+        keys, mesh = self.follow_keys(), self.subscribe()
+        before = keys.text, mesh.text
+        self.set_default(self.old["SecretID"])
+        self.cluster.advance(1)
+        self.assertEqual((keys.text, mesh.text), before)
+
+    def test_ownToken(self):
+        """A stream keeps its own token, even if that was the default token too."""
+        query = f"?token={self.old['SecretID']}"
+        keys, mesh = self.follow_keys(query), self.subscribe(query)
+        self.set_default("")
+        self.put("a")
+        self.assertEqual((keys.keys, mesh.is_withdrawn), (["a"], False))
+
+
+class ServerStreamTests(ClientStreamTests):
+    name = "server1"
+
+
+class OutageTests(TokenTestCase):
+    def replace_in_outage(self, secret):
+        mesh = self.subscribe()
+        self.cluster.part(["server1"], ["client1"])
+        self.set_default(secret)
+        self.cluster.advance(60)
+        self.assertFalse(mesh.is_withdrawn, mesh.text)
+        return mesh
+
+    def test_valid(self):
+        """A subscription loses nothing, even if its former token is deleted before the servers are back."""
+        mesh = self.replace_in_outage(self.new["SecretID"])
+        self.delete_old()
+        self.cluster.mend()
+        self.cluster.advance(90)
+        self.assertFalse(mesh.is_withdrawn, mesh.text)
+
+    def test_unknown(self):
+        """An unknown token takes effect when the servers are back."""
+        mesh = self.replace_in_outage("22222222-1111-4111-8111-111111111111")
+        self.cluster.mend()
+        self.cluster.until(lambda: mesh.is_withdrawn, 90)
+
+
+class WaitingQueryTests(TokenTestCase):
+    def wait_for_service(self, meanwhile):
+        """Return the status of a query that waits until its token's TTL is over and its service changes."""
+        self.ask("PUT", "agent/service/register", {"Name": "web"}, self.agent)
+        digest = self.agent.ask("GET", "/v1/agent/service/web").json()["ContentHash"]
+        waiting = self.agent.request("GET", f"/v1/agent/service/web?hash={digest}")
+        self.cluster.advance(1)
+        meanwhile()
+        self.cluster.advance(15)
+        self.ask("PUT", "agent/service/register", {"Name": "web", "Port": 1}, self.agent)
+        return self.cluster.result(waiting, 5).status
+
+    def test_validToken(self):
+        """A token that is only outdated in the cache gets the change."""
+        self.assertEqual(self.wait_for_service(lambda: None), 200)
+
+    def test_service(self):
+        """A deleted token does not get the changed service."""
+        self.assertEqual(self.wait_for_service(self.delete_old), 403)
+
+    def test_events(self):
+        """A deleted token does not get a new event."""
+        waiting = self.agent.request("GET", "/v1/event/list?index=1")
+        self.cluster.advance(1)
+        self.delete_old()
+        self.cluster.advance(15)
+        self.ask("PUT", "event/fire/a")
+        self.assertEqual(self.cluster.result(waiting, 5).status, 403)
+
+
+class AsyncCacheTests(WaitingQueryTests):
+    down_policy = "async-cache"
+
+
+class SecondaryTests(TokenTestCase):
+    """A client agent of a secondary datacenter without token replication."""
+
+    name, datacenters = "dc2-client1", ("dc1", "dc2")
+
+    def setUp(self):
+        super().setUp()
+        self.cluster.advance(30)  # for replication, and the datacenter's signing certificate
+
+    def test_replaced(self):
+        """A subscription takes a token that only the primary datacenter has."""
+        mesh = self.subscribe()
+        self.set_default(self.new["SecretID"])
+        self.cluster.advance(3)
+        self.delete_old()
+        self.cluster.advance(40)
+        self.assertFalse(mesh.is_withdrawn, mesh.text)
+
+    def test_primaryDown(self):
+        """A subscription keeps the former token while the primary datacenter cannot check the new one."""
+        mesh = self.subscribe()
+        self.cluster["server1"].kill()
+        self.set_default(self.new["SecretID"])
+        self.cluster.advance(40)
+        self.assertFalse(mesh.is_withdrawn, mesh.text)
