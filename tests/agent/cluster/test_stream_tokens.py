@@ -164,8 +164,30 @@ class OutageTests(TokenTestCase):
         self.cluster.mend()
         self.cluster.until(lambda: mesh.is_withdrawn, 90)
 
+    def test_restartedServer(self):
+        """A token that was set while the server was down is in use after its restart."""
+        mesh, server = self.subscribe(), self.cluster["server1"]
+        server.kill()
+        self.set_default(self.new["SecretID"])
+        self.cluster.advance(20)
+        server.start()
+        self.cluster.advance(40)
+        self.delete_old()
+        self.cluster.advance(30)
+        self.assertFalse(mesh.is_withdrawn, mesh.text)
+
+
+class AsyncCacheOutageTests(OutageTests):
+    down_policy = "async-cache"
+
+
+class AllowingOutageTests(OutageTests):
+    down_policy = "allow"
+
 
 class WaitingQueryTests(TokenTestCase):
+    status_without_servers = 200
+
     def wait_for_service(self, meanwhile):
         """Return the status of a query that waits until its token's TTL is over and its service changes."""
         self.ask("PUT", "agent/service/register", {"Name": "web"}, self.agent)
@@ -176,6 +198,15 @@ class WaitingQueryTests(TokenTestCase):
         self.cluster.advance(15)
         self.ask("PUT", "agent/service/register", {"Name": "web", "Port": 1}, self.agent)
         return self.cluster.result(waiting, 5).status
+
+    def test_withoutServers(self):
+        """Without servers, C{down_policy} decides when the wait is over."""
+        self.ask("PUT", "agent/service/register", {"Name": "web"}, self.agent)
+        digest = self.agent.ask("GET", "/v1/agent/service/web").json()["ContentHash"]
+        waiting = self.agent.request("GET", f"/v1/agent/service/web?hash={digest}&wait=20s")
+        self.cluster.advance(1)
+        self.cluster["server1"].kill()
+        self.assertEqual(self.cluster.result(waiting, 40).status, self.status_without_servers)
 
     def test_validToken(self):
         """A token that is only outdated in the cache gets the change."""
@@ -197,6 +228,10 @@ class WaitingQueryTests(TokenTestCase):
 
 class AsyncCacheTests(WaitingQueryTests):
     down_policy = "async-cache"
+
+
+class DenyingTests(WaitingQueryTests):
+    down_policy, status_without_servers = "deny", 403
 
 
 class SecondaryTests(TokenTestCase):

@@ -29,7 +29,6 @@ from txconsul.methods.kv.events import EventsDisabled
 from txconsul.records.kv.events import KVEvents
 from txconsul.records.kv.keys import KeyRequest
 from txconsul.records.query import Context, QueryOptions
-from txconsul.state.kv_events.history import progress_line
 
 _LINES = b"Content-Type: application/x-ndjson\r\n"
 #: Without the last header, nginx holds events back until its buffer is full.
@@ -164,8 +163,8 @@ class _Stream(Iterator["bytes | Deferred[bytes]"]):
 
     def _next_part(self, batch: KVEvents) -> bytes:
         self._request = _with_index(self._request, batch.index)
-        if self._is_cleared and batch.lines == progress_line(batch.index):
-            return as_stream(progress_line(self._sent_index))
+        if self._is_cleared and batch.lines == events.no_events(batch.index).lines:
+            return as_stream(events.no_events(self._sent_index).lines)
         self._sent_index = batch.index
         return as_stream(batch.lines)
 

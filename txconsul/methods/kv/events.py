@@ -50,19 +50,20 @@ def events(server: ServerContext, request: KeyRequest, authorizer: Authorizer) -
             raise
         raise NotCaughtUp() from None  # this server is cut off: another one has these events
     if after <= 0:
-        return _no_events(last_index)
+        return no_events(last_index)
     if after < last_index:
         after, lines = feed.history.read(after, request.key, _key_filter(authorizer))
         if lines:
             return KVEvents(index=after, lines=lines)
         if after < last_index:
-            return _no_events(after)
+            return no_events(after)
     if server.closing:
         raise NoLeader()
     return _Poll(server, feed, request, authorizer.secret, after).done
 
 
-def _no_events(index: int) -> KVEvents:
+def no_events(index: int) -> KVEvents:
+    """Return a response that has only an index."""
     return KVEvents(index=index, lines=progress_line(index))
 
 
@@ -110,7 +111,7 @@ class _Poll:
             return
         if not self.done.called:
             self._stop_waiting()
-            self.done.callback(_no_events(last))
+            self.done.callback(no_events(last))
 
     def _on_events(self, group: PrefixReaders) -> None:
         try:
@@ -134,12 +135,12 @@ class _Poll:
         after = group.first - 1 if group.first else self._after  # nothing before that has this prefix
         last = self._feed.last(after)
         if self._server.closing:
-            return _no_events(self._after)
+            return no_events(self._after)
         try:
             authorizer = self._server.authorizer(self._secret)
         except TokenUnresolved as error:  # the client's next request waits for that
             error.known.addErrback(lambda _: None)
-            return _no_events(self._after)
+            return no_events(self._after)
         authorizer.require_key_list(self._prefix)
         response = group.shared.get(authorizer.decision)
         if response is None:
@@ -149,4 +150,4 @@ class _Poll:
         self._after, lines = response
         if lines:
             return KVEvents(index=self._after, lines=lines)
-        return _no_events(self._after) if self._after < last else None
+        return no_events(self._after) if self._after < last else None
