@@ -329,6 +329,22 @@ class RetryLater(Unavailable):
     text = "rate limit exceeded for operation that can only be performed by the leader, try again later"
 
 
+#: The accessor ID of a token that no server could check, as in Consul. Denials quote it.
+UNKNOWN_ACCESSOR = "primary-dc-down"
+
+
+class TokenUnchecked(TxconsulError):
+    """
+    A read would find nothing, only because a secondary datacenter cannot ask the primary about its token.
+
+    This is no L{RequestRefused}, which would remove cached responses, and no L{Unavailable}, which would move
+    subscriptions to other servers. Older agents classify errors by their texts, so this text has none of the others.
+    """
+
+    is_fault = True
+    text = "the token cannot be checked: the primary datacenter does not respond, and the token is not replicated"
+
+
 #: Part of the text of every error that a full disk causes.
 NO_SPACE = "no space left on device"
 

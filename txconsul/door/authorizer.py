@@ -19,7 +19,7 @@ from twisted.internet.defer import Deferred
 
 from txconsul.acl.authorizer import PolicyAuthorizer
 from txconsul.acl.rules import read_rules
-from txconsul.errors import PermissionDenied, Unavailable
+from txconsul.errors import PermissionDenied, TokenUnchecked, Unavailable
 from txconsul.language.go.quote import quote
 from txconsul.records.acl.builtin_policies import ANONYMOUS, ANONYMOUS_SECRET
 
@@ -46,6 +46,7 @@ class Authorizer(Struct, eq=False, gc=False):
     @ivar key_lists: whether listing keys needs a permission of its own (C{acl.enable_key_list_policy}).
     @ivar filtered: whether rows were left out of the response.
     @ivar reports_filtered: whether the response says so; the anonymous token never learns that.
+    @ivar is_unchecked: the token has no permissions only because the primary datacenter cannot be asked about it.
     """
 
     accessor: str = ""
@@ -58,6 +59,7 @@ class Authorizer(Struct, eq=False, gc=False):
     reads_catalog: bool = True
     filtered: bool = False
     reports_filtered: bool = False
+    is_unchecked: bool = False
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self.accessor}>"  # without the secret
@@ -209,7 +211,8 @@ class TokenAuthorizer(Authorizer):
         them. Others need the permission to read all nodes and services.
         """
         resources = [kind for kind in ("node", "service") if self.decision.writes_service or self.reads_every(kind)]
-        return TokenAuthorizer(self.accessor, _read_only_decision(*resources), secret=self.secret)
+        decision = _read_only_decision(*resources)
+        return TokenAuthorizer(self.accessor, decision, secret=self.secret, is_unchecked=self.is_unchecked)
 
     def require_key_list(self, prefix: bytes) -> None:
         if self.key_lists:
@@ -222,6 +225,8 @@ class TokenAuthorizer(Authorizer):
         access = "write" if verb == _WRITE_PREFIX else verb
         on = f' on "{_to_string(name)}"' if name else ""
         hint = ". The anonymous token is used implicitly when a request does not specify a token." if anonymous else ""
+        if self.is_unchecked:
+            hint = f": {TokenUnchecked.text}"
         return PermissionDenied(f"Permission denied: {subject} lacks permission '{resource}:{access}'{on}{hint}")
 
 

@@ -30,7 +30,7 @@ from txconsul.basics.sized_cache import Budget, SizedCache
 from txconsul.codec import typed_msgpack
 from txconsul.door.authorizer import ALLOW_ALL, Authorizer
 from txconsul.door.read_responses import OUTDATED, ROW_BYTES, Generation, Needs, ReadResult, View
-from txconsul.errors import TxconsulError
+from txconsul.errors import TokenUnchecked, TxconsulError
 from txconsul.records.field_declarations import Kind, Shape
 from txconsul.records.query import DEFAULT, QueryOptions, ReadRequest
 from txconsul.scheduling.time_slices import TimeSlicer
@@ -218,6 +218,8 @@ class Views:
             read.
         @return: C{(index, value, view, hidden)}, or a Deferred of that for a long read.
         """
+        if authorizer.is_unchecked and method.fails_unchecked:
+            raise TokenUnchecked()
         store = self._store
         # The request asks for services that are imported from another cluster (a peer), which have their own store.
         if method.of_peer and request.peer_name:

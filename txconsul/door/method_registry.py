@@ -257,6 +257,8 @@ class Read(Declaration[Query]):
     @ivar counted_as: C{catalog} or C{health}: requests are also counted by the name of the service.
     @ivar rule: L{Rule.AGENT} for what only other methods of the same server read.
     @ivar of_peer: the request's C{peer_name} names the cluster peer whose imported services are read.
+    @ivar fails_unchecked: a token that cannot be checked gets L{txconsul.errors.TokenUnchecked}, since callers would
+        act on an empty result. Reads of one node must not have this: anti-entropy and alias checks need their result.
     """
 
     #: Whether it counts as a write for rate limits.
@@ -273,6 +275,7 @@ class Read(Declaration[Query]):
     rule: Rule = Rule.READ
     watch_state: Callable[[Store, Query], Iterable[Key]] | None = None
     of_peer: bool = False
+    fails_unchecked: bool = False
 
     def __call__(
         self,

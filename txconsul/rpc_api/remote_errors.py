@@ -51,8 +51,8 @@ _ERROR_CLASSES: tuple[tuple[str, type[errors.TxconsulError]], ...] = (
     (CannotForgetDatacenter.text, CannotForgetDatacenter),
     *((kind.text, kind) for kind in (AgentNotFound, RemovalRefused, RotationRefused)),
 )
-#: The beginnings of the other refusals that have a status, by their class. They count before the parts above, since
-#: they may go on with a user's text.
+#: The beginnings of other errors, by their class. They count before the parts above, since they may go on with a
+#: user's text.
 _BEGINNINGS: dict[type[errors.TxconsulError], tuple[str, ...]] = {
     errors.BadRequest: (
         *("The first source named ", "Intentions for ", "The names match more than ", "JWT cannot be set or changed"),
@@ -63,6 +63,7 @@ _BEGINNINGS: dict[type[errors.TxconsulError], tuple[str, ...]] = {
     errors.PermissionDenied: ("invalid peering establishment secret", "the peering of this token has ended"),
     errors.TooLarge: ("Transaction contains too many operations", "a snapshot of more than "),
     errors.NotFound: ("The servers have no timeline",),
+    errors.TokenUnchecked: (errors.TokenUnchecked.text,),
 }
 
 #: The errors of a lost connection between two other servers.

@@ -9,8 +9,8 @@ from tests.methods.serving import Served
 from txconsul.acl.authorizer import PolicyAuthorizer
 from txconsul.acl.rules import read_rules
 from txconsul.agent.doctor.entrances.probes import EntranceProbes, hides_all_from_dns
-from txconsul.agent.tokens.remote_token_resolver import UNKNOWN_ACCESSOR
 from txconsul.door.authorizer import ALLOW_ALL, TokenAuthorizer
+from txconsul.errors import UNKNOWN_ACCESSOR
 
 
 def reader(*resources, accessor="a"):

@@ -22,8 +22,7 @@ from txconsul.agent.doctor.token_check import permissions_of
 from txconsul.agent.timed_calls import first_result
 from txconsul.agent.timeline.events import member_events
 from txconsul.agent.timeline.findings import FindingHistory
-from txconsul.agent.tokens.remote_token_resolver import UNKNOWN_ACCESSOR
-from txconsul.errors import NotCaughtUp, PermissionDenied
+from txconsul.errors import UNKNOWN_ACCESSOR, NotCaughtUp, PermissionDenied
 from txconsul.language.go.time import pack_time
 from txconsul.metrics.entrances import Entrances
 from txconsul.records.operator.client_problems import FAILING_JOB, FULL_DISK, HANGING_DISK, UNKNOWN_TOKEN, ClientProblem

@@ -12,12 +12,12 @@ from tests import slow
 from tests.agent.cluster.secured import ROOT, LoggingTestCase, acl, ask
 from tests.door.guarded import Guarded, an_id
 from txconsul.agent.stored.unconfirmed import TRY_SECONDS
-from txconsul.agent.tokens.remote_token_resolver import UNKNOWN_ACCESSOR, RemoteTokenResolver
+from txconsul.agent.tokens.remote_token_resolver import RemoteTokenResolver
 from txconsul.configuration.sections.cluster import ACL
 from txconsul.door.authorizer import TokenUnresolved
 from txconsul.door.read_responses import ReadResponse
 from txconsul.door.token_resolver import ACLNotFound
-from txconsul.errors import NoKnownServers, PermissionDenied
+from txconsul.errors import UNKNOWN_ACCESSOR, NoKnownServers, PermissionDenied
 from txconsul.records.acl.objects import ACLLink, ACLPolicy, ACLRole, ACLToken
 from txconsul.records.acl.requests import ACLTokenResponse
 

@@ -14,10 +14,10 @@ from twisted.python.failure import Failure
 from txconsul.agent.doctor.commit_probe import CommitProbe
 from txconsul.agent.requests.routing import Routing
 from txconsul.agent.timed_calls import error_message, raise_own_class, within
-from txconsul.agent.tokens.remote_token_resolver import UNKNOWN_ACCESSOR
 from txconsul.door.door_context import DoorContext, NextHop
 from txconsul.door.method_registry import as_server, call_method
 from txconsul.errors import (
+    UNKNOWN_ACCESSOR,
     CallLost,
     LeadershipLost,
     NoLeader,

@@ -13,11 +13,11 @@ from typing import Any
 from twisted.internet.defer import Deferred
 
 from txconsul.agent.timed_calls import HEAD_START_SECONDS, AllFailed, first_result
-from txconsul.agent.tokens.remote_token_resolver import UNKNOWN_ACCESSOR, RemoteTokenResolver
+from txconsul.agent.tokens.remote_token_resolver import RemoteTokenResolver
 from txconsul.agent.tokens.replicated_token_resolver import ReplicatedTokenResolver
 from txconsul.door.authorizer import Authorizer, TokenUnresolved
 from txconsul.door.door_context import DoorContext
-from txconsul.errors import Unavailable
+from txconsul.errors import UNKNOWN_ACCESSOR, Unavailable
 from txconsul.records.base import Record
 from txconsul.records.query import Context
 

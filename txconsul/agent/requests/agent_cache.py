@@ -26,7 +26,7 @@ from txconsul.agent.requests.cache_options import cache_options, has_default_age
 from txconsul.agent.requests.expected_watches import ExpectedWatches
 from txconsul.agent.requests.proxy_data import ProxyData
 from txconsul.agent.requests.sorted_queries import read_for_client
-from txconsul.agent.requests.stored_entries import EntryStorage, Loaded, as_response, is_refusal
+from txconsul.agent.requests.stored_entries import EntryStorage, Loaded, as_response, is_refusal, keeps_route
 from txconsul.agent.stored.response_owners import ResponseKey
 from txconsul.agent.stored.responses import StoredResponses
 from txconsul.agent.timers import cancel
@@ -49,7 +49,9 @@ from txconsul.door.forwarding import CACHE_SOURCE
 from txconsul.door.read_responses import CacheStatus, ReadResponse, View
 from txconsul.door.token_resolver import ACLNotFound
 from txconsul.errors import (
+    PermissionDenied,
     StoredDataDropped,
+    TokenUnchecked,
     TxconsulError,
     Unavailable,
 )
@@ -109,6 +111,7 @@ class AgentCache:
         is_proxy_token: Callable[[str], bool],
         has_expired: Callable[[str], bool],
         stored: StoredResponses | None = None,
+        denies_unchecked: bool = False,
     ) -> None:
         """
         Create the cache's core, and the driver that carries out its outputs.
@@ -121,8 +124,10 @@ class AgentCache:
         @param is_proxy_token: returns whether a registered proxy uses a token. Proxies' reads with it are not evicted.
         @param has_expired: returns whether a token is known to have expired.
         @param stored: the responses that outlast a restart; None if the agent stores none.
+        @param denies_unchecked: whether a token that the servers cannot check loses its cached responses.
         """
         self._door = door
+        self._ask = partial(_call_denying_unchecked, door) if denies_unchecked else door.call
         self._kinds = kinds
         self._clock = clock
         self._default_query_time = default_query_time
@@ -145,7 +150,7 @@ class AgentCache:
         self._fetches: dict[int, Deferred[object]] = {}  # the running fetches, by their numbers
         self._stored = None
         if stored is not None:
-            self._stored = EntryStorage(stored, door.call, self._is_roots, self._on_loaded)
+            self._stored = EntryStorage(stored, self._ask, self._is_roots, self._on_loaded)
             stored.on_dropped = self._on_stored_dropped
         self._closed = False
         self.on_unavailable: Callable[[str], object] = lambda datacenter: None
@@ -466,7 +471,7 @@ class AgentCache:
         request = msgspec.structs.replace(request, options=options)
         try:
             if self._stored is None:
-                response = self._door.call(method, request, context)
+                response = self._ask(method, request, context)
             else:
                 response = self._stored.fetch(fetch.entry, request)  # calls the door, and updates the copy on disk
         except TxconsulError as error:
@@ -523,6 +528,8 @@ class AgentCache:
         if not isinstance(error, TxconsulError):
             self._log.failure("a fetch failed: {method}", failure, method=entry.request[0])
             error = TxconsulError()
+        elif keeps_route(error, entry):
+            error = TokenUnchecked()
         if not is_refusal(error, entry):
             self.on_unavailable(getattr(entry.request[1], "datacenter", ""))
         last = entry.value
@@ -582,6 +589,18 @@ class _Watcher:
             self._core.unwatch(key, self)
         if self.stop_uncached is not None:
             self.stop_uncached()
+
+
+def _call_denying_unchecked(door: WatchableCaller, method: str, request: Any, context: Context) -> Any:
+    """Call a method, and turn L{TokenUnchecked} into a refusal. The servers may have another C{down_policy}."""
+
+    def deny(failure: Failure) -> Failure:
+        if str(failure.value).endswith(TokenUnchecked.text):
+            raise PermissionDenied(f"{PermissionDenied.text}: {TokenUnchecked.text}, so acl.down_policy applies")
+        return failure
+
+    response = door.call(method, request, context)
+    return response.addErrback(deny) if type(response) is Deferred else response
 
 
 def _is_amended(before: ReadResponse[object], response: ReadResponse[object]) -> bool:

@@ -58,6 +58,7 @@ def agent_cache(
         is_proxy_token,
         has_expired,
         stored,
+        denies_unchecked=configuration.acl.down_policy == "deny",
     )
 
 

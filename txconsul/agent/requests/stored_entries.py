@@ -18,12 +18,15 @@ from txconsul.door.door_context import Ask
 from txconsul.door.read_responses import ReadResponse
 from txconsul.errors import (
     InvalidRequest,
+    PermissionDenied,
     RequestRefused,
     StoredDataDropped,
+    TokenUnchecked,
     TooManyRequests,
     TxconsulError,
     is_acl_not_found,
 )
+from txconsul.methods.mesh import discovery_chain
 from txconsul.records.query import QueryOptions, ReadRequest
 from txconsul.rpc_api.remote_errors import HOP
 
@@ -43,7 +46,17 @@ def is_refusal(error: BaseException | None, entry: CacheEntry) -> bool:
     """
     if type(error) is InvalidRequest and str(error).startswith(HOP) and (entry.index or entry.awaits_stored):
         return False
-    return isinstance(error, RequestRefused) and not isinstance(error, TooManyRequests)
+    return isinstance(error, RequestRefused) and not (isinstance(error, TooManyRequests) or keeps_route(error, entry))
+
+
+def keeps_route(error: BaseException | None, entry: CacheEntry) -> bool:
+    """
+    Whether the mesh keeps a response despite a denial, since that only says that the token cannot be checked. Without
+    its discovery chain, for example, a proxy would drop the instances of an upstream.
+    """
+    is_for_mesh = entry.is_for_proxy or entry.request[0] == discovery_chain.get.name
+    is_unchecked = isinstance(error, PermissionDenied) and str(error).endswith(TokenUnchecked.text)
+    return is_for_mesh and is_unchecked and bool(entry.index or entry.awaits_stored)
 
 
 class EntryStorage:

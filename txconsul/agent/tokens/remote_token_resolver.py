@@ -38,8 +38,11 @@ from txconsul.door.authorizer import ALLOW_ALL, Authorizer, TokenAuthorizer, Tok
 from txconsul.door.door_context import Ask
 from txconsul.door.token_resolver import ACLNotFound
 from txconsul.errors import (
+    UNKNOWN_ACCESSOR,
     ACLDisabled,
+    CallLost,
     DatacenterUnreachable,
+    NoLeader,
     NoPathToDatacenter,
     TooManyRequests,
     TxconsulError,
@@ -54,6 +57,7 @@ from txconsul.records.acl.requests import ACLTokenResponse
 from txconsul.records.memory_size import memory_size
 from txconsul.records.query import QueryOptions
 from txconsul.records.secrets import same_secret
+from txconsul.rpc_api.remote_errors import HOP, is_without_path
 from txconsul.state.db.uuid_keys import digits
 from txconsul.state.db.watches import table
 
@@ -68,8 +72,6 @@ SLOW_RENEWAL_SECONDS = 0.2
 TOKENS_BYTES_MIN = 4 << 20
 #: Seconds without a new request after a server replied that ACLs are disabled.
 DISABLED_SECONDS = 30.0
-#: The accessor ID while no server can be reached, as in Consul.
-UNKNOWN_ACCESSOR = "primary-dc-down"
 #: A server passes an unchanged token on to the others this often, since they may have been restarted.
 SHARE_SECONDS = 600.0
 _UNKNOWN_BYTES = 1500
@@ -268,7 +270,10 @@ class RemoteTokenResolver:
         if cached is not None and policy in EXTENDING:
             return cached.authorizer
         allowed = policy == "allow" or (policy != "deny" and self._settings.default_policy == "allow")
-        return TokenAuthorizer(UNKNOWN_ACCESSOR, PolicyAuthorizer((), default=allowed), secret=token)
+        # With "deny", reads must stay empty: after an error, caches would go on serving what the token has read.
+        is_unchecked = self._store is not None and policy in EXTENDING and not allowed
+        decision = PolicyAuthorizer((), default=allowed)
+        return TokenAuthorizer(UNKNOWN_ACCESSOR, decision, secret=token, is_unchecked=is_unchecked)
 
     def _notify_waiters(self, result: Failure | None, token: str, started: float) -> None:
         self._resolve_timer.add((self._seconds() - started) * 1000)
@@ -456,7 +461,10 @@ class RemoteTokenResolver:
     def _is_primary_down(self, error: TxconsulError) -> bool:
         if self._store is not None:  # a server asks only the primary
             return not is_refusal(error) and ACLDisabled.text not in str(error)
-        return any(kind.text in str(error) for kind in (DatacenterUnreachable, NoPathToDatacenter))
+        text = str(error)
+        if isinstance(error, CallLost | NoLeader):  # it counts only if a server has got it from the primary
+            return text.startswith(2 * HOP)
+        return is_without_path(text) or any(kind.text in text for kind in (DatacenterUnreachable, NoPathToDatacenter))
 
     async def _take_shared(self, presented: str) -> bool:
         """Use a token that another server has cached, if C{down_policy} permits. @return: whether there is one."""

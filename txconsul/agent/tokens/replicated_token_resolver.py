@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from txconsul.agent.tokens.remote_token_resolver import UNKNOWN_ACCESSOR
 from txconsul.door.authorizer import Authorizer, TokenResolver
+from txconsul.errors import UNKNOWN_ACCESSOR
 from txconsul.records.secrets import same_secret
 
 

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, TypeVar
 from txconsul.door import long_reads
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.method_registry import RowReply, read
+from txconsul.errors import TokenUnchecked
 from txconsul.methods.acl import filters as acl_filters
 from txconsul.records.catalog.dns_lookups import CatalogName, NameSuffixRequest, ReverseLookupRequest
 from txconsul.state.db.watches import table
@@ -45,7 +46,13 @@ def _first_row(keys: list[K], rows: dict[K, R], accept: Callable[[K, R], bool]) 
     return None
 
 
-@read("Catalog.ReverseLookup", ReverseLookupRequest, lambda request: (table("nodes"), table("services")), reply=_REPLY)
+@read(
+    "Catalog.ReverseLookup",
+    ReverseLookupRequest,
+    lambda request: (table("nodes"), table("services")),
+    reply=_REPLY,
+    fails_unchecked=True,
+)
 def reverse_lookup(
     store: Store, request: ReverseLookupRequest, authorizer: Authorizer
 ) -> long_reads.Rows[CatalogName | None]:
@@ -91,6 +98,8 @@ def name_with_suffix(
     index = tables.index(PEER + "nodes", "prepared-queries") or 1
     if request.kind == "query":
         return index, CatalogName(kind="query", name=suffix) if suffix in tables.prepared_queries_by_suffix else None
+    if authorizer.is_unchecked:  # DNS asks this before it denies that a node exists
+        raise TokenUnchecked()
     node = yield from _first_row(
         tables.nodes_by_suffix.unsorted_keys(suffix),
         tables.nodes.rows,

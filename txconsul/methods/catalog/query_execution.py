@@ -13,7 +13,7 @@ from functools import partial
 from typing import TYPE_CHECKING, cast
 
 from msgspec.structs import replace
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.logger import Logger
 
 from txconsul.caching.entry import CachedType
@@ -25,7 +25,7 @@ from txconsul.door.method_registry import METHODS, Read, Rule, as_server, call_m
 from txconsul.door.read_responses import ReadResponse, ReadResult
 from txconsul.door.rtt_sort import distance_of, instance_node
 from txconsul.door.token_resolver import ACLNotFound
-from txconsul.errors import TxconsulError
+from txconsul.errors import TokenUnchecked, TxconsulError
 from txconsul.language.go.quote import quote
 from txconsul.methods.acl import filters as acl_filters
 from txconsul.methods.catalog.failover_race import FailoverRace
@@ -95,10 +95,20 @@ def execute(
     query = _resolve_query(server, request)
     if query.service.failover.skip_local_datacenter:
         return _fail_over(_EMPTY_RESULT, server, request, query, authorizer)
-    response = _execute_here(server, request, query, authorizer)
+    try:
+        response = _execute_here(server, request, query, authorizer)
+    except TokenUnchecked:  # another datacenter may know the token
+        return maybeDeferred(_fail_over, _EMPTY_RESULT, server, request, query, authorizer).addCallback(_unless_empty)
     if isinstance(response, Deferred):
         return response.addCallback(_fail_over, server, request, query, authorizer)
     return _fail_over(response, server, request, query, authorizer)
+
+
+def _unless_empty(response: Execution) -> Execution:
+    """Return the result of a query whose token some datacenter could not check, or raise if it has no instances."""
+    if not response.value.nodes:
+        raise TokenUnchecked()
+    return response
 
 
 def _fail_over(
@@ -212,6 +222,8 @@ def _run(
     service, reports_filtered = query.service, authorizer.reports_filtered
     if query.token:
         authorizer = _stored_permissions(server, query)
+    if authorizer.is_unchecked:
+        raise TokenUnchecked()
     request = _health_request(server, service, connect)
 
     def select_instances(health: ReadResult) -> Steps[Execution]:
@@ -320,9 +332,10 @@ async def _execute_elsewhere(
     response: Execution,
 ) -> Execution:
     """Return the result of the first failover target that finds instances; C{response} is the result so far."""
+    errors: list[type[TxconsulError]] = []
 
     def ask(target: QueryFailoverTarget) -> Deferred[Execution | None]:
-        return Deferred.fromCoroutine(_execute_at(server, request, query, authorizer, target))
+        return Deferred.fromCoroutine(_execute_at(server, request, query, authorizer, target, errors))
 
     silent = {at for at, target in enumerate(targets) if not target.peer and server.is_silent(target.datacenter)}
     race = FailoverRace[Execution](
@@ -330,6 +343,9 @@ async def _execute_elsewhere(
     )
     failovers, remote_result = await race.done
     response = response if remote_result is None else remote_result
+    # An empty local result stands, or caches would keep the instances that have failed here.
+    if query.service.failover.skip_local_datacenter and TokenUnchecked in errors:
+        _unless_empty(response)
     hidden = response.hidden and authorizer.reports_filtered  # the other datacenter may have seen the query's token
     return replace(response, value=replace(response.value, failovers=failovers), hidden=hidden)
 
@@ -340,8 +356,9 @@ async def _execute_at(
     query: PreparedQuery,
     authorizer: Authorizer,
     target: QueryFailoverTarget,
+    errors: list[type[TxconsulError]],
 ) -> Execution | None:
-    """Run a query at one failover target, and return the result; None if that fails."""
+    """Run a query at one failover target, and return the result; None if that fails, which adds to C{errors}."""
     query = replace(query, service=replace(query.service, peer=target.peer))
     datacenter = server.status.datacenter if target.peer else target.datacenter
     try:
@@ -361,6 +378,7 @@ async def _execute_at(
             datacenter=datacenter,
             error=error,
         )
+        errors.append(type(error))
         return None
 
 

@@ -161,6 +161,7 @@ def datacenters(server: ServerContext, request: DCSpecificRequest, authorizer: A
     order_keys=order,
     of_peer=True,
     reply=Rows("Nodes", Node),
+    fails_unchecked=True,
 )
 def nodes(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -> long_reads.Rows[list[Node]]:
     """All nodes, or those with certain metadata."""
@@ -203,6 +204,7 @@ def _has_meta(meta: dict[str, str] | None, node_meta: dict[str, str]) -> bool:
     view_index=_services_view_index,
     of_peer=True,
     cached_as=CachedType("catalog-list-services"),
+    fails_unchecked=True,
 )
 def services(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -> long_reads.Rows[dict[str, list[str]]]:
     """The names of all services, with the tags of all instances; with a filter, of the instances that it selects."""
@@ -363,6 +365,7 @@ def node_service_list(
     of_peer=True,
     cached_as=CachedType("catalog-services"),
     reply=Rows("ServiceNodes", ServiceNode),
+    fails_unchecked=True,
 )
 def service_nodes(
     store: Store, request: ServiceSpecificRequest, authorizer: Authorizer
@@ -461,6 +464,7 @@ def checks_in_state(
     of_peer=True,
     cached_as=CachedType("health-services", retention_seconds=VIEW_SECONDS),
     reply=Rows("Nodes", CheckServiceNode, True),
+    fails_unchecked=True,
 )
 def health_service_nodes(
     store: Store, request: ServiceSpecificRequest, authorizer: Authorizer

@@ -73,6 +73,7 @@ def _folder_end(name: bytes, prefix: bytes) -> bytes | None:
     lambda request: (kv_prefix(request.prefix),),
     watch_state=lambda store, request: empty_prefix_keys(store, request.prefix),
     reply=KeyListing,
+    fails_unchecked=True,
 )
 def folder(store: Store, request: KeyFolderRequest, authorizer: Authorizer) -> long_reads.Rows[KeyListing]:
     """Some of the keys and folders directly below a prefix."""
@@ -105,6 +106,7 @@ def _folder_rows(store: Store, prefix: bytes, spans: _Spans) -> Iterator[ListedK
     lambda request: (kv_prefix(request.prefix),),
     watch_state=lambda store, request: empty_prefix_keys(store, request.prefix),
     reply=KeyListing,
+    fails_unchecked=True,
 )
 def search(store: Store, request: KeySearchRequest, authorizer: Authorizer) -> long_reads.Rows[KeyListing]:
     """Return the keys whose names contain the request's words and whose values contain its text, up to a limit."""

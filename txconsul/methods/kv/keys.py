@@ -88,6 +88,7 @@ def empty_prefix_keys(store: Store, prefix: bytes) -> Iterable[Key]:
     lambda request: (kv_prefix(request.key),),
     watch_state=lambda store, request: empty_prefix_keys(store, request.key),
     reply=Rows("Entries", DirEntry),
+    fails_unchecked=True,
 )
 def list_(store: Store, request: KeyRequest, authorizer: Authorizer) -> long_reads.Rows[Entries]:
     """
@@ -111,6 +112,7 @@ def list_(store: Store, request: KeyRequest, authorizer: Authorizer) -> long_rea
     KeyListRequest,
     lambda request: (kv_prefix(request.prefix),),
     watch_state=lambda store, request: empty_prefix_keys(store, request.prefix),
+    fails_unchecked=True,
 )
 def list_keys(store: Store, request: KeyListRequest, authorizer: Authorizer) -> long_reads.Rows[list[bytes] | KeyNames]:
     """

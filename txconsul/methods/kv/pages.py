@@ -42,6 +42,7 @@ _Span = tuple[bytes, bytes | None]
     lambda request: (kv_prefix(request.prefix),),
     watch_state=lambda store, request: empty_prefix_keys(store, request.prefix),
     reply=KeyPage,
+    fails_unchecked=True,
 )
 def page(store: Store, request: KeyPageRequest, authorizer: Authorizer) -> long_reads.Rows[KeyPage]:
     """Return one page of the readable keys with a prefix, and the number of all such keys."""

@@ -9,12 +9,11 @@ from twisted.internet.defer import Deferred
 
 from txconsul.agent.timed_calls import within
 from txconsul.agent.tokens.agent_tokens import AgentTokens
-from txconsul.agent.tokens.remote_token_resolver import UNKNOWN_ACCESSOR
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.dns.server import DNSServer
 from txconsul.door.authorizer import Authorizer, TokenResolver, TokenUnresolved
 from txconsul.door.door_context import DoorContext
-from txconsul.errors import TxconsulError
+from txconsul.errors import UNKNOWN_ACCESSOR, TxconsulError
 from txconsul.metrics.entrances import cause_of
 from txconsul.metrics.jobs import public_text
 from txconsul.records.operator.entrances import (

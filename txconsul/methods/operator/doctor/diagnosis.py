@@ -48,6 +48,7 @@ from txconsul.methods.operator.doctor.separate_clusters import check_datacenter_
 from txconsul.methods.operator.doctor.server_summary import failure_tolerance, summarize_servers
 from txconsul.methods.operator.doctor.servers import START_MISSING_SERVERS, START_SERVERS, check_servers
 from txconsul.methods.operator.doctor.stored_objects import check_object_warnings, check_restored_objects
+from txconsul.methods.operator.doctor.unchecked_tokens import check_unchecked_tokens
 from txconsul.methods.operator.doctor.warnings import check_warnings, warning_finding
 from txconsul.methods.operator.doctor.zones import check_zones
 from txconsul.records.operator.client_problems import REMOVED_AGENT
@@ -63,6 +64,7 @@ from txconsul.records.operator.doctor import (
     Finding,
     Summary,
 )
+from txconsul.remedies.token_replication import replicate_tokens
 
 #: The problem of a limited diagnosis if the servers respond and have a leader.
 UNCHECKED_TOKEN = "unchecked-token"
@@ -113,6 +115,7 @@ def diagnose(examination: Examination, datacenter: str) -> Diagnosis:
     ]
     findings = with_member_findings(findings, examination, datacenter)
     findings += [*check_links(examination, findings, summary.failure_tolerance)]
+    findings += [*check_unchecked_tokens(examination, findings)]
     unseen = (*not_seen(examination), *undecided_links(examination))
     return Diagnosis(
         findings=adapt_advice(group_by_cause(findings), examination.reports),
@@ -152,8 +155,11 @@ def diagnose_without_token(
         action = START_MISSING_SERVERS
     else:
         problem, title = UNCHECKED_TOKEN, "The token cannot be checked"
-        cause = "There is a leader, but no server has checked the token in time."
-        action = "Look for errors in the logs of this agent and of the servers, and check the primary datacenter."
+        cause = (
+            "There is a leader, but no server has checked the token in time. A secondary datacenter without token "
+            "replication cannot do that while its primary does not respond."
+        )
+        action = f"Look for errors in the logs of this agent and of the servers. In a secondary: {replicate_tokens()}"
     own = own or AgentReport()
     needs = (conditions.reachable(own.node),)
     finding = Finding(
