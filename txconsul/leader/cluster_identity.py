@@ -17,8 +17,9 @@ from twisted.python.failure import Failure
 from txconsul.connect.spiffe import trust_domain
 from txconsul.door.door_context import Ask
 from txconsul.door.method_registry import call_method
-from txconsul.errors import ACLDisabled, PermissionDenied, TxconsulError, Unavailable
+from txconsul.errors import ACLDisabled, NotReadyForConsistentReads, PermissionDenied, TxconsulError, Unavailable
 from txconsul.language.go.time import unpack_time
+from txconsul.leader.replication import consistent
 from txconsul.methods.acl import tokens
 from txconsul.methods.mesh import ca
 from txconsul.methods.operator import cluster
@@ -76,7 +77,7 @@ async def read_identity(ask: Ask, datacenter: str, token: str, *, is_primary: bo
     @param is_primary: otherwise only servers and origin count, since its tokens and roots are copies of the primary's.
     @raise TxconsulError: the datacenter does not respond.
     """
-    request, context = DCSpecificRequest(datacenter=datacenter), Context(token=token)
+    request, context = consistent(DCSpecificRequest(datacenter=datacenter)), Context(token=token)
 
     async def servers() -> dict[str, object]:
         configuration = await call_method(ask, cluster.raft_configuration, request, context)
@@ -87,7 +88,7 @@ async def read_identity(ask: Ask, datacenter: str, token: str, *, is_primary: bo
 
     async def acls() -> dict[str, object]:
         anonymous = ACLTokenGetRequest(datacenter=datacenter, token_id=ANONYMOUS, token_id_type=BY_ACCESSOR)
-        response = (await call_method(ask, tokens.token, anonymous, context)).value
+        response = (await call_method(ask, tokens.token, consistent(anonymous), context)).value
         if response.token is None or response.source_datacenter != datacenter:
             raise TxconsulError("it has no anonymous token of its own")
         return {"acls": str(unpack_time(response.token.create_time))}
@@ -106,6 +107,7 @@ async def read_identity(ask: Ask, datacenter: str, token: str, *, is_primary: bo
         elif (
             result.check(CancelledError)
             or not result.check(TxconsulError)
+            or NotReadyForConsistentReads.text in result.getErrorMessage()  # a new leader, not an unknown cluster
             or (name == "servers" and not result.check(PermissionDenied))
         ):
             result.raiseException()

@@ -17,6 +17,7 @@ from itertools import chain, compress
 from math import nan
 from typing import Generic, NamedTuple, TypeVar
 
+from msgspec.structs import replace
 from twisted.application.service import Service
 from twisted.internet.defer import CancelledError, Deferred, DeferredList
 from twisted.internet.task import deferLater
@@ -36,7 +37,7 @@ from txconsul.records.acl.builtin_policies import ANONYMOUS_SECRET
 from txconsul.records.base import Record
 from txconsul.records.command import Command
 from txconsul.records.operator.replication_sources import PendingDeletions
-from txconsul.records.query import Context, QueryOptions
+from txconsul.records.query import Context, QueryOptions, ReadRequest
 from txconsul.remedies.tokens import REPLICATION_RULES
 from txconsul.scheduling.alarm import Alarm
 from txconsul.scheduling.query_loop import Incomplete, follow
@@ -72,7 +73,7 @@ _HIDDEN_ENTRIES = (
 )
 _NO_TOKEN = "acl.tokens.replication is not set"
 
-T = TypeVar("T")
+T = TypeVar("T", bound=ReadRequest)
 Result = TypeVar("Result")
 #: A replicated record.
 Item = TypeVar("Item")
@@ -83,9 +84,19 @@ Change = tuple[Command, Record]
 Report = Callable[[int, TxconsulError | None], object]
 
 
+def consistent(request: T) -> T:
+    """
+    Return a read with the consistency mode C{consistent}, which each read of a replication needs.
+
+    A follower may be cut off, or may have just lost its disk. And a new leader of Consul responds to default reads
+    while it still replays its log. Replication would delete whatever such a response lacks.
+    """
+    return replace(request, options=replace(request.options, allow_stale=False, require_consistent=True))
+
+
 def call_datacenter(server: ServerContext, method: Method[T, Result], request: T, token: str = "") -> Deferred[Result]:
-    """Call a method in the datacenter that the request names, by default with the replication token."""
-    return call_method(server.ask, method, request, Context(token=token or server.acl.replication_token()))
+    """Send a L{consistent} read to the datacenter that it names, by default with the replication token."""
+    return call_method(server.ask, method, consistent(request), Context(token=token or server.acl.replication_token()))
 
 
 class RoundToken:
@@ -367,7 +378,7 @@ class Replication(Service, ABC):
         """A round has ended: C{index} is new, or there was an error."""
 
     def _query_options(self, min_index: int) -> QueryOptions:
-        """The query goes to the leader: another server may be cut off from it, or may have just lost its disk."""
+        """Return the options of the query that waits for a change."""
         seconds = INCOMPLETE_WAIT_SECONDS if self.omission else WAIT_SECONDS
         return QueryOptions(min_query_index=min_index, max_query_time=seconds * SECOND)
 

@@ -86,11 +86,8 @@ class ReplicatedConfigEntries:
 
     async def readable(self, records: Sequence[ConfigEntry]) -> list[bool]:
         """For each entry, whether the replication token may read it in the primary datacenter."""
-        primary, options = self._server.primary, QueryOptions(allow_stale=True)
-        requests = [
-            ConfigEntryQuery(datacenter=primary, kind=entry.KIND, name=entry.entry_name, options=options)
-            for entry in records
-        ]
+        primary = self._server.primary
+        requests = [ConfigEntryQuery(datacenter=primary, kind=entry.KIND, name=entry.entry_name) for entry in records]
         return await may_read(self._server, config_entries.get, requests)
 
     async def changes(self, gone: Sequence[ConfigEntry], changed: Sequence[ConfigEntry]) -> list[Change]:

@@ -32,7 +32,7 @@ from txconsul.interfaces import ICAProvider
 from txconsul.language.duration import SECOND
 from txconsul.leader.mesh.ca import RETRY_SECONDS, CertificateAuthority
 from txconsul.leader.proposals import Propose
-from txconsul.leader.replication import ReplicationSource
+from txconsul.leader.replication import ReplicationSource, consistent
 from txconsul.methods.mesh import ca
 from txconsul.metrics.jobs import Job
 from txconsul.providers.builtin_ca import provider_state
@@ -117,7 +117,7 @@ class SecondaryAuthority(CertificateAuthority):
         """Wait for new roots of the primary, and get an intermediate certificate for the active one."""
         self._check_role()
         options = QueryOptions(min_query_index=index, max_query_time=ROOTS_SECONDS * SECOND)
-        request = DCSpecificRequest(datacenter=self._primary, options=options)
+        request = consistent(DCSpecificRequest(datacenter=self._primary, options=options))
         version = await self._source().before_query(index)
         response = await call_method(self._ask, ca.roots, request, Context())
         await self._source().before_applying(version)
