@@ -89,6 +89,8 @@ class CatalogSync(ReportingMultiService):
         super().__init__()
         self._register = register
         self._entries = entries
+        entries.change_agent_token(tokens.agent)
+        tokens.listen(lambda: entries.change_agent_token(tokens.agent))
 
         def members() -> int:
             return len(pools.lan.core.members)

@@ -11,11 +11,12 @@ from functools import partial
 
 from msgspec.structs import replace
 from twisted.application.service import Service
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import deferLater
 from twisted.logger import Logger
 
+from txconsul.agent.timers import cancel
 from txconsul.agent.tokens.proxy_tokens import PROXY_SOURCE
 from txconsul.basics.backoff import Backoff
 from txconsul.connect.service_config import resolve
@@ -35,6 +36,8 @@ from txconsul.records.catalog.services import NodeService
 from txconsul.records.mesh.service_config import ServiceConfigRequest, ServiceConfigResponse
 from txconsul.records.query import Context, QueryOptions
 from txconsul.scheduling.query_loop import follow
+from txconsul.scheduling.time_slices import TimeSlicer
+from txconsul.steps import Steps
 
 #: The pause after a failed query.
 RETRY = Backoff(5.0, 5.0)
@@ -97,6 +100,8 @@ class ServiceEntries(Service):
         #: Registrations without a first response, and Deferreds that wait until there are none.
         self._pending: set[_Registration] = set()
         self._waiting: list[Deferred[None]] = []
+        self._agent_token = ""
+        self._restarting: Deferred[None] | None = None
 
     @property
     def jobs(self) -> list[Job]:
@@ -112,14 +117,36 @@ class ServiceEntries(Service):
         """Start the queries for earlier registrations."""
         super().startService()
         for registration in [*self._registrations.values()]:
-            before = registration.resolved
-            self._start_query(registration)
-            if registration.resolved != before:
-                self.changed(registration.merged_service())
+            self._start_and_merge(registration)
+
+    def _start_and_merge(self, registration: _Registration) -> None:
+        before = registration.resolved
+        self._start_query(registration)
+        if registration.resolved != before:
+            self.changed(registration.merged_service())
+
+    def change_agent_token(self, token: str) -> None:
+        """
+        Restart the queries without a token if the agent has a new one, which the door adds to them. They would
+        otherwise wait with the former token, and fail when that is deleted.
+        """
+        before, self._agent_token = self._agent_token, token
+        if token != before and self.running:
+            cancel(self._restarting)
+            self._restarting = TimeSlicer(self._clock).run(self._restart_without_token())
+            self._restarting.addErrback(lambda reason: reason.trap(CancelledError))
+
+    def _restart_without_token(self) -> Steps[None]:
+        for registration in [*self._registrations.values()]:
+            if registration.query is not None and not registration.token:
+                self._cancel_query(registration)
+                self._start_and_merge(registration)
+            yield
 
     def stopService(self) -> None:
         """Stop all queries."""
         super().stopService()
+        cancel(self._restarting)
         for registration in [*self._registrations.values()]:
             self._cancel_query(registration)
 
