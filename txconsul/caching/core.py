@@ -287,6 +287,11 @@ class Cache:
         if entry.fetch == number and entry.is_current and index > entry.index:
             entry.held_until = entry.started_at + entry.kind.poll_seconds * (1 + self._rng.random())
 
+    def hold(self, entry: CacheEntry, until: float) -> None:
+        """Let no request start a fetch before C{until}, if the entry has a value that is refreshed anyway."""
+        if entry.index and entry.kind.refreshes:
+            entry.held_until = until
+
     def on_stored(self, entry: CacheEntry, stored: CachedResponse | None, size: int, now: float) -> None:
         """
         Use a stored response until the source responds, because the source has not responded in time.

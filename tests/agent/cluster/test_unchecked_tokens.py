@@ -138,6 +138,16 @@ class CacheTests(UncheckedTestCase):
         self.assertEqual(outcome(self.cluster.result(waiting)), UNCHECKED)
 
     @slow
+    def test_retries(self):
+        """A watch of a cached response that retries at once makes the agent ask a server only every five seconds."""
+        self.prepare()
+        self.cached_outcomes("catalog/service/web?cached")
+        started = self.cluster.clock.now
+        for _ in range(3):
+            self.assertEqual(self.read(self.client, "catalog/service/web?cached&index=1000000"), UNCHECKED)
+        self.assertGreaterEqual(self.cluster.clock.now - started, 10)
+
+    @slow
     def test_envoy(self):
         """An Envoy keeps the instances of its upstream."""
         self.prepare()

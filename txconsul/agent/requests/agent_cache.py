@@ -76,6 +76,8 @@ ENTRY_BYTES = 10_000
 WATCHED_BYTES_MAX = 256 << 20
 #: Seconds that a request without an age waits for a new response, before it gets the outdated one.
 REVALIDATION_SECONDS = 0.5
+#: The least seconds between two fetches with a token that the servers cannot check. Proxies retry twice a second.
+UNCHECKED_SECONDS = 5.0
 
 
 class NoCachedResponse(Unavailable):
@@ -530,6 +532,8 @@ class AgentCache:
             error = TxconsulError()
         elif keeps_route(error, entry):
             error = TokenUnchecked()
+        if isinstance(error, TokenUnchecked):
+            self._core.hold(entry, self._clock.seconds() + UNCHECKED_SECONDS)
         if not is_refusal(error, entry):
             self.on_unavailable(getattr(entry.request[1], "datacenter", ""))
         last = entry.value

@@ -9,12 +9,11 @@ from twisted.application.service import Service
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.task import deferLater
 
-from txconsul.agent.tokens.remote_token_resolver import UNKNOWN_ACCESSOR
 from txconsul.agent.tokens.token_fetcher import ANY_SERVER, is_refusal
 from txconsul.door.authorizer import TokenUnresolved
 from txconsul.door.door_context import DoorContext
 from txconsul.door.method_registry import call_method
-from txconsul.errors import ACLDisabled, TxconsulError
+from txconsul.errors import UNKNOWN_ACCESSOR, ACLDisabled, TxconsulError
 from txconsul.methods.acl import tokens
 from txconsul.metrics.jobs import NoJob
 from txconsul.records.acl.requests import BY_SECRET, ACLTokenGetRequest

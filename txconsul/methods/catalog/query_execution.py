@@ -13,7 +13,7 @@ from functools import partial
 from typing import TYPE_CHECKING, cast
 
 from msgspec.structs import replace
-from twisted.internet.defer import Deferred, maybeDeferred
+from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 
 from txconsul.caching.entry import CachedType
@@ -98,7 +98,8 @@ def execute(
     try:
         response = _execute_here(server, request, query, authorizer)
     except TokenUnchecked:  # another datacenter may know the token
-        return maybeDeferred(_fail_over, _EMPTY_RESULT, server, request, query, authorizer).addCallback(_unless_empty)
+        elsewhere = _fail_over(_EMPTY_RESULT, server, request, query, authorizer)
+        return elsewhere.addCallback(_unless_empty) if isinstance(elsewhere, Deferred) else _unless_empty(elsewhere)
     if isinstance(response, Deferred):
         return response.addCallback(_fail_over, server, request, query, authorizer)
     return _fail_over(response, server, request, query, authorizer)
