@@ -23,6 +23,7 @@ from txconsul.records.acl.requests import BY_ACCESSOR
 HARMLESS = {
     "ConnectCA.SignIntermediate": "a write",
     "FederationState.Apply": "a write",
+    "Status.Leader": "it only shows whether the primary responds",
     **dict.fromkeys(
         ["ACL.TokenRead by secret", "ACL.PolicyResolve", "ACL.RoleResolve"],
         "it checks the token of a request, and fills only a cache",
