@@ -129,7 +129,14 @@ _REGISTRATION = "config_file_service_registration"
 _OF_AGENT = (users.Node, users.ExternalCheck)
 _OF_SERVICES = (users.Instance, users.AliasCheck, users.SidecarDefaults)
 _OF_MESH = (users.Programs, users.Proxy)
-_WITHOUT_TOKEN = (users.KeyEvents, users.Requests, users.Watch, users.DNS, users.InstanceWithoutToken)
+_WITHOUT_TOKEN = (
+    users.KeyEvents,
+    users.BlockingQuery,
+    users.Requests,
+    users.Watch,
+    users.DNS,
+    users.InstanceWithoutToken,
+)
 _REPLICATION = (users.ACLReplication, users.EntryReplication, users.KeyReplication)
 
 #: The kinds of C{acl.tokens}, and then the other credentials.
@@ -156,11 +163,6 @@ CREDENTIALS = {
     ),
 }
 
-#: The pairs of a credential and a user that still fail, and how. Move one into L{CREDENTIALS} when it works.
-FAULTS = {
-    ("default", users.BlockingQuery): "a query that waits with the former default token gets 403 when that is deleted",
-}
-
 #: The pairs of a credential and a user that need a restart, with the page and the sentence that say so.
 RESTARTS = {
     ("initial_management", "a new leader"): (
@@ -170,6 +172,10 @@ RESTARTS = {
     ("kv_replication", "replication of keys"): (
         "key-expiry-paging-replication.md",
         "A new `token` in the block needs a restart of the servers, so delete the old token only after that.",
+    ),
+    ("token_file", "Envoy"): (
+        "mesh/envoy.md",
+        "Envoy gets its token at its start, so restart it with a new token before you delete the old one.",
     ),
     ("token_file", "txconsul watch"): (
         "watches.md",

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 import re
 
-from twisted.trial.unittest import FailTest, SynchronousTestCase
+from twisted.trial.unittest import SynchronousTestCase
 
 from tests import ROOT, slow
 from tests.credentials.sites import NEW, OLD, Site
-from tests.credentials.tables import CREDENTIALS, FAULTS, RESTARTS
+from tests.credentials.tables import CREDENTIALS, RESTARTS
 
 #: The longest time between two runs of anti-entropy, with a margin.
 SYNC_SECONDS = 130
@@ -69,8 +69,8 @@ class ReplacementTests(SynchronousTestCase):
         else:
             self.assertEqual(warning, "")
 
-    def replace(self, name, way, reloads=False, waits=False, users=()):
-        self.begin(name, way, users or CREDENTIALS[name].users)
+    def replace(self, name, way, reloads=False, waits=False):
+        self.begin(name, way, CREDENTIALS[name].users)
         site, (*first_steps, last_step) = self.site, [*way.steps, *(way.afterwards if reloads else ())]
         for step in first_steps:
             self.take(step)
@@ -97,17 +97,14 @@ class ReplacementTests(SynchronousTestCase):
 
 
 def _add_test(name, way, **variant):
-    """Add a test with these arguments of C{replace}, and return it."""
+    """Add a test with these arguments of C{replace}."""
 
     def test(self):
         self.replace(name, way, **variant)
 
-    test.__name__ = "_".join(
-        ["test", name, way.name, *([user.__name__ for user in variant.get("users", ())] or variant)]
-    )
+    test.__name__ = "_".join(["test", name, way.name, *variant])
     test.__doc__ = f"No user of the {name} token fails or keeps the old one."
     setattr(ReplacementTests, test.__name__, test)
-    return test
 
 
 for _name, _credential in CREDENTIALS.items():
@@ -116,8 +113,6 @@ for _name, _credential in CREDENTIALS.items():
         _add_test(_name, _way, reloads=True)
         if _way.name in ("file", "command", "api"):
             _add_test(_name, _way, waits=True)
-for (_name, _user), _fault in FAULTS.items():
-    _add_test(_name, CREDENTIALS[_name].ways[0], users=[_user]).todo = (FailTest, _fault)
 
 
 def page(name):

@@ -29,7 +29,7 @@ from txconsul.api.service_instance_cache import RenderedInstances
 from txconsul.api.settings import HTTPSettings
 from txconsul.basics.sized_cache import Budget
 from txconsul.door.agent_context import Parser
-from txconsul.errors import ForbiddenAddress, TxconsulError, drop_frames, is_outage
+from txconsul.errors import ForbiddenAddress, PermissionDenied, TxconsulError, drop_frames, is_outage
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
 from txconsul.interfaces import ICaller
@@ -47,6 +47,8 @@ from txconsul.steps import finish
 _READING = frozenset({b"GET", b"HEAD", b"OPTIONS"})
 #: A request with a longer body may have to wait for a later turn of the reactor.
 _AT_ONCE_BYTES_MAX = 4096
+#: Begins the query of a repeated request. Its client may not have the time for a second wait.
+_WITHOUT_WAIT = b"?wait=1ms&"
 #: An error may quote a long part of its request.
 _LOGGED_CHARACTERS_MAX = 2000
 
@@ -172,13 +174,18 @@ class APIDispatcher(API):
         self._turns.run(call.context.token, turn.callback, None)  # this does nothing after a cancellation
         return result
 
-    def _finish(self, result: object, call: RouteCall, request: Request, started: float) -> HTTPResponse | Failure:
+    def _finish(
+        self, result: object, call: RouteCall, request: Request, started: float
+    ) -> HTTPResponse | Failure | Deferred[HTTPResponse]:
         """
         Make the response from an action's result, or the failure of its Deferred, and measure the request.
 
-        @return: a failure only if that Deferred was cancelled.
+        @return: a failure only if that Deferred was cancelled; a Deferred only if the request is repeated.
         """
         if isinstance(result, Failure):
+            if self._has_outdated_token(result, call, request):
+                drop_frames(result)
+                return self(replace(request, target=request.target.replace(b"?", _WITHOUT_WAIT, 1), head=None))
             return self._on_failure(result, call, request, started)
         try:
             response = result if type(result) is HTTPResponse else call.action.render(self, call, result)
@@ -186,6 +193,12 @@ class APIDispatcher(API):
             return self._fail(error, call, request, started)
         call.timer.add((self._seconds() - started) * 1000)
         return self._compress(response) if call.accepts_gzip else response
+
+    def _has_outdated_token(self, reason: Failure, call: RouteCall, request: Request) -> bool:
+        """Return whether a query without a token was denied for a default token that was replaced while it waited."""
+        may_repeat = request.method == b"GET" and b"?" in request.target and _WITHOUT_WAIT not in request.target
+        is_denied = may_repeat and isinstance(reason.value, PermissionDenied)
+        return is_denied and not same_secret(call.context.token, self.token_of(request))
 
     def token_of(self, request: Request) -> str:
         """The token whose permissions count for a request: its own, or the one of requests without a token."""

@@ -162,14 +162,14 @@ class AgentTokens:
         if changed:
             self._call_listeners()
         self._log.info("Updated agent's ACL token: token={name}", name=name)
-        for warning in self.warnings_about(name):
+        for warning in self.warnings_about(name) if changed else ():
             self._log.warn("{text}", text=warning)
-        return self._write()
+        return None if self._file is None else self._write(self._file)
 
     def warnings_about(self, name: str) -> list[str]:
         """Return a warning if a reload would replace this token of the HTTP API with that of the configuration."""
-        kind = kind_of(name)
-        if self._effect_of_reload(kind, self._configured) != _REPLACED:
+        kind = _KINDS[name]
+        if kind not in self._configured or self._effect_of_reload(kind, self._configured) != _REPLACED:
             return []
         cause = f"The configuration has another {kind} token, which returns at the next reload or restart."
         return [f"{cause} {replace_configured_token(kind)}"]
@@ -237,10 +237,8 @@ class AgentTokens:
     def _tokens_to_store(self) -> dict[str, str]:
         return {name: token for name, token in self._set.items() if token}
 
-    def _write(self) -> Deferred[None] | None:
-        if self._file is None:
-            return None
-        return self._writer.write({self._file: Content(json.encode(self._tokens_to_store()), sync=True)}).addErrback(
+    def _write(self, file: Path) -> Deferred[None]:
+        return self._writer.write({file: Content(json.encode(self._tokens_to_store()), sync=True)}).addErrback(
             _raise_write_failed
         )
 

@@ -244,7 +244,7 @@ def _render_reload(api: API, call: RouteCall, result: services.Reloaded) -> HTTP
 
 
 def _render_warnings(api: API, call: RouteCall, warnings: Sequence[str]) -> HTTPResponse:
-    return bytes_response(api.settings, b"", warning_head(warnings) + JSON)
+    return bytes_response(api.settings, b"", warning_head(warnings) + JSON if warnings else JSON)
 
 
 def _check_expected_agent(api: API, target: RequestTarget, path_suffix: bytes) -> None:

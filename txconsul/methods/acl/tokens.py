@@ -367,7 +367,7 @@ def _may_return(server: ServerContext, token: ACLToken) -> bool:
     Return whether a server may have the token's secret in C{acl.tokens.initial_management}. The settings of other
     servers are not known here, so the token's description is used for them.
     """
-    if server.primary:
+    if server.primary or server.secure is not None:  # a secured cluster refuses that setting
         return False
     if server.acl.initial_token and same_secret(token.secret_id, server.acl.initial_token):
         return True

@@ -158,12 +158,13 @@ def leave(server: DoorContext, request: DCSpecificRequest, authorizer: Authorize
 
 
 @server("Agent.Token", TokenRequest, Rule.AGENT)
-async def token(server: DoorContext, request: TokenRequest, authorizer: Authorizer) -> Sequence[str]:
+def token(
+    server: DoorContext, request: TokenRequest, authorizer: Authorizer
+) -> Sequence[str] | Deferred[Sequence[str]]:
     """Replace one of the agent's own tokens, such as C{default} or C{agent}, and return the warnings about it."""
     if server.token_resolver is None:
         raise ACLDisabled()
     authorizer.require("write", "agent", server.own_name)
     stored = require_part(server.agent.tokens, "This server has no agent around it").set(request.name, request.token)
-    if stored is not None:
-        await stored
-    return server.agent.token_warnings(request.name)
+    warnings = server.agent.token_warnings
+    return warnings(request.name) if stored is None else stored.addCallback(lambda _: warnings(request.name))
