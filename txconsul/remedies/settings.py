@@ -33,8 +33,8 @@ def enable_configured_acls() -> str:
     return (
         'Set acl.enabled = true and acl.default_policy = "deny" at every agent, and restart them. That locks out each'
         f" program without a token, so in a datacenter that is in use, follow {manual('acl.md', 'Switch it on')}."
-        " If ACLs are meant to be off, as when you only want a default for intentions, acl.enabled = false and a reload"
-        " end this warning."
+        " If ACLs are meant to be off, as when you only want a default for intentions, acl.enabled = false ends this"
+        " warning at the next reload."
     )
 
 
