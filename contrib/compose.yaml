@@ -10,6 +10,8 @@ name: txconsul
 x-server: &server
   image: txconsul:latest
   restart: unless-stopped
+  # A server hands its client agents over before it stops, and exits within 30 s.
+  stop_grace_period: 35s
   cap_drop: [ALL]
   secrets: [invitation]
   entrypoint:

@@ -65,6 +65,8 @@ spec:
                 topologyKey: kubernetes.io/hostname
                 labelSelector:
                   matchLabels: {app: txconsul}
+      # A server hands its client agents over before it stops, and exits within 30 s.
+      terminationGracePeriodSeconds: 35
       containers:
         - name: txconsul
           image: txconsul:latest

@@ -299,9 +299,10 @@ class _AgentProcess(MultiService):
         agent = assemble(configuration, reactor, self._fail, self._options.reread, listening=started, logs=logs)
         agent.setServiceParent(self)
         # Replace twist's signal handlers once the reactor has installed them. Under those, the process would end by the
-        # signal itself, and SIGHUP would kill it. The three functions are for SIGHUP, SIGINT or SIGTERM, and SIGUSR1.
+        # signal itself, and SIGHUP would kill it. The functions are for SIGHUP, a first stop signal, SIGUSR1 and a
+        # second stop signal.
         reactor.callWhenRunning(
-            handle_signals, reactor, lambda: agent.hang_up(file), agent.leave_at, agent.print_metrics
+            handle_signals, reactor, lambda: agent.hang_up(file), agent.leave_at, agent.print_metrics, agent.hurry
         )
 
     def _fail(self, reason: Failure) -> None:

@@ -134,6 +134,9 @@ class ClientDelegate(ReportingMultiService):
     async def hand_over(self) -> None:
         """Do nothing: a client has no leadership to transfer."""
 
+    def hurry(self) -> None:
+        """Do nothing: a client hands nothing over."""
+
     async def finish(self) -> None:
         """Do nothing: other agents send no requests to a client."""
 

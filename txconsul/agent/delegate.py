@@ -50,7 +50,10 @@ class Delegate(typing.Protocol):
         """Metrics that are read when they are reported."""
 
     async def hand_over(self) -> None:
-        """The agent will stop: a leader transfers its leadership, if another server can take it."""
+        """The agent will stop: a server gives its leadership and its client agents to the others, if they can."""
+
+    def hurry(self) -> None:
+        """End or prevent the hand-over of client agents."""
 
     async def finish(self) -> None:
         """Refuse new requests of other agents, and wait a moment for the responses to earlier ones."""

@@ -90,6 +90,7 @@ def handle_signals(
     hang_up: Callable[[], object],
     leave: Callable[[int], Deferred[T] | None] = lambda number: None,
     report: Callable[[], object] | None = None,
+    hurry: Callable[[], object] = lambda: None,
 ) -> None:
     """
     Stop the reactor at SIGINT and SIGTERM. If the agent leaves first, a second signal stops it at once; later signals
@@ -99,11 +100,14 @@ def handle_signals(
     @param leave: called with the signal's number. It returns a Deferred that fires or fails when the reactor is to
         stop, or None to stop it at once.
     @param report: called at SIGUSR1, after the handler that this signal already has.
+    @param hurry: called at a second signal, to shorten a stop that has begun.
     """
     signals: list[int] = []
 
     def stop_soon(number: int) -> None:
         signals.append(number)
+        if len(signals) == 2:
+            hurry()
         leaving = leave(number) if len(signals) == 1 else None
         if leaving is None:
             stop_once(reactor)

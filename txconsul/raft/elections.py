@@ -30,10 +30,10 @@ class Elections(ServerState):
 
     def _may_campaign(self) -> bool:
         """
-        Return whether this server may start an election. It must be a voter, and must not be replacing its state with a
-        snapshot (Raft dissertation 4.2.2).
+        Return whether this server may start an election. It must be a voter, and must neither be stopping nor be
+        replacing its state with a snapshot (Raft dissertation 4.2.2).
         """
-        return self.members.may_stand(self.id) and not self._is_replaced
+        return self.members.may_stand(self.id) and not self._is_replaced and not self.is_stopping
 
     def _election_timeout(self, now: float) -> None:
         """

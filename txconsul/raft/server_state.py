@@ -74,6 +74,7 @@ class ServerState:
     @ivar last_contact: time of the last message from the leader, or of the end of its own leadership; minus infinity
         before the first.
     @ivar refused_leader: id and address of the last leader of another cluster that it refused, at C{refused_at}.
+    @ivar is_stopping: set it before a stop that takes some time. The server still votes, but starts no election.
     @ivar log: its log, L{RaftLog}.
     @ivar members: the configurations in its log, L{Membership}.
     """
@@ -111,6 +112,7 @@ class ServerState:
         self.last_contact = float("-inf")
         self.refused_leader, self.refused_at = ("", ""), float("-inf")
         self.heartbeat_timeouts = 0
+        self.is_stopping = False
         self._out: list[Output] = []
         self._emit = self._out.append
         self._now = now

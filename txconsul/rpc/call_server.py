@@ -116,6 +116,14 @@ class CallServer:
         self._entrance = metrics.entrances[RPC]
         self.active: set[object] = set()
         self._pending = 0
+        self._refused: set[str] = set()
+
+    def refuse(self, source: str) -> None:
+        """Refuse the new calls of the connection from C{host:port}, so that its client sends them to another server."""
+        if not self._refused:  # until then, calls need no check
+            serve, refused = self.serve, self._refused
+            self.serve = lambda method, body, source: (_refuse if source in refused else serve)(method, body, source)
+        self._refused.add(source)
 
     def add_pending(self) -> None:
         """Count a response that is not ready or not completely sent. L{finish} waits for these."""

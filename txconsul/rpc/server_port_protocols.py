@@ -11,7 +11,7 @@ from collections import Counter
 from collections.abc import Callable
 from enum import IntEnum
 
-from OpenSSL import SSL
+from OpenSSL import SSL, crypto
 from twisted.internet.interfaces import IAddress, IProtocol, IReactorTime
 from twisted.internet.protocol import Factory, Protocol, connectionDone
 from twisted.internet.ssl import CertificateOptions
@@ -111,6 +111,7 @@ class ServerPort(Factory):
         bytes are closed. The same makers are used inside TLS. The one for L{FirstByte.TLS_INSECURE} is only used inside
         TLS.
     @ivar native_tls: makes the protocol of a connection that begins with L{NATIVE_TLS}; None refuses it.
+    @ivar admits: whether a connection gets the protocol that it has asked for.
     @ivar connections: the open connections.
     @ivar server_hosts: the IP addresses of the other servers. Their TLS handshakes do not wait behind those of client
         agents, so that a new leader can be elected while thousands of these reconnect.
@@ -133,6 +134,7 @@ class ServerPort(Factory):
         """
         self.protocols: dict[int, Maker] = {}
         self.native_tls: Callable[[ServerPortConnection], IProtocol | None] = lambda connection: None
+        self.admits: Callable[[ServerPortConnection], bool] = lambda connection: True
         self.connections: dict[ServerPortConnection, None] = {}
         self.server_hosts: frozenset[str] = frozenset()
         self.handshakes = HandshakeQueue(clock)
@@ -207,7 +209,10 @@ class ServerPortConnection(TimeoutMixin, ProtocolSwitch):
     One connection. Its first byte selects the protocol.
 
     @ivar client: the address that its number is limited for; empty for none.
+    @ivar kind: the first byte that has selected its protocol; -1 before that, and for the connection around TLS.
     """
+
+    kind = -1
 
     def __init__(self, port: ServerPort, client: str, inside: FirstByte | None = None, *, is_wan_port: bool) -> None:
         """
@@ -217,7 +222,7 @@ class ServerPortConnection(TimeoutMixin, ProtocolSwitch):
         self.client = client
         self._port = port
         self._inside = inside
-        self._is_wan_port = is_wan_port
+        self.is_wan_port = is_wan_port
         self.callLater = port.clock.callLater  # type: ignore[assignment, method-assign]
 
     def connectionMade(self) -> None:
@@ -254,7 +259,12 @@ class ServerPortConnection(TimeoutMixin, ProtocolSwitch):
         """
         if self.inner is None or isinstance(self.inner, TLSTransport) or self._inside is FirstByte.TLS_INSECURE:
             return False
-        return self._inside is None or tls_connection(self.transport).get_peer_certificate() is None
+        return self.certificate is None
+
+    @property
+    def certificate(self) -> crypto.X509 | None:
+        """The certificate that the client has shown; None if there is none."""
+        return None if self._inside is None else tls_connection(self.transport).get_peer_certificate()
 
     def abandon(self) -> None:
         """Abort the connection."""
@@ -265,7 +275,7 @@ class ServerPortConnection(TimeoutMixin, ProtocolSwitch):
     def _protocol(self, kind: int) -> IProtocol | None:
         """Return the protocol for a first byte; None if it is refused."""
         tls = self._port.tls
-        if self._is_wan_port and kind in _OWN_DATACENTER_ONLY:
+        if self.is_wan_port and kind in _OWN_DATACENTER_ONLY:
             return self._refuse(kind, "{peer} asks for {name} at the WAN port: closed", name=FirstByte(kind).name)
         if kind in (FirstByte.TLS, FirstByte.TLS_INSECURE):
             return self._start_tls(FirstByte(kind))
@@ -283,7 +293,8 @@ class ServerPortConnection(TimeoutMixin, ProtocolSwitch):
     def _build_protocol(self, kind: int) -> IProtocol | None:
         maker = self._port.protocols.get(kind)
         if maker is not None:
-            return maker(self.transport.getPeer())
+            self.kind = kind
+            return maker(self.transport.getPeer()) if self._port.admits(self) else None
         if kind not in list(FirstByte):
             return self._refuse(-1, "{peer} sent an unknown first byte: closed byte={byte}", byte=kind)
         return self._refuse(kind, "{peer} asks for {name}, which is not served: closed", name=FirstByte(kind).name)
@@ -296,8 +307,8 @@ class ServerPortConnection(TimeoutMixin, ProtocolSwitch):
         options = tls.incoming if kind is FirstByte.TLS else tls.insecure
         if options is None:
             return self._refuse(kind, "{peer} asks for TLS, for which there is no certificate: closed")
-        handshakes = None if self.client in port.server_hosts and not self._is_wan_port else port.handshakes
-        inner = ServerPortConnection(port, "", kind, is_wan_port=self._is_wan_port)
+        handshakes = None if self.client in port.server_hosts and not self.is_wan_port else port.handshakes
+        inner = ServerPortConnection(port, "", kind, is_wan_port=self.is_wan_port)
         return TLSTransport(options, inner, is_client=False, handshakes=handshakes)
 
     def _refuse(self, subject: object, text: str, **values: object) -> IProtocol | None:

@@ -192,8 +192,10 @@ class MemoryAgent:
             for waiter in waiting:
                 waiter.callback(result)  # type: ignore[arg-type]  # a failure is passed on
 
-        if len(waiting) == 1:  # a second signal changes nothing
+        if len(waiting) == 1:
             self._service.stopService().addCallback(lambda _: self.kill()).addBoth(report)
+        elif self.agent is not None:  # a second signal
+            self.agent.hurry()
         return stopped
 
     def kill(self, silent: bool = False, *, loses: Random | None = None) -> None:

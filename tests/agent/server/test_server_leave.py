@@ -9,7 +9,7 @@ from twisted.internet.task import Clock
 from twisted.logger import capturedLogs, formatEvent
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.agent.server.server_leave import REMOVAL_SECONDS, TRANSFER_SECONDS, ServerLeave
+from txconsul.agent.server.stopping.server_leave import REMOVAL_SECONDS, TRANSFER_SECONDS, ServerLeave
 from txconsul.errors import Unavailable
 from txconsul.records.raft.log import Configuration, Server, Suffrage
 

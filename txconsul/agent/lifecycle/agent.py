@@ -154,7 +154,11 @@ class Agent(ReportingMultiService):
             lambda new: self._on_reloaded(as_read, new),
         )
 
-        self._basic = basic = BasicParts(self, configuration, stores, network, environment, failed, secured)
+        def fail(reason: Failure) -> object:
+            self.hurry()
+            return failed(reason)
+
+        self._basic = basic = BasicParts(self, configuration, stores, network, environment, fail, secured)
         self._cluster = cluster = ClusterParts(basic)
         self._requests = requests = RequestParts(basic, cluster)
         self._local_parts = local = LocalParts(basic, cluster, requests)
@@ -482,6 +486,11 @@ class Agent(ReportingMultiService):
         """See L{GracefulLeave.leave_at<txconsul.agent.lifecycle.graceful_leave.GracefulLeave.leave_at>}."""
         return None if self._is_starting_transports else self.leaving.leave_at(signal_number)
 
+    def hurry(self) -> None:
+        """Let the stop go on without a hand-over of client agents, as after a second signal or an error."""
+        if self.running:
+            self.delegate.hurry()
+
     def stopService(self) -> Deferred[None]:
         """
         Close the ports, finish the requests under way, and close everything else. Return a Deferred that fires when the
@@ -514,8 +523,8 @@ class Agent(ReportingMultiService):
 
     async def _stop_parts(self) -> None:
         """
-        Stop the parts in order: hand over a server's leadership, close the ports for clients, end the requests that
-        wait, let the last responses go out, and then stop the child services.
+        Stop the parts in order: hand over a server's leadership and client agents, close the ports for clients, end
+        the requests that wait, let the last responses go out, and then stop the child services.
         """
         self._serving.is_stopping = True
         await self.delegate.hand_over()

@@ -22,7 +22,7 @@ from txconsul.agent.timers import in_background
 from txconsul.configuration.agent_configuration import AgentConfiguration
 
 if TYPE_CHECKING:
-    from txconsul.agent.server.server_leave import ServerLeave
+    from txconsul.agent.server.stopping.server_leave import ServerLeave
 
 #: Seconds that a leave after a signal may take, in addition to C{leave_drain_time}. With Consul's default for that, the
 #: sum is 15.

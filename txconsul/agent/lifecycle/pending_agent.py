@@ -124,6 +124,11 @@ class PendingAgent(Service):
         """See L{Agent.leave_at}."""
         return None if self._agent is None else self._agent.leave_at(signal_number)
 
+    def hurry(self) -> None:
+        """See L{Agent.hurry}."""
+        if self._agent is not None:
+            self._agent.hurry()
+
     def stopService(self) -> Deferred[None]:
         """Stop the requests or the agent, and close the stores."""
         super().stopService()

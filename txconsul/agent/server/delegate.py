@@ -31,8 +31,9 @@ from txconsul.agent.server.raft_data.group_id import GroupID
 from txconsul.agent.server.read_replica import ReadReplica, RoutedLeaders
 from txconsul.agent.server.separate_clusters import SeparateClusters
 from txconsul.agent.server.server import ServerService
-from txconsul.agent.server.server_leave import ServerLeave
 from txconsul.agent.server.settings import reloadable_snapshots, server_settings
+from txconsul.agent.server.stopping.client_hand_over import ClientHandOver
+from txconsul.agent.server.stopping.server_leave import ServerLeave
 from txconsul.agent.server.stores import Stores
 from txconsul.agent.snapshots.destinations import storages_of
 from txconsul.agent.snapshots.schedule import ArchiveNames, Archiving, ScheduledSnapshots
@@ -70,6 +71,7 @@ class ServerDelegate(ReportingMultiService):
 
     @ivar port: the server port, for Raft and RPC.
     @ivar departing: takes this server out of its Raft group.
+    @ivar clients: sends the client agents to the other servers before a stop.
     @ivar server: replicates the state and serves it.
     """
 
@@ -151,6 +153,7 @@ class ServerDelegate(ReportingMultiService):
         if configuration.acl.enabled:
             self._record_token_uses()
         self.departing: ServerLeave = ServerLeave(stores.node_id, self.server.consensus, network.clock)
+        self.clients = ClientHandOver(self.port, self.server.consensus, routing, tls, network.clock)
         self._serve_with_rate_limits()
         if configuration.auto_config_authorization.enabled:
             self._serve_auto_config(rpc_network)
@@ -361,7 +364,13 @@ class ServerDelegate(ReportingMultiService):
         yield from state_gauges(self.server, self._configuration.datacenter)
 
     async def hand_over(self) -> None:
+        has_leader = bool(self.server.consensus.leader_address)  # a transfer leaves it unknown for a moment
         await self.departing.before_stop()
+        if has_leader and not self.departing.has_started and await self.clients.run():
+            await self.departing.before_stop()  # the first transfer may have failed
+
+    def hurry(self) -> None:
+        self.clients.cancel()
 
     async def finish(self) -> None:
         await self.port.finish()

@@ -218,6 +218,10 @@ class OwnPort(Service):
         self.listening = listening
         self._log.info("Listening for servers and RPC on {address}", address=str(bind))
 
+    def refuse_calls(self, source: str) -> None:
+        """See L{CallServer.refuse}."""
+        self._calls[0].refuse(source)
+
     async def finish(self) -> None:
         """Wait up to L{FINISH_SECONDS} until all requests have their responses."""
         for calls in self._calls:

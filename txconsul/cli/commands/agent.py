@@ -75,7 +75,8 @@ def run(call: Call) -> int:
         call.print_error(f"==> {explain_error(error)}")
         return 1
     reactor.callWhenRunning(agent.startService)  # type: ignore[attr-defined]
-    reactor.callWhenRunning(handle_signals, reactor, lambda: agent.hang_up(file), agent.leave_at, agent.print_metrics)  # type: ignore[attr-defined]
+    handlers = (lambda: agent.hang_up(file), agent.leave_at, agent.print_metrics, agent.hurry)
+    reactor.callWhenRunning(handle_signals, reactor, *handlers)  # type: ignore[attr-defined]
     limit_exit(reactor)  # type: ignore[arg-type]
     reactor.addSystemEventTrigger("before", "shutdown", agent.stopService)  # type: ignore[attr-defined]
     reactor.run()  # type: ignore[attr-defined]

@@ -1,0 +1,1 @@
+"""How a server stops or leaves, so that the other agents hardly notice."""
