@@ -66,6 +66,7 @@ BENCHMARKS = (
     Benchmark("server", "--seconds 3", "--seconds 1 --only kv-put,dns,watchers", 35, compares=True),
     Benchmark("cluster", "--seconds 3", "--seconds 1 --only follower-put", 35, compares=True),
     Benchmark("scale", "", "--agents 25 --seconds 1", 300, compares=True),
+    Benchmark("recovery", "", "--agents 100 --rounds 1", 200),
     Benchmark("large_pool", "", "--members 100 --seconds 1 --only joins,idle,restarts --rates 2", 90, compares=True),
     Benchmark("read_replicas", "", "--seconds 1 --keys 100", 35),
     Benchmark("failover", "--kills 12", "--kills 1", 60),

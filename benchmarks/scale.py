@@ -5,7 +5,7 @@ The load of thousands of client agents on three servers, with TLS and ACLs.
 
 The agents are stand-ins (stand_ins.py). Each registers four instances with a check, and watches ten services of ten
 instances. Then they update coordinates and run anti-entropy as often as real agents do in a pool of this size, and ten
-checks change each second. At the end the leader is killed. If a step takes over three minutes, the run ends there.
+checks change each second. If a step takes over three minutes, the run ends there.
 """
 
 from __future__ import annotations
@@ -16,7 +16,6 @@ import itertools
 import math
 import random
 import signal
-import ssl
 import sys
 import time
 import uuid
@@ -29,7 +28,7 @@ from benchmarks.agents import raise_file_limit
 from benchmarks.load import cpu_seconds_since
 from benchmarks.report import ABOVE_LIMIT, print_header, print_row
 from benchmarks.secured import Datacenter, SecuredAgent, empty_datacenter, wait_for
-from benchmarks.stand_ins import StandIn
+from benchmarks.stand_ins import StandIn, tls_context
 from txconsul.net.link_limits import IDLE_PING_SECONDS
 
 INSTANCES_PER_AGENT, INSTANCES_PER_SERVICE, WATCHES_PER_AGENT = 4, 10, 10
@@ -48,6 +47,15 @@ def anti_entropy_seconds(agents: int) -> float:
 def coordinate_seconds(agents: int) -> float:
     """The mean time between two coordinate updates of an agent: 64 each second in all, and jitter."""
     return max(15, agents / 64) * 1.5
+
+
+def start_servers(datacenter: Datacenter) -> None:
+    """Start three servers, and wait until all are in the catalog."""
+    settings = {"log_level": "warn", "performance": {"raft_multiplier": 1}}
+    for _ in range(3):
+        datacenter.add_agent(3, server=True, agent_token=datacenter.management, **settings)
+    with closing(datacenter.connect(datacenter.servers[0])) as api:
+        wait_for(lambda: len(api.get("catalog/nodes")) == 3, "all servers")
 
 
 def create_tokens(datacenter: Datacenter, count: int) -> list[str]:
@@ -93,16 +101,17 @@ class Agents:
 
     def __init__(self, datacenter: Datacenter, count: int) -> None:
         datacenter.run_command("tls", "cert", "create", "-client")
-        tls = ssl.create_default_context(cafile=datacenter.ca_file)
-        stem = datacenter.directory / "dc1-client-consul-0"
-        tls.load_cert_chain(f"{stem}.pem", f"{stem}-key.pem")
+        tls = tls_context(datacenter.directory / "dc1-client-consul-0")
         servers = [server.host for server in datacenter.servers]
-        self.all = [
-            StandIn(f"127.24.{number // 250}.{number % 250 + 1}", token, servers, tls, self._on_change)
-            for number, token in enumerate(create_tokens(datacenter, count))
-        ]
-        self.delays: list[float] = []
         self._services = [f"svc{number}" for number in range(count * INSTANCES_PER_AGENT // INSTANCES_PER_SERVICE)]
+        self.all: list[StandIn] = []
+        for number, token in enumerate(create_tokens(datacenter, count)):
+            host, watched = (
+                f"127.24.{number // 250}.{number % 250 + 1}",
+                random.sample(self._services, WATCHES_PER_AGENT),
+            )
+            self.all.append(StandIn(host, token, servers, watched, tls, self._on_change))
+        self.delays: list[float] = []
         self._changed_at: dict[str, float] = {}
         self._tasks: set[asyncio.Task[None]] = set()
 
@@ -128,13 +137,22 @@ class Agents:
 
     async def watch(self, number: int) -> None:
         """Start the agent's subscriptions, and wait for their instances."""
-        self._start(self.all[number].watch(random.sample(self._services, WATCHES_PER_AGENT)))
+        self._start(self.all[number].watch())
         await self.all[number].is_watching.wait()
 
-    async def wait_until_served(self, number: int) -> None:
-        """Wait until the leader has responded to a call of the agent, and the agent has all its subscriptions."""
-        await self.all[number].call("Health.NodeChecks", Node=f"host{number}")
-        await self.all[number].is_watching.wait()
+    def disconnect(self) -> None:
+        """End all work, and close all connections."""
+        for task in self._tasks:
+            task.cancel()
+        for agent in self.all:
+            agent.disconnect()
+
+    def instance(self, number: int, slot: int, status: str) -> tuple[dict[str, object], dict[str, object]]:
+        """Return the service and the check of one of an agent's instances."""
+        node, name = f"host{number}", self._service_of(number, slot)
+        service = {"ID": name, "Service": name, "Port": 8080, "Tags": ["v1", "prod"], "Meta": {"version": "1.2.3"}}
+        check = {"Node": node, "CheckID": f"service:{name}", "Name": "alive", "ServiceID": name, "Status": status}
+        return service, {**check, "Output": f"HTTP GET at {time.time()}"}
 
     async def ping_all(self) -> None:
         """Let each agent ping once, spread over the interval of idle agents."""
@@ -169,11 +187,8 @@ class Agents:
             await self.all[number].call(method, Node=f"host{number}", AllowStale=True, MaxStaleDuration=2 * 10**9)
 
     async def _register_instance(self, number: int, slot: int, status: str) -> None:
-        node, name, agent = f"host{number}", self._service_of(number, slot), self.all[number]
-        service = {"ID": name, "Service": name, "Port": 8080, "Tags": ["v1", "prod"], "Meta": {"version": "1.2.3"}}
-        check = {"Node": node, "CheckID": f"service:{name}", "Name": "alive", "ServiceID": name, "Status": status}
-        check["Output"] = f"HTTP GET at {time.time()}"
-        await agent.call("Catalog.Register", Node=node, Address=agent.host, Service=service, Check=check)
+        agent, (service, check) = self.all[number], self.instance(number, slot, status)
+        await agent.call("Catalog.Register", Node=f"host{number}", Address=agent.host, Service=service, Check=check)
 
     async def _update_coordinate(self, number: int) -> None:
         vector = [random.random() / 1000 for _ in range(8)]
@@ -223,16 +238,8 @@ async def measure(datacenter: Datacenter, agents: Agents, seconds: int) -> None:
     delays = sorted(agents.delays)
     print_row("from a change to its watchers: p99, ms", f"{delays[len(delays) * 99 // 100] * 1000:,.0f}")
     print_row("resident memory of the largest server, MB", f"{max(server.resident_mb() for server in servers):,.0f}")
-    print_row("failed calls and subscriptions until here", agents.errors().total())
-
-    leader, term = find_leader(datacenter, servers)
-    print_row("elections until here", term - first_term)
-    followers = [server for server in servers if server is not leader]
-    leader.kill()
-    served = agents.for_each(agents.wait_until_served, len(agents.all))
-    await measure_step("the leader is killed: all are served again", served, followers)
-    print_row("elections for that", find_leader(datacenter, followers)[1] - term)
-    print_row("peak memory of the largest server, MB", f"{max(server.peak_mb() for server in followers):,.0f}")
+    print_row("failed calls and subscriptions", agents.errors().total())
+    print_row("elections", find_leader(datacenter, servers)[1] - first_term)
 
 
 def main() -> int:
@@ -244,11 +251,7 @@ def main() -> int:
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
     raise_file_limit()
     with empty_datacenter(options.program) as datacenter:
-        settings = {"log_level": "warn", "performance": {"raft_multiplier": 1}}
-        for _ in range(3):
-            datacenter.add_agent(3, server=True, agent_token=datacenter.management, **settings)
-        with closing(datacenter.connect(datacenter.servers[0])) as api:
-            wait_for(lambda: len(api.get("catalog/nodes")) == 3, "all servers")
+        start_servers(datacenter)
         agents = Agents(datacenter, options.agents)
         try:
             asyncio.run(measure(datacenter, agents, options.seconds))

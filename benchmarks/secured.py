@@ -121,7 +121,9 @@ class SecuredAgent(Process):
         """Start the process."""
         command = [*program_command(self.program), "agent", "-config-file", str(self._file)]
         with self.log.open("a") as log:
-            self.process = subprocess.Popen(command, env=program_environment(self.program), stdout=log, stderr=log)
+            self.process = subprocess.Popen(
+                command, cwd=self._file.parent, env=program_environment(self.program), stdout=log, stderr=log
+            )
 
 
 class Datacenter:
