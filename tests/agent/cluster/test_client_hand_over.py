@@ -133,6 +133,21 @@ class PlainTests(CommonTests, FaultTestCase):
         self.stop()
         self.assertEqual(self.logged("Sending")[0].rpartition(" ")[2], f"agents={CLIENTS}")
 
+    def test_newServer(self):
+        """A server that joins during the hand-over is not mistaken for a client agent."""
+        self.prepare()
+        self.keep_others_busy()
+        self.server.stop()
+        new = self.cluster.add(server=True)
+        new.configuration["tls"] = self.server.configuration["tls"]
+        new.wall_offset = self.server.wall_offset
+        self.cluster.advance(0.5)
+        new.start()
+        self.cluster.advance(4)
+        routing = new.agent.routing
+        stats = self.cluster.result(routing.stats(routing.router.find("dc1", f"{self.server.address}:8300")))
+        self.assertLess(stats.last_contact, 3)
+
     def test_busyServers(self):
         """While the others are busy, the agents go as slowly as the bound of 15 s allows."""
         self.prepare()

@@ -101,7 +101,7 @@ class ClientHandOver:
         """Send the agents away, as long as there is a leader and another server. The result is that of L{run}."""
         router, clock, started = self._routing.router, self._clock, self._clock.seconds()
         servers = [server for name in router.datacenters() for server in router.servers_of(name)]
-        self._server_hosts = {split_address(server.address)[0] for server in servers} | self._port.port.server_hosts
+        self._server_hosts = {split_address(server.address)[0] for server in servers}
         self._others = {one.name: (one, inf) for one in router.locals() if one.name not in router.own}
         waiting = await TimeSlicer(clock).run(self._client_agents())
         if (count := len(waiting)) <= self.agents_at_once:
@@ -162,7 +162,8 @@ class ClientHandOver:
         if self._tls.verify_server_hostname and (certificate := connection.certificate) is not None:
             names = map(self._tls.server_name, self._routing.router.datacenters())
             return not any(has_name(certificate, name) for name in names)
-        return host_of(connection.transport.getPeer()) not in self._server_hosts
+        host = host_of(connection.transport.getPeer())
+        return host not in self._server_hosts and host not in self._port.port.server_hosts  # one may have just joined
 
     def _send_away(self, agent: _Agent) -> None:
         """End an agent's subscriptions, and refuse its new calls. Those in progress get L{FINISH_SECONDS}."""
