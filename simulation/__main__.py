@@ -11,6 +11,7 @@ from random import SystemRandom
 from twisted.logger import globalLogBeginner, textFileLogObserver
 
 from simulation.agents import AgentsWorld
+from simulation.agents_restarts import RestartsWorld
 from simulation.datacenters.world import DatacentersWorld
 from simulation.gossip_experiments.experiments import EXPERIMENTS
 from simulation.links.world import LinksWorld
@@ -34,6 +35,7 @@ def _parser() -> argparse.ArgumentParser:
     kinds = parser.add_subparsers(dest="kind", required=True)
     raft = kinds.add_parser(RaftWorld.kind, help="groups of Raft servers with their drivers")
     agents = kinds.add_parser(AgentsWorld.kind, help="whole agents with their HTTP APIs, and what clients see of them")
+    restarts = kinds.add_parser(RestartsWorld.kind, help="the same, with servers that hand over and stop at signals")
     nodes = kinds.add_parser(NodesWorld.kind, help="agents that are rebuilt and renamed, and the catalog")
     federation = kinds.add_parser(DatacentersWorld.kind, help="three datacenters whose links fail, and their promises")
     outages = kinds.add_parser(OutagesWorld.kind, help="a client agent that restarts while its servers do not work")
@@ -43,7 +45,7 @@ def _parser() -> argparse.ArgumentParser:
     years = kinds.add_parser(YearsWorld.kind, help="25 years of a secured federation with the mesh")
     links = kinds.add_parser(LinksWorld.kind, help="thin links, forgotten connections, and servers that are cut off")
     ordinary = kinds.add_parser(OrdinaryWorld.kind, help="no fault at all: the manual's procedures, and slow days")
-    for kind in (raft, agents, nodes, federation, outages, secured, doctor, zones, years, links, ordinary):
+    for kind in (raft, agents, restarts, nodes, federation, outages, secured, doctor, zones, years, links, ordinary):
         _add_world_options(kind)
     gossip = kinds.add_parser("gossip", help="pools of gossip nodes: what they do, measured in virtual time")
     gossip.add_argument("experiments", nargs="*", metavar="EXPERIMENT", help=f"{', '.join(EXPERIMENTS)}; else all")

@@ -99,8 +99,11 @@ class AgentsWorld:
 
     kind = "agents"
 
-    def __init__(self, seed: int, servers: int | None = None) -> None:
-        """@param servers: the initial number of servers, or None to let the seed choose."""
+    def __init__(self, seed: int, servers: int | None = None, clients: int | None = None) -> None:
+        """
+        @param servers: the initial number of servers, or None to let the seed choose.
+        @param clients: the same for client agents.
+        """
         rng = self._rng = Random(f"agents {seed}")
         self.seed = seed
         random_size, client_agents, is_wide = rng.choice(SIZES), rng.choice(CLIENT_AGENTS), rng.random() < WIDE_SHARE
@@ -109,7 +112,7 @@ class AgentsWorld:
         configuration = configuration_of_seed(seed, datacenters)
         check_reads()
         self.cluster = MemoryCluster(
-            self.size, client_agents, datacenters=datacenters, seed=seed, configuration=configuration
+            self.size, clients or client_agents, datacenters=datacenters, seed=seed, configuration=configuration
         )
         for server in self.cluster.servers if is_wide else ():
             if server.configuration["datacenter"] == COPYING:

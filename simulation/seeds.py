@@ -15,6 +15,7 @@ from typing import get_args
 from twisted.logger import globalLogBeginner, globalLogPublisher
 
 from simulation.agents import AgentsWorld
+from simulation.agents_restarts import RestartsWorld
 from simulation.datacenters.federation import SimulatedFederation
 from simulation.datacenters.world import SEEDS_PER_FEDERATION, DatacentersWorld
 from simulation.failure_report import format_report
@@ -33,6 +34,7 @@ from simulation.zones.world import ZonesWorld
 World = (
     RaftWorld
     | AgentsWorld
+    | RestartsWorld
     | NodesWorld
     | DatacentersWorld
     | OutagesWorld

@@ -24,7 +24,8 @@ class DeclarationTests(SynchronousTestCase):
 
     def test_everySimulation(self):
         """Each simulation with whole agents is a source of faults. The others have no faults of their own."""
-        self.assertEqual(set(WORLDS) - set(SOURCES), {"raft", "doctor", "zones", "years", "links", "ordinary"})
+        others = {"raft", "doctor", "zones", "years", "links", "ordinary", "restarts"}
+        self.assertEqual(set(WORLDS) - set(SOURCES), others)
 
 
 @slow
