@@ -16,7 +16,7 @@ from txconsul.agent.server.delegate import ServerDelegate
 from txconsul.testing.memory_agent import MemoryAgent
 
 #: The average seconds between two stops.
-PAUSE_SECONDS = 5.0
+PAUSE_SECONDS = 4.0
 #: The initial number of client agents.
 CLIENT_AGENTS = 3
 #: How long a stop may take, and its hand-over of client agents.
@@ -44,13 +44,20 @@ class RestartsWorld(AgentsWorld):
             return
         rng = self._stop_rng
         self.clock.callLater(rng.expovariate(1 / PAUSE_SECONDS), self._stop_server)
-        server = rng.choice(self.cluster.servers)
+        server = rng.choice([*filter(self._has_clients, self.cluster.servers)] or self.cluster.servers)
         if server.agent is None or server.is_paused or self._stopping.get(server.name) is server.agent:
             return
         self._stopping[server.name] = server.agent
         stop = _Stop(self, server)
         if interruption := rng.choice((None, None, None, stop.signal_again, stop.kill)):
             self.clock.callLater(rng.uniform(0.0, 1.5), interruption)
+
+    def _has_clients(self, server: MemoryAgent) -> bool:
+        """Return whether a client agent is connected to a server."""
+        if server.agent is None or not isinstance(server.agent.delegate, ServerDelegate):
+            return False
+        hosts = {connection.client for connection in server.agent.delegate.port.port.connections}
+        return any(client.address in hosts for client in self.cluster.clients)
 
 
 class _Stop:

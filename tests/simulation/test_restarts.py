@@ -18,11 +18,13 @@ class RestartsTests(SynchronousTestCase):
     def test_seeds(self):
         """Servers really hand their client agents over in these worlds, and no rule is broken."""
         hand_overs = 0
-        for seed in range(3):
+        for seed in range(20):  # any change of the agents may change which seeds have hand-overs
             world = RestartsWorld(seed)
             world.run()
             hand_overs += world.hand_overs
-        self.assertGreater(hand_overs, 0)
+            if hand_overs >= 2:
+                break
+        self.assertGreaterEqual(hand_overs, 2)
 
 
 @slow
