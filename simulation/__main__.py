@@ -11,7 +11,6 @@ from random import SystemRandom
 from twisted.logger import globalLogBeginner, textFileLogObserver
 
 from simulation.agents import AgentsWorld
-from simulation.agents_restarts import RestartsWorld
 from simulation.datacenters.world import DatacentersWorld
 from simulation.gossip_experiments.experiments import EXPERIMENTS
 from simulation.links.world import LinksWorld
@@ -19,6 +18,7 @@ from simulation.nodes import NodesWorld
 from simulation.ordinary.world import OrdinaryWorld
 from simulation.outages.world import OutagesWorld
 from simulation.raft_cluster import RaftWorld
+from simulation.restarts.world import RestartsWorld
 from simulation.secured.world import SecuredWorld
 from simulation.seeds import discard_log, simulate, simulate_all
 from simulation.single_faults.world import DoctorWorld

@@ -15,7 +15,6 @@ from typing import get_args
 from twisted.logger import globalLogBeginner, globalLogPublisher
 
 from simulation.agents import AgentsWorld
-from simulation.agents_restarts import RestartsWorld
 from simulation.datacenters.federation import SimulatedFederation
 from simulation.datacenters.world import SEEDS_PER_FEDERATION, DatacentersWorld
 from simulation.failure_report import format_report
@@ -26,6 +25,7 @@ from simulation.ordinary.world import OrdinaryWorld
 from simulation.outages.world import OutagesWorld
 from simulation.pausing import is_pausing, pauses_after_every_step
 from simulation.raft_cluster import RaftWorld
+from simulation.restarts.world import RestartsWorld
 from simulation.secured.world import SecuredWorld
 from simulation.single_faults.world import DoctorWorld
 from simulation.years.world import YearsWorld

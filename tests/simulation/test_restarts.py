@@ -5,7 +5,7 @@ from __future__ import annotations
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
-from simulation.agents_restarts import RestartsWorld
+from simulation.restarts.world import RestartsWorld
 from simulation.seeds import simulate
 from tests import planted_error, slow
 from tests.simulation.planted_errors import PlantedErrorCase
