@@ -34,6 +34,7 @@ NO_RESULT = re.compile(r"(?:\w+\[)?(?:None|object)\]?(?: \| None)?")
 
 #: What may stay optional, and why.
 OPTIONAL = {
+    "ServerPort.admits": "it sends client agents away during a stop, and guards nothing",
     "ACLContext.awaits_role": "it chooses whether a request waits at the start of a server",
     "ACLContext.keeps_own_tokens": "without it, these tokens are refused",
     "ACLObject.check_delete": "it declares a kind of object, and most kinds have no built-in ones",

@@ -38,7 +38,7 @@ LOOPS_WITHOUT_JOB = {
         agent.joining.entry_lookups agent.pools.client_join gossip.join_turns
     """,
     "the doctor reports a full disk and a missing leader": "agent.server.server consensus.disk_writes",
-    "it runs once, when the agent stops": "agent.lifecycle.graceful_leave agent.server.stopping.server_leave",
+    "it runs once, when the agent stops": "agent.lifecycle.graceful_leave agent.server.stopping",
     "it runs once, before there is an agent, and logs each attempt": "agent.secure.start",
     "it is a base for others": "agent.timers leader.state_watcher",
     "it is no part of an agent": "gossip.tap",
