@@ -170,7 +170,7 @@ RESTARTS = {
         "To delete the token for good, first remove the setting from all servers and restart them.",
     ),
     ("kv_replication", "replication of keys"): (
-        "key-expiry-paging-replication.md",
+        "keys.md",
         "A new `token` in the block needs a restart of the servers, so delete the old token only after that.",
     ),
     ("token_file", "Envoy"): (
