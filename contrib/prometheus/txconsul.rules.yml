@@ -148,7 +148,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The OIDC provider of the auth method {{ $labels.subject }} does not respond to {{ $labels.instance }}.
-  # One rule for each area of background jobs. `txconsul operator doctor` has the error, and what to do.
+  # One rule for each area of background jobs. `txconsul doctor` has the error, and what to do.
   - name: txconsul-jobs
     rules:
       - alert: ConsulSnapshotsFail

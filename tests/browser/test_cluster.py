@@ -140,11 +140,12 @@ class ClusterTests(BrowserTestCase):
         self.sees("<b>west", "standby")
 
     def test_featureGates(self) -> None:
-        """The gates are listed, and one that is enabled without effect is a finding."""
+        """Only the gates that are set are listed, and one that is enabled without effect is a finding."""
         self.api("PUT", "/v1/operator/feature/localized-dns", {"Enabled": True})
         self.open("dc1/overview/server-status")
         self.log_in()
-        self.sees("Feature gates", "always enabled", "not set", "The feature gate localized-dns has no effect")
+        self.sees("Feature gates", "The feature gate localized-dns has no effect")
+        self.assertNotIn("consul-ai", self.text())
 
     def test_members(self) -> None:
         """A client agent shows both pools. A failed member is forced to leave, but only with the permission."""

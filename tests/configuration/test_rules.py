@@ -251,7 +251,7 @@ class RuleTests(ConfigurationTestCase):
     def test_wholeConfigurations(self) -> None:
         """Each listed invalid value or combination of settings is refused with its error message."""
         for hcl, words in (
-            ('data_dir = ""', "data_dir cannot be empty (in flags-0.hcl)"),
+            ('data_dir = ""', "data_dir cannot be empty: set it, or use the flag -data-dir (in flags-0.hcl)"),
             ('datacenter = "a b"', "datacenter can only contain lowercase alphanumeric, - or _ characters."),
             ('datacenter = ""', "datacenter cannot be empty"),
             ('primary_datacenter = "a b"', "primary_datacenter can only contain lowercase alphanumeric"),

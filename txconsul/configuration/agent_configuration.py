@@ -96,7 +96,8 @@ class AgentConfiguration(msgspec.Struct, frozen=True, kw_only=True):
     alt_domain: str = setting("A second domain that DNS answers for.", "DNSAltDomain", flag="alt-domain")
     data_dir: str = setting("Directory for persistent state.", "DataDir", flag="data-dir")
     token_dirs: str = setting(
-        "Directories, separated by commas, from which a server may read [credentials for Vault](mesh/certificates.md#vault-as-ca).",
+        "Directories, separated by commas, from which a server may read"
+        " [credentials for Vault](mesh/certificates.md#vault-as-ca).",
         otherwise="all",
     )
     server: bool = setting("Run as a server.", "ServerMode", False, dev=True, flag="server")

@@ -111,7 +111,8 @@ def _validate_basics(configuration: AgentConfiguration, values: MergedValues) ->
         f"Datacenter : {quote(datacenter)} will not be PKI X.509 compatible due to invalid characters."
         " Valid characters include lowercase alphanumeric characters with dashes in between.",
     )
-    values.refuse_if(not configuration.data_dir and not configuration.dev_mode, "data_dir cannot be empty", "data_dir")
+    lacks_directory = not configuration.data_dir and not configuration.dev_mode
+    values.refuse_if(lacks_directory, "data_dir cannot be empty: set it, or use the flag -data-dir", "data_dir")
 
 
 def _validate_ui(configuration: AgentConfiguration, values: MergedValues) -> None:

@@ -274,7 +274,7 @@ class Leaves(typing.Protocol):
 
 
 class AgentExaminer(typing.Protocol):
-    """For C{operator doctor}; L{txconsul.agent.doctor.examiner.Examiner} implements it."""
+    """For C{txconsul doctor}; L{txconsul.agent.doctor.examiner.Examiner} implements it."""
 
     def report(self, authorizer: Authorizer) -> Deferred[AgentReport]:
         """This agent's state and that of its connections, with the names that a token may read."""

@@ -166,7 +166,7 @@ def promote(
             remove = f"txconsul force-leave -wan -prune NODE.{old}"
             yield f"If it will not return, run {remove} for each of {servers_of(old)}, and {_STOP_JOINING}."
     yield (
-        "Run txconsul operator doctor in each datacenter. It shows what the promotion still waits for. The details are "
+        "Run txconsul doctor in each datacenter. It shows what the promotion still waits for. The details are "
         f"under {_PROMOTION}."
     )
 

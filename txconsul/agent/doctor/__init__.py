@@ -1,1 +1,1 @@
-"""Collects what C{txconsul operator doctor} evaluates: the reports of this agent and of the servers."""
+"""Collects what C{txconsul doctor} evaluates: the reports of this agent and of the servers."""

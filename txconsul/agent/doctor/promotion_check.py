@@ -204,7 +204,7 @@ class PromotionChecker:
         if primary == self._datacenter:
             raise InvalidRequest(
                 f"{primary} is the primary datacenter of its servers already. Ask an agent of a secondary. During a "
-                "promotion, txconsul operator doctor shows what it waits for"
+                "promotion, txconsul doctor shows what it waits for"
             )
         if server.changes_role():
             undo = stay_primary(self._datacenter, self._configuration.is_secured)

@@ -68,7 +68,7 @@ class DatacenterAdmission:
         if server.primary:
             return f"only the primary datacenter can do that, which is {server.primary}"
         if server.changes_role():
-            return f"{server.status.datacenter} is not the primary datacenter yet: see txconsul operator doctor"
+            return f"{server.status.datacenter} is not the primary datacenter yet: see txconsul doctor"
         return ""
 
     def admitted(self, request: SetupRequest, key: str) -> KnownDatacenter | None:

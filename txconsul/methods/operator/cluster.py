@@ -275,7 +275,7 @@ def _enables_zones(request: AutopilotSetConfigRequest, present: AutopilotConfig 
     return not older
 
 
-# ---- txconsul operator doctor, and txconsul top ----
+# ---- txconsul doctor, and txconsul top ----
 
 
 @server("Operator.AgentReport", DCSpecificRequest, reply=AgentReport)

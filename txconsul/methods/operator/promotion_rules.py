@@ -125,7 +125,7 @@ def assess_without_token(
 ) -> PromotionCheck:
     """Assess a promotion only by public facts, which C{/v1/acl/replication} and earlier changes of primary show."""
     if replicates_tokens:
-        text = f"The token cannot be checked. Run txconsul operator doctor, or use a token that {datacenter} has."
+        text = f"The token cannot be checked. Run txconsul doctor, or use a token that {datacenter} has."
         findings = [_finding(BLOCKER, "unchecked-token", text)]
     else:
         text = f"The token cannot be checked, since only {primary} has tokens. So the other checks were not made."
@@ -163,7 +163,7 @@ def _count(number: int, noun: str) -> str:
 
 def _check_voters(facts: PromotionFacts) -> Iterator[PromotionFinding]:
     if not facts.has_leader:
-        yield _finding(BLOCKER, "no-leader", f"{facts.datacenter} has no leader. Run txconsul operator doctor.")
+        yield _finding(BLOCKER, "no-leader", f"{facts.datacenter} has no leader. Run txconsul doctor.")
     if facts.older_voters:
         text = f"These voters cannot take part in a promotion: {join_names(facts.older_voters)}. Upgrade them first."
         yield _finding(BLOCKER, "older-voters", text)

@@ -1,4 +1,4 @@
-"""What agents report for C{txconsul operator doctor}, and what it finds."""
+"""What agents report for C{txconsul doctor}, and what it finds."""
 
 from __future__ import annotations
 

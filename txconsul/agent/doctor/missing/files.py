@@ -99,7 +99,7 @@ class DataFiles:
         self._warnings.add(
             LOST_DATA_FILES,
             f"Deleted or replaced while this agent runs, or not accessible: {', '.join(shown)}. Its next start will"
-            " lack this data. Before you stop it, ask 'txconsul operator doctor' what to do",
+            " lack this data. Before you stop it, ask 'txconsul doctor' what to do",
         )
 
     # ---- in the thread ----

@@ -180,7 +180,7 @@ def _wait(
             if is_done(status):
                 return status
         sleep(_PAUSE)
-    raise Failed(f'The leader of {datacenter} has not finished yet. "txconsul operator doctor" shows why.')
+    raise Failed(f'The leader of {datacenter} has not finished yet. "txconsul doctor" shows why.')
 
 
 def _warn_of_unconfirmed(call: Call, client: APIClient, status: Mapping[str, Any]) -> None:

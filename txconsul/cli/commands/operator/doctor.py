@@ -1,4 +1,4 @@
-"""C{txconsul operator doctor}."""
+"""C{txconsul doctor}."""
 
 from __future__ import annotations
 

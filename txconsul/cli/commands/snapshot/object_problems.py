@@ -34,7 +34,7 @@ def warnings_after_restore(call: Call, name: str, own_primary: str) -> list[str]
     warnings = []
     if lines := [*format_problems([problem for problem in problems if problem.effect == FAILS])]:
         heading = "Warning: the restored state has objects that do not work."
-        advice = "'txconsul operator doctor' shows them until they are repaired."
+        advice = "'txconsul doctor' shows them until they are repaired."
         warnings.append("\n".join([heading, "", *lines, advice]))
     if own_primary and stored_role(store, own_primary) is False:
         warnings.append(

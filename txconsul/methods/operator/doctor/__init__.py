@@ -1,5 +1,5 @@
 """
-The rules of C{txconsul operator doctor}: from what agents report to what is wrong.
+The rules of C{txconsul doctor}: from what agents report to what is wrong.
 
 Each rule is a pure function. A rule says nothing about a healthy datacenter.
 """

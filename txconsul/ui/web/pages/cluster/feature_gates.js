@@ -1,4 +1,4 @@
-// The feature gates of a datacenter. Nothing is shown if its servers have none.
+// The feature gates that are set in a datacenter. Nothing is shown if there are none.
 import { html } from "../../vendor/preact-htm.js";
 import { url } from "../../data/api.js";
 import { useLive } from "../../data/live.js";
@@ -8,11 +8,12 @@ const COLUMNS = [["Gate"], ["Setting"], ["Effect"]];
 
 const Gate = ({ gate }) => html`<tr>
   <th scope="row"><strong>${gate.Name}</strong></th>
-  <td>${gate.Source === "registry-default" ? html`<span class="soft">not set</span>` : gate.DesiredEnabled ? "enabled" : "disabled"}</td>
+  <td>${gate.DesiredEnabled ? "enabled" : "disabled"}</td>
   <td>${gate.Reason.replaceAll("-", " ")}</td></tr>`;
 
 function Gates({ dc }) {
-  const { data: gates } = useLive(url`/v1/operator/features?dc=${dc}`);
+  const { data } = useLive(url`/v1/operator/features?dc=${dc}`);
+  const gates = data?.filter((gate) => gate.Source !== "registry-default");
   return (
     gates?.length > 0 &&
     html`<section><h2>Feature gates</h2>
