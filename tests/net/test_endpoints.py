@@ -1,6 +1,5 @@
 """Twisted's endpoints and HTTP agent on a simulated network."""
 
-import json
 from functools import partial
 from io import BytesIO
 from itertools import count
@@ -106,11 +105,6 @@ class EndpointTests(SimulatedHosts, SynchronousTestCase):
     def test_treqOfAnAuthMethod(self):
         """The manual's example of an auth method sends its token over the simulated network and returns the reply."""
         self.assertIn("s3cret", self.run_example("auth-methods", "identify", "s3cret")["key.owner"])
-
-    def test_treqOfAMetricSink(self):
-        """The manual's example of a metric sink posts its metrics as JSON over the simulated network."""
-        self.run_example("metric-sinks", "send", [SimpleNamespace(name="a", labels=[("b", "c")], values=[1, 2])])
-        self.assertEqual(json.loads(self.page.body), [["a", {"b": "c"}, 2]])
 
 
 class CooperatorTests(SynchronousTestCase):

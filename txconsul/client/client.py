@@ -47,6 +47,9 @@ class BaseClient(Part[Mode]):
     What is not given is taken from the environment, as by C{consul}: C{CONSUL_HTTP_ADDR}, C{CONSUL_HTTP_TOKEN} and so
     on.
 
+    gevent may patch the standard library before or after a client is created. In type annotations, the objects of a
+    L{BlockingClient} are C{Lock[Blocking]}, C{KV[Blocking]} and so on.
+
     @ivar kv: the key-value store.
     @ivar services: registration and discovery of services.
     @ivar sessions: for locks of your own.
@@ -117,6 +120,10 @@ class BaseClient(Part[Mode]):
         """
         Close the connections. Watches end, and other operations that wait raise C{Closed}. Locks and registrations last
         until the end of their blocks. The client can be used again.
+
+        It waits up to five seconds for cleanup. If the agent was unreachable at the end of a block, the client repeats
+        the release or deregistration in the background; this makes the last attempt, for at most a second. Direct calls
+        of C{sessions.destroy} and C{services.deregister} are never repeated.
         """
         await self._connection.close()
 
@@ -145,6 +152,9 @@ class BaseClient(Part[Mode]):
     ) -> Lock[Mode]:
         """
         A lock, for C{async with} or C{with}. Others that use Consul's Go library or its convention can compete for it.
+
+        Time in which the machine is suspended counts as time without contact. Cancelling the wait for the lock leaves
+        no session or lock delay behind.
 
         @param key: of the key-value store. It must not exist, or be a lock.
         @param value: for others to read, such as the holder's name.

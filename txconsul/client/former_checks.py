@@ -3,6 +3,9 @@ Registers an instance, and removes the checks that a killed predecessor has left
 
 The agent's C{replace-existing-checks} would also remove the checks that others have added. So the notes of the
 program's own TTL check list the other checks of its definition, where its successor finds them.
+
+txconsul 0.11.0 and earlier kept no such list. Their checks stay after an upgrade if the program gave them their own
+C{CheckID}, C{Name}, C{Interval} and C{Timeout}. Remove those with C{PUT /v1/agent/check/deregister/ID}.
 """
 
 from __future__ import annotations

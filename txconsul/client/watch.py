@@ -36,7 +36,8 @@ class Watch(Values[T]):
 
     It sends requests only while the next value is awaited, so a slow program gets the newest value, not all in between.
     Without an agent or a leader it waits and tries again. Other errors, such as a missing permission, are raised; the
-    iteration can continue after them.
+    iteration can continue after them. A watch notices within ten seconds that its agent has stopped responding, and
+    then retries at least every three seconds.
 
     @ivar age: seconds by which the last value may have been behind the leader when it was read.
     """

@@ -147,6 +147,9 @@ class ITransportProvider(Interface):
         """
         Create the network of a link. This is also called to validate a configuration, so it must not open anything.
 
+        To redeem an invitation or fetch its C{auto_config}, an agent uses a temporary network, whose service stops
+        before the others start. It starts no service when it validates or reloads, or for C{wan} without a WAN pool.
+
         @param options: the setting's other words, C{key=value}, as a dict of strings.
         @param below: the default L{INetwork}, which the new one may wrap or return.
         @param context: a L{txconsul.transports.TransportContext}.

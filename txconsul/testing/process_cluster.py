@@ -228,6 +228,7 @@ class ProcessCluster:
         Run an application by C{txconsul connect uvicorn}, and wait until it is healthy.
 
         It gets a free port, and a token with the service's identity. Each call starts another instance.
+        The application runs with one worker, in the cluster's directory.
 
         @param app: such as C{main:app}. The module is looked for in the present directory, or in C{--app-dir}.
         @param options: for uvicorn, such as C{--interface=wsgi}.

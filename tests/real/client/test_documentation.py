@@ -7,7 +7,7 @@ import signal
 import sys
 from typing import Any
 
-from tests.client.manual import PAGE
+from tests.client.manual import BEYOND_CONSUL, PAGE
 from tests.real.client.agent_case import AgentTestCase, RealConsul
 
 #: What a program prints, as comments behind its calls of print.
@@ -15,9 +15,11 @@ _PRINTED = re.compile(r"^ *print\(.*\)  # (.*)$", re.MULTILINE)
 
 
 def examples() -> dict[str, str]:
-    """The programs by their headings."""
+    """The programs by their headings, except the one that C{test_features} runs."""
     found = {}
     for section in PAGE.read_text().split("\n## "):
+        if section.startswith(BEYOND_CONSUL):
+            continue
         heading = section.partition("\n")[0].strip("# ").title().replace(" ", "")
         for number, code in enumerate(re.findall(r"```python\n(.*?)```", section, re.DOTALL), 1):
             found[f"{heading}{number}"] = code

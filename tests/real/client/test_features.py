@@ -8,7 +8,7 @@ import signal
 import sys
 from collections.abc import Callable
 
-from tests.client.manual import PAGE
+from tests.client.manual import BEYOND_CONSUL, PAGE
 from tests.real.client.agent_case import AgentTestCase, RealConsul
 from tests.real.process import Process
 from txconsul.client import Blocking, BlockingClient, Lock, NotAcquired, Unsupported
@@ -71,15 +71,15 @@ class ConsulCommandTests(RealConsul, CommandTests):
 
 
 class PageTests(AgentTestCase):
-    """The page about txconsul's own features."""
+    """The manual's section about txconsul's own features."""
 
     def start_agent(self) -> None:
         self.started(kv_events={"enabled": True})
 
     def test_examples(self) -> None:
-        """The examples of C{client-features.md} print what their comments say."""
-        page = PAGE.with_name("client-features.md").read_text()
-        code = "\n".join(re.findall(r"```python\n(.*?)```", page, re.DOTALL))
+        """The section's example prints what its comments say."""
+        section = PAGE.read_text().partition(f"\n## {BEYOND_CONSUL}\n")[2].partition("\n## ")[0]
+        (code,) = re.findall(r"```python\n(.*?)```", section, re.DOTALL)
         program = self.run_program(sys.executable, "-c", code, env={"CONSUL_HTTP_ADDR": self.address})
         self.assertEqual(program.wait(), 0, program.output)
         self.assertEqual(program.lines, re.findall(r"print\(.*\)  # (.*)", code))

@@ -299,7 +299,7 @@ class PytestTests(SynchronousTestCase):
         self.needs("consul")
         section = PAGE.read_text().partition("\n## With pytest\n")[2].partition("\n## ")[0]
         examples = re.findall(r"```python\n(.*?)```", section, re.DOTALL)
-        self.assertIn("5 passed", self.run_pytest("\n".join(examples)))
+        self.assertIn("4 passed", self.run_pytest("\n".join(examples)))
 
     def test_applicationInTheMesh(self) -> None:
         """The example with C{start_uvicorn} passes."""

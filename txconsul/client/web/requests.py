@@ -39,7 +39,11 @@ class NoInstanceError(requests.ConnectionError):
 
 
 class ConsulAdapter(BaseAdapter):
-    """For a C{requests.Session}. Mount it for both C{http://} and C{https://}. Threads can share it."""
+    """
+    For a C{requests.Session}. Mount it for both C{http://} and C{https://}. Threads can share it.
+
+    Apply eventlet's monkey patches before you create the adapter. Those of gevent may also come afterwards.
+    """
 
     def __init__(
         self,

@@ -114,6 +114,7 @@ def http_agent(
     Return Twisted's C{Agent} for HTTP and HTTPS on a network. This opens nothing.
 
     If a call of a plugin is cancelled, such as a run of a check or a login, its unfinished responses are closed.
+    If several calls share a lock, wait for it with C{async with}, so that each response is attributed to its own call.
 
     @param policy: verifies servers; by default their names, with the system's CAs. For other CAs, pass
         C{BrowserLikePolicyForHTTPS(trustRoot)}.
