@@ -1,4 +1,4 @@
-"""The examples in docs/key-expiry-paging-replication.md have the results that they show."""
+"""The examples of expiry and paging in docs/keys.md have the results that they show."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from txconsul.cli.api_client import APIClient, APIRequest, APIResponse
 from txconsul.net.http.agent_settings import ClientSettings
 from txconsul.testing import MemoryCluster
 
-PAGE = Path(__file__).resolve().parent.parent / "docs" / "key-expiry-paging-replication.md"
+PAGE = Path(__file__).resolve().parent.parent / "docs" / "keys.md"
 _BLOCK = re.compile(r"^```console\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 
 
@@ -65,7 +65,7 @@ class ExampleTests(SynchronousTestCase):
         """Every command has the output below it; three dots stand for anything."""
         if not PAGE.is_file():
             self.skipTest("there is no documentation beside the tests")
-        blocks = _BLOCK.findall(PAGE.read_text())
+        blocks = _BLOCK.findall(PAGE.read_text().partition("\n## Expiry, paging")[2])
         self.assertTrue(blocks)
         for block in blocks:
             shell = Shell()

@@ -40,7 +40,8 @@ class BasicsTests(PageTestCase):
 
     def run_with_own_rules(self, name, commands):
         """Run a page's examples with only the permissions that it names."""
-        text = self.page.with_name(name).read_text()
+        # tests.test_examples runs the examples of expiry and paging, on a simulated clock.
+        text = self.page.with_name(name).read_text().partition("\n## Expiry, paging")[0]
         self.manage("PUT", "acl/policy", Name="page", Rules=code("hcl", text))
         self.manage("PUT", "acl/token/00000000-0000-0000-0000-000000000002", Policies=[{"Name": "page"}])
         self.run_examples(text, commands)

@@ -224,14 +224,14 @@ class EventsTests(TestCase):
 
 
 class ReplicationTests(SynchronousTestCase):
-    """The configuration in docs/key-expiry-paging-replication.md that copies keys from another datacenter."""
+    """The configuration in docs/keys.md that copies keys from another datacenter."""
 
     def test_example(self) -> None:
         """A server with it copies the keys that the page names, and its status is as shown."""
-        page = ROOT / "docs" / "key-expiry-paging-replication.md"
+        page = ROOT / "docs" / "keys.md"
         if not page.is_file():
             self.skipTest("there is no documentation beside the tests")
-        section = page.read_text().partition("\n## Replication\n")[2]
+        section = page.read_text().partition("\n### Replication\n")[2]
         cluster = MemoryCluster(datacenters=("dc1", "dc2"))
         source, copy = cluster["server1"], cluster["dc2-server1"]
         copy.configuration |= hcl.parse(section.partition("```hcl\n")[2].partition("```")[0])
