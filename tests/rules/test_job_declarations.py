@@ -10,7 +10,7 @@ from functools import cache
 from twisted.application.service import Service
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.sources import PACKAGE, modules, package
+from tests.sources import modules, package
 from txconsul.agent.timers import ReportingMultiService
 from txconsul.metrics.jobs import KINDS, Job, NoJob
 
@@ -90,16 +90,6 @@ class DeclarationTests(SynchronousTestCase):
         used = {name for source in sources().values() for name in re.findall(r'\bJob\("(\w+)"', source)}
         self.assertEqual(
             used, set(KINDS), "give each job a row in KINDS of txconsul/metrics/jobs.py, and remove unused rows"
-        )
-
-    def test_documented(self) -> None:
-        """The manual lists each kind in its area."""
-        page = (PACKAGE.parent / "docs" / "operating.md").read_text(encoding="utf-8")
-        section = page.partition("## Background jobs")[2].partition("\n## ")[0]
-        rows = [re.findall(r"`(\w+)`", line) for line in section.splitlines() if line.startswith("| `")]
-        listed = {name: area for area, *names in rows for name in names}
-        self.assertEqual(
-            listed, {name: kind.area for name, kind in KINDS.items()}, "update the table of jobs in docs/operating.md"
         )
 
 

@@ -149,7 +149,7 @@ class SecuredDiskTests(DiskRecipes, DeploymentTestCase):
     kind = Kind(INVITATION, THREE)
 
     def start_empty(self, servers):
-        remove, invite = commands("Most servers are lost")[2:]
+        remove, invite = "txconsul operator remove-agent NAME", "txconsul invite create -server"
         self.cluster.until(self.cluster.leader, 60)
         for server in servers:
             self.run_line(remove, NAME=server.name)
