@@ -1,4 +1,4 @@
-"""A server process with a real Vault, and the policies and settings of docs/mesh/vault.md."""
+"""A server process with a real Vault, and the policies and settings of docs/mesh/certificates.md."""
 
 from __future__ import annotations
 
@@ -105,7 +105,7 @@ class ServerTests(SynchronousTestCase):
 
     def documented(self, heading: str) -> list[str]:
         """The files of a section, with the paths of this test."""
-        return examples("vault.md", heading).replace("mesh-", f"{self.prefix}-").files()
+        return examples("certificates.md", heading).replace("mesh-", f"{self.prefix}-").files()
 
     def start(self, **configuration: Any) -> None:
         cluster = Cluster(server=configuration, client=None)

@@ -23,9 +23,7 @@ class AccessLogTests(MeshTestCase):
         log settings, the agent reports it and new intentions still apply. Valid settings take effect again afterwards.
         """
         cluster, path = self.cluster, self.directory / "access.log"
-        default, to_file = (
-            examples("observability.md", "Access logs").replace("/var/log/envoy/access.log", path).entries()
-        )
+        default, to_file = examples("envoy.md", "Access logs").replace("/var/log/envoy/access.log", path).entries()
         cluster.write(default)
         cluster.allow("web", "db")
         db, web = cluster.service("db", "http"), cluster.service("web", upstreams=["db"])

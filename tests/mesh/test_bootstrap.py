@@ -25,7 +25,7 @@ class BootstrapTests(MeshTestCase):
         """With the example of the manual, metrics are served and sent with labels. The admin interface stays hidden."""
         prometheus, stats, ready = new_address(), new_address(), new_address()
         dogstatsd, receiver = self.udp_receiver()
-        page = examples("bootstrap.md", "Metrics").replace("0.0.0.0:9102", prometheus)
+        page = examples("envoy.md", "Metrics").replace("0.0.0.0:9102", prometheus)
         self.cluster.write(*page.replace("127.0.0.1:8125", dogstatsd).replace('"10s"', '"200ms"').entries())
         config = {"envoy_stats_bind_addr": str(stats), "envoy_ready_bind_addr": str(ready)}
         web = self.cluster.service("web", upstreams=["db"], proxy={"Config": config}, envoy=False)
@@ -51,7 +51,7 @@ class BootstrapTests(MeshTestCase):
         gets metrics, and the metrics that C{envoy_stats_config_json} excludes are absent.
         """
         status, listener = self.cluster.application("status"), new_address()
-        page = examples("bootstrap.md", "Envoy's own JSON")
+        page = examples("envoy.md", "Envoy's own JSON")
         for old, new in ((("192.0.2.1", 7000), status.address), (("127.0.0.1", 7001), listener)):
             page = page.replace(*(f'"{host}", "port_value": {port}' for host, port in (old, new)))
         self.cluster.write(*page.entries())

@@ -24,7 +24,7 @@ class RateLimitTests(MeshTestCase):
         With the manual's rate limits, too many requests for C{/login} get 429 while other paths pass, and requests that
         an intention denies do not use up the limit. A limit for the whole instance applies until it is removed.
         """
-        self.cluster.write(*examples("limits.md").entries())
+        self.cluster.write(*examples("traffic.md", "Rate limits").entries())
         only_get = [{"Action": "allow", "HTTP": {"Methods": ["GET"]}}]
         self.cluster.write(
             Kind="service-intentions", Name="billing", Sources=[{"Name": "web", "Permissions": only_get}]
@@ -50,14 +50,14 @@ class RateLimitTests(MeshTestCase):
 
 
 class LocalityTests(MeshTestCase):
-    """The examples of docs/mesh/locality.md."""
+    """The examples of docs/mesh/traffic.md."""
 
     def test_priorities(self) -> None:
         """
         Connections go to the caller's zone while one of its three instances is healthy, then to its region, then to
         another region. Traffic returns to the zone when that instance recovers.
         """
-        page = examples("locality.md", "Prefer near instances")
+        page = examples("traffic.md", "Prefer near instances")
         self.cluster.write(*page.entries())
         self.cluster.allow("web", "db")
         places = {"zone": ZONE, "region": {**ZONE, "Zone": "eu-west-1b"}, "far": {**ZONE, "Region": "us-east-1"}}
@@ -74,7 +74,7 @@ class LocalityTests(MeshTestCase):
 
     def test_failoverOrder(self) -> None:
         """The failover targets are used in the order of their regions, which is the reverse of their list."""
-        page = examples("locality.md", "Order failover targets by region")
+        page = examples("traffic.md", "Order failover targets by region")
         self.cluster.write(*page.entries())
         self.cluster.allow("web", "*")
         regions = {"db-eu": "eu-west-1", "db-us": "us-east-1", "db-asia": "ap-south-1"}

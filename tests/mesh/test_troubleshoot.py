@@ -29,7 +29,7 @@ class TroubleshootTests(MeshTestCase):
         """
         db = self.cluster.service("db", envoy=False)
         web = self.cluster.service("web", upstreams=["db"])
-        for words, shown in examples("troubleshooting.md").commands():
+        for words, shown in examples("index.md", "Troubleshooting the mesh").commands():
             for part in shown.split("...\n"):
                 self.assertEventuallyIn(part, self.command(web.envoy, *words[1:]))
         db.set_health("critical")

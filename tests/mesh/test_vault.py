@@ -36,7 +36,7 @@ def flowing(upstream: Address) -> Iterator[Counter[object]]:
 
 
 class VaultTests(MeshTestCase):
-    """The examples of docs/mesh/vault.md."""
+    """The examples of docs/mesh/certificates.md."""
 
     def renew(self, service: Service) -> None:
         """Wait until its Envoy has only a certificate of the active root. The request cuts the agent's delay short."""
@@ -58,8 +58,10 @@ class VaultTests(MeshTestCase):
         only one sidecar has its new certificate. Afterwards, the datacenter's CA is gone from Vault.
         """
         vault, prefix = dev_vault(), unique("mesh")
-        set_up = examples("vault.md", "Set up").replace("mesh-", f"{prefix}-")
-        (leaving,) = examples("vault.md", "Leave Vault, or change the root").replace("mesh-", f"{prefix}-").files()
+        set_up = examples("certificates.md", "Set up").replace("mesh-", f"{prefix}-")
+        (leaving,) = (
+            examples("certificates.md", "Leave Vault, or change the root").replace("mesh-", f"{prefix}-").files()
+        )
         set_up = set_up.replace("https://vault.example.com:8200", vault.tls_url)
         set_up = set_up.replace("/etc/consul.d/vault-ca.pem", vault.files["ca_file"])
         _, policy, settings = set_up.files()
