@@ -16,23 +16,19 @@ class TutorialTests(SynchronousTestCase):
     """The page and the example agree."""
 
     def test_code(self) -> None:
-        """
-        Each Python block of the tutorial equals a file of the example if it follows "Write", or is a part of one if it
-        follows "From".
-        """
+        """Each Python block of the tutorial is a part of the file that the page names before it."""
         page = PAGE.read_text()
-        shown = re.findall(r"(Write|From)\s`(\S+)`:\n\n```python\n(.*?)```", page, re.DOTALL)
+        shown = re.findall(r"From\s`(\S+)`:\n\n```python\n(.*?)```", page, re.DOTALL)
         self.assertEqual(len(shown), page.count("```python"))
-        for word, name, code in shown:
-            compare = self.assertEqual if word == "Write" else self.assertIn
-            compare(code, (SHOP / name).read_text())
+        for name, code in shown:
+            self.assertIn(code, (SHOP / name).read_text())
 
     def test_policies(self) -> None:
         """The page shows each policy of the example."""
-        shown = dict(re.findall(r"\$ cat (\S+\.hcl)\n(.*?)```", PAGE.read_text(), re.DOTALL))
+        shown = dict(re.findall(r"\$ cat (\S+\.hcl)\n(.*?)(?=\$ |```)", PAGE.read_text(), re.DOTALL))
         self.assertEqual(shown, {path.name: path.read_text() for path in SHOP.glob("*.hcl")})
 
     def test_complete(self) -> None:
-        """The reader writes or copies every module of the example."""
-        names = re.findall(r"(?:Write\s`|\.\./examples/shop/)(\w+\.py)", PAGE.read_text())
-        self.assertEqual(sorted(names), sorted(path.name for path in SHOP.glob("*.py")))
+        """The page names every program and test module of the example."""
+        names = set(re.findall(r"\w+\.py", PAGE.read_text()))
+        self.assertEqual(names, {path.name for path in SHOP.glob("*.py")} - {"conftest.py"})

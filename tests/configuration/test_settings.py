@@ -89,17 +89,18 @@ class EffectTests(ConfigurationTestCase):
         self.assertTrue(DOCUMENT.read_text(encoding="utf-8").endswith(settings_tables()), "run script/generate")
 
     def test_examplesAreTaken(self) -> None:
-        """Each HCL example in C{docs/configuration.md} loads, with the expected bind address and multi-line text."""
+        """Each HCL example in C{docs/configuration.md} loads, with the expected bind address."""
         examples = re.findall(r"^```hcl\n(.*?)^```", DOCUMENT.read_text(encoding="utf-8"), re.MULTILINE | re.DOTALL)
         token_file, host = self.write("agent-token", "secret"), host_info()
         host.environment["POD_NAME"] = "pod-1"
         examples = [example.replace("/run/secrets/agent-token", os.path.abspath(token_file)) for example in examples]
         loaded = [self.load("-config-expand", hcl=example, host=host) for example in examples]
         self.assertEqual([one.bind_address for one in loaded], ["0.0.0.0", "0.0.0.0", "10.1.2.3"])
-        self.assertEqual(
-            loaded[0].node_meta["note"],
-            "After <<-, the indentation of the last line\nis removed from every line.\n",
-        )
+
+    def test_indentedText(self) -> None:
+        """After C{<<-}, the indentation of the last line is removed from every line."""
+        loaded = self.load(hcl="node_meta {\n  note = <<-EOF\n    one\n    two\n    EOF\n}\n")
+        self.assertEqual(loaded.node_meta["note"], "one\ntwo\n")
 
     def test_setWithoutEffect(self) -> None:
         """C{keys_without_effect} reports C{license_path}, but not a working, a deprecated or a fixed setting."""

@@ -1,21 +1,17 @@
 """
-The commands of docs/getting-started.md, one by one, with curl, dig, HAProxy and our own command line: first on one
-server, then on a datacenter of four agents. Where the page starts the first agent, this test does it in its own way.
+The commands of docs/getting-started.md for one server, with curl, dig, HAProxy and our own command line. Where the page
+starts the agent, this test does it in its own way. L{tests.real.test_readme} runs the page's datacenter.
 The commands of the gossip pool in docs/extending/gossip.md run here too, with serf.
 """
 
 from __future__ import annotations
 
 from tests.real.pages import PageTestCase
-from tests.real.process import ROOT, fetch, until
+from tests.real.process import ROOT
 
 PAGE = ROOT / "docs" / "getting-started.md"
-#: The heading at which the second test begins.
-DATACENTER = "\n### Three servers and a client\n"
-#: The heading of the part that L{tests.real.namespaces.test_secure_page} runs.
-SECURED = "\n## A secured cluster\n"
-#: The heading after that part.
-MORE = "\n## More to try\n"
+#: The heading at which the part for one server ends.
+DATACENTER = "\n## Three servers and a client\n"
 
 
 class TourTests(PageTestCase):
@@ -61,9 +57,7 @@ class TourTests(PageTestCase):
     def test_tour(self) -> None:
         """The first commands of the README and the single-agent part of the tour print what those pages show."""
         self.assertEqual(self.follow((ROOT / "README.md").read_text().partition("\n## ")[0]), 3)
-        tour = PAGE.read_text().partition(DATACENTER)[0]
-        self.assertGreater(self.follow(tour.partition(SECURED)[0]), 8)
-        self.assertEqual(self.follow(tour.partition(MORE)[2]), 4)
+        self.assertEqual(self.follow(PAGE.read_text().partition(DATACENTER)[0]), 10)
         self.stopped(self.process)
 
 
@@ -86,32 +80,6 @@ class ServicesTests(PageTestCase):
         self.started(addresses={"http": self.host, "dns": dns_host}, ports={"http": self.port, "dns": dns_port})
         text = self.page.read_text().partition("\n## Health checks\n")[0]
         self.assertEqual(self.follow(text.replace("server1.node", "one.node")), 9)
-
-
-class DatacenterTests(PageTestCase):
-    """Three servers and a client."""
-
-    page, programs = PAGE, ("curl", "dig")
-
-    def shell(self, command: str) -> list[str]:
-        """Run a command like a person, who is slower than the agents: they have noticed a killed one."""
-        lines = super().shell(command)
-        if command.startswith("kill "):
-            until(lambda: any(process.popen.poll() is not None for _, process in self.running), lambda: "none ended")
-            for _ in range(2):  # each answer takes a turn, in which the client reads its connections
-                fetch(self.host, self.port, "GET", "/v1/agent/self")
-        return lines
-
-    def test_leaderKilled(self) -> None:
-        """Three servers form a cluster, and writes succeed after the leader was killed."""
-        self.host, self.port = self.bind_host, 8500
-        self.places = {f"127.0.0.1{number}": self.own_address()[0] for number in (1, 2, 3)}
-        self.places |= {
-            "localhost": self.host,
-            "-bind=127.0.0.1 ": f"-bind={self.host} -client={self.host} ",
-            "127.0.0.1:": f"{self.host}:",
-        }
-        self.assertEqual(self.follow(PAGE.read_text().partition(DATACENTER)[2]), 5)
 
 
 class GossipPoolTests(PageTestCase):

@@ -1,4 +1,4 @@
-"""The examples below README's headings, and those of docs/walk-through.md."""
+"""The examples below README's headings, and those of docs/walk-through.md and docs/getting-started.md."""
 
 from __future__ import annotations
 
@@ -39,6 +39,7 @@ react(main)
 _PIP = 'pip() { PYTHONPATH="$PYTHONPATH:$(realpath "$2")"; }'
 _STATUS = "The command's exit status: "
 _WALK_THROUGH = "docs/walk-through.md"
+_GETTING_STARTED = "docs/getting-started.md"
 #: A command that keeps a reader's terminal busy until Ctrl-C.
 _FOREGROUND = re.compile(r"twist txconsul [^&]*")
 
@@ -127,6 +128,8 @@ class ShellTests(SynchronousTestCase):
         output = []
         for command, shown in steps(block):
             command = command.removeprefix("$ ")
+            if command.startswith("cat "):
+                command, shown = "\n".join([f"cat >{command[4:]} <<'EOF'", *shown, "EOF"]), []
             self.check(f"{command} >>server.log 2>&1 &" if _FOREGROUND.fullmatch(command) else command, *shown)
             output += self.lines
         return output
@@ -146,9 +149,19 @@ class ShellTests(SynchronousTestCase):
             self.assertIs(agent["DebugConfig"]["TLS"]["InternalRPC"][setting], True, setting)
 
     def test_service(self) -> None:
-        """DNS returns README's service while its web server runs, and not afterwards."""
+        """DNS returns README's service while its web server runs, and not afterwards. No failing check is left."""
         self.start_first_server()
         self.follow("Find a service by DNS")
+        self.check("sleep 1; curl localhost:8500/v1/health/state/critical", "[]")
+
+    def test_datacenter(self) -> None:
+        """The datacenter of Getting started survives its leader, and its last step leaves no process and no file."""
+        self.check("mkdir scratch && cd scratch")
+        # The shell reports the killed server at a time of its own choice, unless it has waited for it.
+        self.check('kill() { { builtin kill "$@" && if [ "$1" = -KILL ]; then wait "$2"; true; fi; } 2>/dev/null; }')
+        self.follow("Three servers and a client", _GETTING_STARTED)
+        self.follow("Clean up", _GETTING_STARTED)
+        self.check("jobs -r; ls", "docs", "examples")
 
     def test_demo(self) -> None:
         """README's demo forwards a write to dc2, and its restarted proxy works without servers."""

@@ -1,4 +1,15 @@
-"""C{-config-expand}: replaces C{${env:NAME}} and C{${file:PATH}} in the string values of a configuration."""
+"""
+C{-config-expand}: replaces C{${env:NAME}} and C{${file:PATH}} in the string values of a configuration.
+
+References in other flags, in requests, and in the settings that C{auto_config} receives are never expanded.
+
+A string that is one reference can set a decimal number or a boolean. In blocks whose keys have no fixed types, such as
+C{watches}, C{config_entries} and a proxy's C{config}, the result stays a string. A value of only white space counts as
+empty. A default cannot contain a closing brace or the start of another reference.
+
+If the configuration file is a symbolic link, a relative path starts at the directory of the link. For C{-hcl} and
+C{make_agent}, it starts at the working directory. C{auto_reload_config} notices when a referenced file changes.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,9 @@
 The demo's cluster: C{web} in dc1 calls C{db} through the mesh, in another datacenter if its own has none.
 
 If uvicorn is installed, the proxy of C{web} also leads to C{api}, which has an intention for each request.
+
+Unlike a cluster with default settings, the demo has quicker elections, and gives new servers a vote sooner. It waits
+longer before it counts a silent agent as failed, does not remove failed servers, and answers DNS from the cache.
 """
 
 from __future__ import annotations

@@ -34,12 +34,17 @@ class SecurePageTests(SynchronousTestCase):
         """Run more commands, written as on a page."""
         self.follow("\n".join(["```console", *lines, "```"]))
 
-    def test_gettingStarted(self):
-        """
-        The commands for a secured cluster in C{getting-started.md} give one datacenter with two servers, and a second
-        datacenter with one.
-        """
-        self.follow(self.start("getting-started.md").partition("## A secured cluster")[2].partition("\n## ")[0])
+    def test_twist(self):
+        """Invitations let C{twist txconsul} add a second server, and start a second datacenter."""
+        self.start("secure.md")
+        self.check(
+            "one$ twist txconsul --server --dc dc1 --secure",
+            'one$ eval "$(txconsul env -management)"',
+            "one$ txconsul invite create -server -output invitation",
+            "two$ twist txconsul --server --invitation-file invitation",
+            "one$ txconsul invite create -new-datacenter dc2 -output invitation",
+            "far$ twist txconsul --server --dc dc2 --invitation-file invitation",
+        )
         self.check("one$ sleep 1; txconsul catalog nodes", "Node ...", "one ...", "two ...")
         self.check("one$ sleep 1; txconsul catalog nodes -datacenter dc2", "Node ...", "far ...")
 
