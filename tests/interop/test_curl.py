@@ -57,7 +57,7 @@ class TourTests(PageTestCase):
     def test_tour(self) -> None:
         """The first commands of the README and the single-agent part of the tour print what those pages show."""
         self.assertEqual(self.follow((ROOT / "README.md").read_text().partition("\n## ")[0]), 3)
-        self.assertEqual(self.follow(PAGE.read_text().partition(DATACENTER)[0]), 10)
+        self.assertEqual(self.follow(PAGE.read_text().partition(DATACENTER)[0]), 14)
         self.stopped(self.process)
 
 
