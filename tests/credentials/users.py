@@ -89,7 +89,7 @@ class Requests(User):
 
 
 class BlockingQuery(User):
-    """A program that waits for changes of a key, and repeats its query."""
+    """A program that waits for changes of a key, and repeats its query. A query keeps its token while it waits."""
 
     value = None
 
@@ -99,7 +99,7 @@ class BlockingQuery(User):
         self._ask(0)
 
     def _ask(self, index):
-        self._waiting = self.site.agent.request("GET", f"/v1/kv/blocking?index={index}")
+        self._waiting = self.site.agent.request("GET", f"/v1/kv/blocking?index={index}&wait=800ms")
         self._waiting.addCallbacks(self._on_response, lambda reason: self.failures.append(reason.getErrorMessage()))
 
     def _on_response(self, response):

@@ -33,14 +33,12 @@ from txconsul.records.raft.log import Server
 from txconsul.scheduling.alarm import Alarm
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.server_members import ServerParts, by_id
-from txconsul.state.descent import PRIMARY_KEY, primary_identity_key, stored_descent
+from txconsul.state.descent import PRIMARY_KEY, REPLACED_KEY, primary_identity_key, stored_descent
 from txconsul.state.origin import ASSIGNED, stored_origin
 from txconsul.state.store import Store
 
 #: Seconds between two checks while the voters differ, and while they agree.
 CHECK_SECONDS, IDLE_CHECK_SECONDS = 1.0, 5.0
-#: The key in the system metadata for the name of the primary that this datacenter has replaced.
-REPLACED_KEY = "txconsul-replaced-primary"
 
 #: Returns the servers of a gossip pool.
 Servers = Callable[[], Iterable[ServerParts]]

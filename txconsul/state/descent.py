@@ -21,6 +21,8 @@ if TYPE_CHECKING:
 
 #: The key of the present primary's name in the system metadata. A datacenter that was always the primary lacks it.
 PRIMARY_KEY = "txconsul-primary-datacenter"
+#: The key in the system metadata for the name of the primary that this datacenter has replaced.
+REPLACED_KEY = "txconsul-replaced-primary"
 #: The prefix of the keys of identities.
 IDENTITY_KEYS = "txconsul-source/"
 

@@ -74,7 +74,7 @@ from txconsul.records.raft.status import ProcessLimits
 from txconsul.serf.members import Member
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.server_members import REDUNDANCY_ZONES, ServerParts, server_of, without_feature
-from txconsul.state.descent import promoted_without
+from txconsul.state.descent import REPLACED_KEY, promoted_without
 from txconsul.storage.file_writer import FileWriter
 from txconsul.swim.messages import MemberState
 
@@ -327,10 +327,22 @@ class Reporter:
 
     def _shared_settings(self) -> tuple[str, ...]:
         """Return this agent's shared settings, without a C{kv_replication} that a promotion's steps may remove."""
-        server, here = self._server, self._configuration.datacenter
         sources = [block["source_datacenter"].lower() for block in self._configuration.kv_replication]
-        is_outdated = server is not None and all(promoted_without(server.store, here, source) for source in sources)
+        is_outdated = all(map(self._is_lost_primary, sources))
         return tuple(key for key in self._settings.in_effect if key != "kv_replication" or not is_outdated)
+
+    def _is_lost_primary(self, name: str) -> bool:
+        """Return whether this datacenter has replaced that primary, and has copied no keys from it since."""
+        if self._server is None:
+            return False
+        store = self._server.store
+        if promoted_without(store, self._configuration.datacenter, name):
+            return True
+        # A leader without the kv_replication deletes what that relies on.
+        replaced = store.tables.metadata.rows.get(REPLACED_KEY)
+        if replaced is None or replaced.value != name or (wan := self._pools.wan) is None:
+            return False
+        return not any(one.status is MemberStatus.ALIVE for one in servers_in(wan.core.members, name))
 
     async def _find_obstacle(self) -> str:
         """Return the code of L{find_obstacle}. The only member of a secured cluster cannot have outdated keys."""
