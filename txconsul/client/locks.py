@@ -77,7 +77,8 @@ class Lock(Block[Mode]):
         self._ttl = ttl
         self._lock_delay = min(ttl, LOCK_DELAY_MAX) if lock_delay is None else lock_delay
         # A session can end at any moment, for example with the removal of its node. Only the lock delay then keeps the
-        # next holder waiting, so one without contact must give up within that time.
+        # next holder waiting, so one without contact must give up within that time. The session is renewed each third
+        # of that time, so every 20 s if the TTL is above 60 s.
         self._trusted_seconds = self._lock_delay if lock_delay is None and not hold_for_ttl else ttl
         # A session that is not ended blocks the key until the servers end it, after twice its TTL.
         self._session_lifetime = 2 * ttl

@@ -70,7 +70,13 @@ class WeightedItems(Generic[Item]):
 
 
 class WeightedHosts(NamedTuple):
-    """The hosts that may answer one question about a service. Host names are used only if there is no address."""
+    """
+    The hosts that may answer one question about a service. Host names are used only if there is no address, and the
+    one for the CNAME record is then chosen by weight too.
+
+    Hosts with weight 0 are left out unless all have it. To decide that, a question for A ignores the instances with
+    only an IPv6 address, and one for AAAA those with only an IPv4 address.
+    """
 
     addresses: WeightedItems[bytes]
     names: WeightedItems[Name]

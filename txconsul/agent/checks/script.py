@@ -75,4 +75,9 @@ class ScriptCheck:
         return result
 
     def stop(self) -> None:
-        """See L{ICheck}. A running program may go on until its timeout, so that it can remove its locks and files."""
+        """
+        See L{ICheck}. A running program may go on until its timeout, so that it can remove its locks and files.
+
+        Its result is ignored. The program of a new check with the same ID waits for it, and it is killed after the
+        shorter of the two checks' timeouts.
+        """

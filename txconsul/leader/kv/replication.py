@@ -245,6 +245,9 @@ class KeyReplicator(Replication):
         may have appeared since. After an error, the next round asks for the rest, and for one of the confirmed keys,
         which shows whether the token has lost its permission.
 
+        These reads delay all changes of the prefix. If the source's rate limit keeps refusing one, the round fails
+        with an error after about 12 s.
+
         @return: the keys that the source does not have; None if the token may not read one of the keys.
         """
         settings = self._settings

@@ -38,7 +38,7 @@ export const ROWS_MAX = 1000; // of /v1/txconsul/health/failing
 export const onlyOf = ({ service, node }) =>
   (service ? url`&service=${service}` : "") + (node ? url`&node=${node}` : "");
 
-// The services and nodes that are not passing: see "Failing services and nodes" in docs/http.md. data is null if the
+// The services and nodes that are not passing: see the route in docs/reference/index.md. data is null if the
 // servers cannot tell. With a service or a node, it has their instances and the times of their checks.
 // options: those of useLive.
 export function useFailing(dc, { limit = 100, service = "", node = "", ...options } = {}) {
