@@ -18,6 +18,7 @@ T = TypeVar("T")
 #: Seconds between two attempts to start a thread.
 RETRY_SECONDS = 1.0
 #: A disk hangs if a thread has finished no task at so many checks in a row. A pause of the process counts as one check.
+#: The end of a snapshot is one task of seven syncs, so a disk that needs over a second for each can seem to hang.
 HANG_CHECKS, CHECK_SECONDS = 5, 2.0
 #: How the names of the threads begin that compute or work elsewhere, so that a long task says nothing about the disk.
 _NOT_WATCHED = ("signing", "destination", "configuration", "plugins", "discovery")
