@@ -4,6 +4,8 @@ Access logs: a line for each request or TCP connection, and for each connection 
 Only Envoy knows whether it can open a file, and which variables it has. It rejects a listener with a log that it cannot
 write, so L{LogSearch} makes a replacement.
 
+A file's directory must exist. Envoy reopens the file on C{SIGUSR1}. A change applies to new connections.
+
 Source: Consul's documentation of access logs; Envoy's API reference.
 """
 

@@ -56,7 +56,8 @@ class GatewaySettings(NamedTuple):
     The settings that only gateways use.
 
     @ivar bind_addresses: further addresses by name; also the invalid settings about addresses.
-    @ivar resolves_all_names: whether all instances with host names are used, not only one.
+    @ivar resolves_all_names: whether all instances with host names are used, not only one. The setting is
+        C{envoy_dns_discovery_type}. It also covers the host names of other datacenters' gateways.
     @ivar keepalive: Envoy's C{TcpKeepalive} for connections that leave the datacenter or the mesh; None for none.
     @ivar server_header: the header C{server} of an API gateway's responses; empty for Envoy's, None for none.
     @ivar admin: the address of Envoy's admin interface, which C{make_proxy} sets; None if it is unknown.

@@ -2,6 +2,8 @@
 Envoy's own definitions of its messages, from the package C{xds-protos} (extra C{envoy-json}).
 
 They are loaded in a thread, when the first proxy has a setting that may need them.
+
+The package installs top-level packages such as C{envoy} and C{opentelemetry}, so it belongs in a virtual environment.
 """
 
 from __future__ import annotations

@@ -4,6 +4,9 @@ The settings of the certificate authority C{vault}.
 Names have the spelling of the HTTP API or that of files: C{RootPKIPath} or C{root_pki_path}. No error contains the
 value of a setting that may be a secret.
 
+Missing settings come from C{VAULT_NAMESPACE}, C{VAULT_CACERT}, C{VAULT_CAPATH}, C{VAULT_CLIENT_CERT},
+C{VAULT_CLIENT_KEY} and C{VAULT_TLS_SERVER_NAME}. C{HTTPS_PROXY} and C{NO_PROXY} apply to the address.
+
 Source: Consul's documentation of Vault as its certificate authority; Vault's documentation of its auth methods.
 """
 

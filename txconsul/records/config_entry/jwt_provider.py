@@ -133,7 +133,7 @@ class RemoteJWKS(Record, frozen=True):
     Keys on a server.
 
     @ivar cache_duration: how long they are valid, in ns.
-    @ivar fetch_asynchronously: whether to fetch them only when a request needs them.
+    @ivar fetch_asynchronously: whether a new or changed listener serves without waiting for the fetch.
     """
 
     cache_duration: Annotated[Duration, DURATION_INPUT, OMIT_JSON] = 0

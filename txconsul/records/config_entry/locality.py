@@ -18,6 +18,9 @@ class ServiceResolverFailoverPolicy(Record, frozen=True):
     """
     The order of failover targets: C{sequential} or C{order-by-locality}.
 
+    C{FailoverPolicy} in C{proxy-defaults} sets it for all resolvers. A cluster peer's target has the region that the
+    peer's servers had when the peering was established.
+
     @ivar regions: for C{order-by-locality}, the preferred one first.
     """
 

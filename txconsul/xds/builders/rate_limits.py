@@ -1,6 +1,9 @@
 """
 Rate limits at a sidecar's listener for the mesh: one token bucket for each route with a limit, and one for the rest.
 
+Envoy counts refused requests in C{instance.http_local_rate_limit.rate_limited}. A route's metric begins with
+C{route_0} for the first route, and so on, in place of C{instance}.
+
 Source: Consul's documentation of service defaults; Envoy's documentation of the local rate limit filter.
 """
 

@@ -197,7 +197,11 @@ def _require_unchanged(matchers: Iterable[Message], headers: Message) -> None:
 
 
 def _header_filters(rule: HTTPRouteRule, service: HTTPService) -> Message:
-    """Envoy's fields for the header filters of a rule, followed by those of its service."""
+    """
+    Return Envoy's fields for the header filters of a rule, followed by those of its service.
+
+    Each filter applies C{Remove}, C{Add} and C{Set}, in this order.
+    """
     requests = header_modifiers([*(rule.filters.headers or ()), *(service.filters.headers or ())])
     responses = header_modifiers([*(rule.response_filters.headers or ()), *(service.response_filters.headers or ())])
     return {

@@ -2,6 +2,8 @@
 A sidecar's own service: the clusters that lead to it, and its exposed paths, which need no certificate. Any client
 may request those of the registration; only the agent may request those of its checks.
 
+With a dual stack, the service's default address is C{::1}. If nothing listens there, Envoy tries 127.0.0.1.
+
 Source: Consul's documentation of proxy registrations; Envoy's API reference.
 """
 
