@@ -7,6 +7,7 @@ waits for that process, and passes signals on. If the command is killed, so is t
 
 The background process ends when no agent has run for as many seconds as the variable says. It listens on a socket in
 Linux's abstract namespace, and serves only the same user. On other systems, the command runs the agent itself.
+It also does so if systemd has passed it sockets.
 """
 
 from __future__ import annotations

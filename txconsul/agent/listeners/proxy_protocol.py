@@ -1,6 +1,6 @@
 """
 The PROXY protocol, for C{haproxy:} endpoint strings: a load balancer begins each connection with a header that names
-the client.
+the client. With TLS, the header comes before the handshake.
 
 Twisted's own wrapper believes every sender, waits forever, and builds the protocol with the balancer's address.
 
