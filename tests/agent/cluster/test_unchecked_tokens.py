@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+import json
+
+from twisted.internet.protocol import Factory, Protocol
+
 from tests import slow
 from tests.agent.cluster.envoys import Stream
 from tests.agent.cluster.secured import ask
@@ -168,6 +172,52 @@ class CacheTests(UncheckedTestCase):
             self.assertEqual(ask(self.client, "GET", "discovery-chain/web?cached", secret=self.secret).status, 200)
             self.lose_tokens()
             self.assertEqual(ask(self.client, "GET", "discovery-chain/web?cached", secret=self.secret).status, status)
+
+
+class Received(Protocol):
+    text = ""
+
+    def dataReceived(self, data):
+        self.text += data.decode()
+
+
+class SubscriptionTests(UncheckedTestCase):
+    def subscribe(self):
+        """Open a stream at the client agent with the subscriptions of a proxy."""
+        names = {"leaf": "app", "intentions": "app", "discovery-chain": "web", "instances": "web"}
+        body = json.dumps({"Subscriptions": [{"Kind": kind, "Name": name} for kind, name in names.items()]})
+        stream, address = Received(), f"tcp:{self.client.address}:8500"
+        self.cluster.result(self.cluster.client.connect(address, Factory.forProtocol(lambda: stream)))
+        head = f"POST /v1/txconsul/mesh/subscribe?token={self.secret} HTTP/1.0\r\nContent-Length: {len(body)}"
+        stream.transport.write(f"{head}\r\n\r\n{body}".encode())
+        self.cluster.advance(30)
+        self.assertEqual(stream.text.count('"Value"'), len(names), stream.text)
+        return stream
+
+    @slow
+    def test_lastingError(self):
+        """A program gets a lasting error and the cached value once, so that it does not log the error on and on."""
+        self.prepare()
+        stream = self.subscribe()
+        self.lose_tokens()
+        self.assertIn(TokenUnchecked.text, stream.text)
+        stream.text = ""
+        self.cluster.advance(30)
+        self.assertEqual(stream.text.strip(), "")
+
+    @slow
+    def test_secondOutage(self):
+        """A program gets the same error again after a value that a server has confirmed."""
+        self.prepare()
+        stream = self.subscribe()
+        self.lose_tokens()
+        self.primary.start()
+        self.cluster.advance(60)
+        self.write(self.primary, "PUT", "catalog/deregister", {"Datacenter": "dc2", "Node": "host"})
+        self.cluster.advance(5)
+        stream.text = ""
+        self.lose_tokens()
+        self.assertIn(f'{{"ID":3,"Error":"rpc error making call: {TokenUnchecked.text}"', stream.text)
 
 
 class FailoverTests(UncheckedTestCase):

@@ -86,6 +86,8 @@ class _Stream(Iterator["bytes | Deferred[bytes]"]):
         self._open_streams = open_streams
         #: For each subscription, what the program has or will get: a digest, or an error. And whether it was stored.
         self._sent = [(one.digest, False) for one in subscriptions]
+        #: For each subscription, the last error that was sent since a server has confirmed its value.
+        self._errors = [""] * len(subscriptions)
         self._pauses = [0.0] * len(subscriptions)
         self._unsent: dict[int, bytes] = {}
         self._queries: dict[int, Deferred[None]] = {}
@@ -176,6 +178,8 @@ class _Stream(Iterator["bytes | Deferred[bytes]"]):
     def _on_value(self, number: int, value: SubscribedValue) -> None:
         digest = blake2b(value.text, digest_size=12).hexdigest()
         sent_digest, was_stored = self._sent[number]
+        if not value.is_stored:
+            self._errors[number] = ""
         # The program may have ignored a stored value, so it gets the same one again when a server confirms it.
         if digest != sent_digest or (was_stored and not value.is_stored):
             self._sent[number] = digest, value.is_stored
@@ -187,8 +191,10 @@ class _Stream(Iterator["bytes | Deferred[bytes]"]):
         if is_acl_not_found(str(error)) and self._tokens.is_about_to_switch(self._change_token):
             return
         is_withdrawn = isinstance(error, PermissionDenied | StoredDataDropped)
-        if self._sent[number][0] != str(error) and (is_withdrawn or number not in self._unsent):
-            self._sent[number] = str(error), False
+        # While an error lasts, each retry first gets the cached value. The program needs neither of them again.
+        is_needed = is_withdrawn or (number not in self._unsent and self._errors[number] != str(error))
+        if self._sent[number][0] != str(error) and is_needed:
+            self._sent[number], self._errors[number] = (str(error), False), str(error)
             self._put(number, json.encode({"ID": number, "Error": str(error), "Withdrawn": is_withdrawn}) + b"\n")
 
     def _put(self, number: int, line: bytes) -> None:
