@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import gc
 import json
 import re
 
 from twisted.internet.protocol import Factory, Protocol
 from twisted.trial.unittest import SynchronousTestCase
 
+from txconsul.api.kv import events
 from txconsul.testing import MemoryCluster
 
 ROOT = "11111111-1111-4111-8111-111111111111"
@@ -135,6 +137,17 @@ class ClientStreamTests(TokenTestCase):
         self.set_default("")
         self.put("a")
         self.assertEqual((keys.keys, mesh.is_withdrawn), (["a"], False))
+
+    def test_freed(self):
+        """A stream of key events is freed without the garbage collector when its client disconnects."""
+        gc.collect()
+        if gc.isenabled():
+            gc.disable()
+            self.addCleanup(gc.enable)
+        before = sum(type(one) is events._Stream for one in gc.get_objects())
+        self.follow_keys().transport.loseConnection()
+        self.cluster.advance(30)
+        self.assertEqual(sum(type(one) is events._Stream for one in gc.get_objects()), before)
 
 
 class ServerStreamTests(ClientStreamTests):

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from functools import lru_cache
 
 from msgspec.structs import replace
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import CancelledError, Deferred
 from twisted.python.failure import Failure
 
 from txconsul.api.actions import API, Action, DefaultTokenFeed, RouteCall
@@ -182,7 +182,7 @@ class _Stream(Iterator["bytes | Deferred[bytes]"]):
             self._change_token(self._tokens.default)
         if context is self._context:
             self.close()
-            reason.trap(TxconsulError)
+            reason.trap(TxconsulError, CancelledError)  # raising it here would leave a reference cycle
         return b""
 
     def close(self) -> None:
