@@ -7,10 +7,13 @@ from types import SimpleNamespace
 
 from twisted.internet.defer import CancelledError, Deferred, succeed
 from twisted.internet.error import NoProtocol
+from twisted.internet.interfaces import IProtocolNegotiationFactory
 from twisted.internet.protocol import Factory, Protocol
 from twisted.internet.task import Clock
 from twisted.internet.testing import StringTransport
+from twisted.protocols.tls import TLSMemoryBIOFactory
 from twisted.trial.unittest import SynchronousTestCase
+from zope.interface import implementer
 
 from tests.net.tls.chains import CLIENT, INTERMEDIATE, SERVER, STRANGER, identity
 from txconsul.client.mesh.accepting import ADMISSION_SECONDS, AcceptingFactory
@@ -94,6 +97,38 @@ class ConnectionTestCase(SynchronousTestCase):
         dialing = Deferred.fromCoroutine(function(self.host, self.credentials, INSTANCE, factory or Keeping(), 5))
         self.advance()
         return dialing
+
+
+@implementer(IProtocolNegotiationFactory)
+class Negotiating(Keeping):
+    """Has protocols for ALPN, as a web server's factory does."""
+
+    def __init__(self, *protocols):
+        super().__init__()
+        self.acceptableProtocols = lambda: list(protocols)
+
+
+class NegotiationTests(ConnectionTestCase):
+    """Only Twisted up to 25.5 applies a factory's protocols to these connections. See script/mixed-versions."""
+
+    def negotiate(self, *offered):
+        self.listener.wrappedFactory = Negotiating(b"h2", b"http/1.1")
+        return self.successResultOf(self.dial(Negotiating(*offered)))
+
+    def test_repeatedConnections(self):
+        """Factories with protocols for ALPN get each of their connections."""
+        self.assertEqual([self.negotiate(b"h2").heard for _ in range(2)], [b"hello"] * 2)
+
+    def test_noCommonProtocol(self):
+        """A caller without a common protocol is served."""
+        self.assertEqual(self.negotiate(b"other").heard, b"hello")
+
+    def test_eachConnection(self):
+        """Each connection gets the server's first choice among its own caller's protocols."""
+        offers = [(b"http/1.1", b"h2"), (b"http/1.1",), ()]
+        chosen = [self.negotiate(*offer).transport.negotiatedProtocol or None for offer in offers]
+        negotiates = hasattr(TLSMemoryBIOFactory, "_applyProtocolNegotiation")
+        self.assertEqual(chosen, [b"h2", b"http/1.1", None] if negotiates else [None] * 3)
 
 
 class AcceptingTests(ConnectionTestCase):

@@ -16,12 +16,11 @@ from twisted.internet.interfaces import (
     ITransport,
 )
 from twisted.internet.protocol import Protocol, connectionDone
-from twisted.protocols.tls import TLSMemoryBIOFactory
 from twisted.python.failure import Failure
 from zope.interface import Attribute, implementer
 
 from txconsul.client.mesh.admission import CallerAdmission
-from txconsul.client.mesh.transport import CheckedTransport, PeerCheck
+from txconsul.client.mesh.transport import CheckedTransport, PeerCheck, SharedContextFactory
 from txconsul.errors import TxconsulError
 from txconsul.net.interfaces import IStreamTransport
 from txconsul.net.throttled_log import ThrottledLog
@@ -40,7 +39,7 @@ class IMeshTransport(ITransport):
 
 
 @implementer(ILoggingContext)
-class AcceptingFactory(TLSMemoryBIOFactory):
+class AcceptingFactory(SharedContextFactory):
     """Passes the connections that the intentions allow to another factory."""
 
     def __init__(self, factory: IProtocolFactory, admission: CallerAdmission, clock: IReactorTime) -> None:

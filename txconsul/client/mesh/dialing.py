@@ -10,11 +10,10 @@ from twisted.internet.defer import Deferred, execute
 from twisted.internet.error import NoProtocol
 from twisted.internet.interfaces import IAddress, IProtocol, IProtocolFactory, IReactorTime
 from twisted.internet.protocol import Protocol, connectionDone
-from twisted.protocols.tls import TLSMemoryBIOFactory
 from twisted.python.failure import Failure
 
 from txconsul.client.mesh.credentials import MeshCredentials
-from txconsul.client.mesh.transport import CheckedTransport, PeerCheck
+from txconsul.client.mesh.transport import CheckedTransport, PeerCheck, SharedContextFactory
 from txconsul.client.services import Instance
 from txconsul.connect.certificate_parsing import uris_of
 from txconsul.errors import TxconsulError
@@ -78,7 +77,7 @@ async def _or_cannot_dial(step: Deferred[Any], target: DialTarget) -> None:
         raise CannotDial(f"dial {target}: {error}") from None
 
 
-class _DialingFactory(TLSMemoryBIOFactory):
+class _DialingFactory(SharedContextFactory):
     """Makes the transport of one connection, and starts and stops the application's factory."""
 
     def __init__(self, tls: OutgoingTLS, factory: IProtocolFactory, check: PeerCheck, clock: IReactorTime) -> None:

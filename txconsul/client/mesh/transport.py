@@ -8,13 +8,21 @@ from __future__ import annotations
 
 from typing import Any
 
-from twisted.internet.interfaces import IHandshakeListener, IProducer, IProtocol, IReactorTime
+from OpenSSL import SSL
+from twisted.internet.interfaces import (
+    IHandshakeListener,
+    IProducer,
+    IProtocol,
+    IProtocolNegotiationFactory,
+    IReactorTime,
+)
 from twisted.internet.protocol import Protocol, connectionDone
 from twisted.logger import Logger
 from twisted.protocols.tls import TLSMemoryBIOFactory, TLSMemoryBIOProtocol
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
+from txconsul.net.tls.contexts import set_protocols
 from txconsul.net.tls.handshakes import HandshakeQueue
 
 #: Records of a handshake that are read in one turn. An ordinary handshake has fewer than ten.
@@ -37,6 +45,19 @@ class PeerCheck(Protocol):
     def check(self) -> None:
         """Check the other side after the handshake. Call the transport's C{hand_over} or C{abortConnection}."""
         raise NotImplementedError
+
+
+class SharedContextFactory(TLSMemoryBIOFactory):
+    """Makes TLS connections without changing their context, which other connections and factories use too."""
+
+    def _applyProtocolNegotiation(self, connection: SSL.Connection) -> None:
+        """
+        Set the wrapped factory's ALPN protocols on one connection. Only Twisted up to 25.5 calls this. Its own method
+        sets them on the context, which pyOpenSSL refuses since 26.2.
+        """
+        factory = self.wrappedFactory
+        if IProtocolNegotiationFactory.providedBy(factory) and (protocols := factory.acceptableProtocols()):
+            set_protocols(connection, protocols)
 
 
 class CheckedTransport(TLSMemoryBIOProtocol):

@@ -192,11 +192,18 @@ def _verify_for(
     return verify_callback(connection, certificate, number, depth, good)
 
 
+def set_protocols(connection: SSL.Connection, protocols: Sequence[bytes]) -> None:
+    """Set the ALPN protocols of one connection: those that a client offers, or that L{select_protocol} accepts."""
+    connection.set_alpn_protos(list(protocols))
+    vars(connection)["own_protocols"] = protocols
+
+
 def select_protocol(ours: Sequence[bytes], connection: SSL.Connection, theirs: Sequence[bytes]) -> Any:
     """
     For L{SSL.Context.set_alpn_select_callback}: the first of our protocols that the client offers. Without a common
     one, the client decides whether to continue.
     """
+    ours = getattr(connection, "__dict__", {}).get("own_protocols", ours)
     withheld = getattr(connection, "__dict__", {}).get("withheld_protocol")
     return next((one for one in ours if one in theirs and one != withheld), SSL.NO_OVERLAPPING_PROTOCOLS)
 
