@@ -15,11 +15,12 @@ from contextlib import contextmanager
 from io import BytesIO
 from typing import TYPE_CHECKING, BinaryIO
 
+from txconsul.cli.argument_encoding import as_text, parse_arguments
 from txconsul.cli.arguments import TOLERANT, Arguments, CommandLine, SurplusWords
 from txconsul.cli.control_characters import escaped_text
 from txconsul.cli.go_error_messages import to_bytes
 from txconsul.errors import TxconsulError
-from txconsul.language.go.flags import STRING, Flag, FlagError, HelpRequested, Parsed, defaults_text, parse
+from txconsul.language.go.flags import STRING, Flag, FlagError, HelpRequested, Parsed, defaults_text
 
 if TYPE_CHECKING:
     from txconsul.cli.api_client import APIClient
@@ -56,7 +57,7 @@ class Call:
     One run of a command.
 
     @ivar command: the command.
-    @ivar arguments: all arguments, with flags.
+    @ivar arguments: all arguments, with flags, as the locale reads them.
     @ivar line: the same, for messages about them.
     @ivar flags: by name; see L{Parsed}.
     @ivar rest: the arguments behind the flags.
@@ -282,7 +283,7 @@ class CommandFunction:
         @return: the exit status, or L{txconsul.cli.command_table.SHOW_HELP}.
         """
         try:
-            parsed = parse(self.flags, arguments)
+            parsed = parse_arguments(name, self.flags, arguments)
         except (FlagError, HelpRequested) as error:
             if isinstance(error, FlagError):
                 write_line(stderr, str(error))
@@ -290,7 +291,8 @@ class CommandFunction:
             if self._repeats_errors:
                 write_line(stderr, f"{self._error_prefix}{error}")
             return 1
-        line = CommandLine(name, self.flags, self.arguments, arguments, parsed.rest)
+        shown = [as_text(word) for word in arguments]
+        line = CommandLine(name, self.flags, self.arguments, shown, shown[len(shown) - len(parsed.rest) :])
         call = Call(self, arguments, line, parsed, environment, stdin, stdout, stderr, connect)
         try:
             if warning := line.check():

@@ -6,6 +6,7 @@ import signal
 import subprocess
 import threading
 
+from txconsul.cli.argument_encoding import as_text
 from txconsul.cli.arguments import PROGRAM
 from txconsul.cli.child_process import Child, exit_message, shell_words
 from txconsul.cli.command_call import Call, Failed, command, failing
@@ -73,7 +74,7 @@ def run(call: Call) -> int:
     lock = command_lock(call, prefix, flags["n"])
     semaphore = f"semaphore (limit {flags['n']}) at prefix: {prefix}"
     call.print_verbose(f"Setting up {semaphore if flags['n'] > 1 else f'lock at path: {lock.key}'}")
-    name = flags["name"] or f"Consul lock for '{' '.join(words)}' at '{prefix}'"
+    name = flags["name"] or f"Consul lock for '{' '.join(map(as_text, words))}' at '{prefix}'"
     with interruptible() as interruptions:
         try:
             status = _run_locked(call, lock, name, words, interruptions)
