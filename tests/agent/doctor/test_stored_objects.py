@@ -166,10 +166,27 @@ class ClusterTests(FaultTestCase):
         self.do(self.client, "PUT", "acl/auth-method/m", METHOD)
         self.until_found(self.client, None, 5)
 
+    def unchecked_objects(self):
+        diagnosis = self.do(self.client, "GET", "txconsul/diagnosis")
+        return [phrase for phrase in diagnosis["NotChecked"] if phrase.startswith("stored tokens")]
+
+    def test_finishedSearch(self):
+        """Stored objects that were searched are not listed as not checked."""
+        self.start()
+        self.assertEqual(self.unchecked_objects(), [])
+
+    def test_slowSearchIsListed(self):
+        """If no server's search ends in time, the stored objects are listed as not checked."""
+        self.start_with_endless_search()
+        self.assertEqual(len(self.unchecked_objects()), 1)
+
     def test_slowSearch(self):
         """A server whose search of stored objects does not end still sends the rest of its report."""
+        self.start_with_endless_search()
+        self.assertEqual(self.findings(self.client), [])
+
+    def start_with_endless_search(self):
         self.start()
         self.patch(reporter, "find_object_warnings", lambda *arguments: ())
         run = TimeSlicer.run
         self.patch(TimeSlicer, "run", lambda slicer, steps: Deferred() if steps == () else run(slicer, steps))
-        self.assertEqual(self.findings(self.client), [])

@@ -63,6 +63,12 @@ def not_checked(examination: Examination, summary: Summary) -> Iterator[str]:
         yield "client agents and removed servers: no server responds"
     elif all(report.jobs is None for report in reports if report.address):
         yield "servers that were removed: no server reports them"
+    servers = [report for report in reports if report.address and not report.partial]
+    if servers and all(report.object_warnings is None for report in servers):
+        yield (
+            "stored tokens, binding rules and config entries: no server has searched them in time. The servers are"
+            " overloaded, are catching up, or run an older release"
+        )
     yield from unchecked_members(examination)
     yield from unchecked_links(examination)
     if examination.ignoring_error:
