@@ -1,4 +1,5 @@
-# README's two commands, lint and types. They need nothing beside the checkout.
+# README's two commands, lint, types, the tests with real processes, and the slow ones.
+# They need nothing beside the checkout.
 # docs/contributing.md describes these stages and the others.
 name: Checks
 
@@ -34,4 +35,34 @@ jobs:
       - if: matrix.stage == 'lint'
         run: script/npm-packages
       # With CI=true, the tests that are skipped without Consul's recordings would count as failed.
+      - run: CI=false .ci/run ${{ matrix.stage }}
+
+  # The scripts that install the tests' programs need Debian and root. Some tests make network namespaces.
+  long:
+    name: ${{ matrix.stage }}
+    runs-on: ubuntu-24.04
+    container:
+      image: node:22-bookworm
+      options: --init --privileged
+    timeout-minutes: 180
+    strategy:
+      fail-fast: false
+      matrix:
+        stage: [real, interop, mesh, browser, released, example, slow, searches, planted, tiny, mixed]
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: git config --global --add safe.directory "$PWD" && script/python-packages
+      - if: contains(fromJSON('["real", "interop", "mesh", "browser", "example"]'), matrix.stage)
+        run: script/debian-packages
+      - if: matrix.stage == 'interop' || matrix.stage == 'browser'
+        run: script/npm-packages
+      - if: matrix.stage == 'interop' || matrix.stage == 'mesh'
+        uses: mamba-org/setup-micromamba@v2
+        with:
+          micromamba-binary-path: /usr/local/bin/micromamba
+          init-shell: none
+      - if: matrix.stage == 'interop' || matrix.stage == 'mesh'
+        run: script/conda-packages
       - run: CI=false .ci/run ${{ matrix.stage }}
