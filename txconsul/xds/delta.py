@@ -43,6 +43,7 @@ from txconsul.xds.admin_address import METADATA_KEY
 from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, FILTER, LISTENER, ROUTE, SECRET, encode_message
 from txconsul.xds.rejected_values import ValueSearch, has_replaceable_values
 from txconsul.xds.resource import Resource, Resources
+from txconsul.xds.without_ipv6 import NO_IPV6, without_ipv6
 
 #: The most names to which one Envoy may subscribe. It subscribes to names that it has received, a few for each
 #: upstream.
@@ -202,6 +203,7 @@ class Deltas:
         self._accepted: dict[tuple[str, str], bytes] = {}
         #: The listeners and rules that were removed after a rejection.
         self._closed: set[str] = set()
+        self._lacks_ipv6 = False
 
     def change(self, resources: Resources) -> bool:
         """
@@ -220,7 +222,7 @@ class Deltas:
             endpoints = self._there.get(ENDPOINT, {})
             warming_endpoints = {name: endpoints[name] for name in self._warming if name in endpoints}
             resources = {**resources, ENDPOINT: {**warming_endpoints, **resources.get(ENDPOINT, {})}}
-        before, self._there = self._there, dict(resources)
+        before, self._there = self._there, dict(without_ipv6(resources) if self._lacks_ipv6 else resources)
         self._closed = {name for name in self._closed if any(name in resources.get(url, ()) for url in _GUARDS)}
         self._accepted = {key: data for key, data in self._accepted.items() if key[1] in resources.get(key[0], ())}
         searches, self._searches = self._searches, {}
@@ -288,7 +290,7 @@ class Deltas:
             elif url == CLUSTER:
                 self.earlier_clusters = [*initial_versions]
         is_refusal = request.HasField("error_detail")
-        replaced = len(self._replacements)
+        replaced, lacked_ipv6 = len(self._replacements), self._lacks_ipv6
         if kind.pending and request.response_nonce == kind.pending:
             kind.pending = ""
             if is_refusal:
@@ -306,6 +308,8 @@ class Deltas:
         reason = str(request.error_detail.message) or "no reason given" if is_refusal else ""
         if len(self._replacements) > replaced:
             return f"{reason.rstrip()}; the listener is sent again without access logs"
+        if self._lacks_ipv6 and not lacked_ipv6:
+            return f"{reason.rstrip()}; Envoy has no IPv6, so extensions reach localhost only at 127.0.0.1"
         return reason
 
     def has_rejected(self) -> bool:
@@ -342,6 +346,9 @@ class Deltas:
         versions |= {resource.name: resource.version for resource in kind.sent_resources}
         kind.known |= dict.fromkeys(kind.sent, _UNKNOWN)
         kind.is_current = False
+        if url == CLUSTER and not self._lacks_ipv6 and NO_IPV6.search(reason):
+            self._lacks_ipv6, self._there = True, dict(without_ipv6(self._there))
+            return
         if len(kind.sent) > 1:
             half = len(kind.sent) // 2
             kind.retries += [kind.sent[half:], kind.sent[:half]]
