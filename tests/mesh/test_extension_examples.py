@@ -18,6 +18,7 @@ from tests.mesh.harness.cluster import Cluster
 from tests.mesh.harness.messages import GRPC, grpc_frame
 from tests.mesh.harness.pages import Examples
 from tests.mesh.wasm_module import MODULE
+from txconsul.records.config_entry.envoy.called_headers import _ACCEPTED
 
 PAGE = "extensions.md"
 #: The headings of the sections whose example has a test.
@@ -193,6 +194,37 @@ class LocalhostTests(SharedServicesTestCase):
     def test_ipv6(self) -> None:
         """Envoy reaches an authorizer at ::1."""
         self.check("::1")
+
+
+VARIABLES = [
+    *(
+        f"%{name}{rest}%"
+        for name, pattern in _ACCEPTED.items()
+        for rest in ("", ":3", "(a)", "(a):3")
+        if pattern.fullmatch(rest)
+    ),
+    *(f"%{name}(24)%" for name in _ACCEPTED if name.endswith("ADDRESS_WITHOUT_PORT")),
+    '%COALESCE({"operators":["PROTOCOL"]})%',
+    "%REQUESTED_SERVER_NAME(SNI_ONLY)%",
+]
+
+
+class VariableTests(SharedServicesTestCase):
+    """Variables in the headers of extensions. After a change of their table, run this with each supported Envoy."""
+
+    def test_allVariables(self) -> None:
+        """Envoy serves requests with every known variable in the metadata for a collector, whatever its version."""
+        authorizer, collector, mark = self.local_application("authorizer"), self.local_application("logs"), str(uuid4())
+        authorizer.respond = lambda request: Response(401, body=mark.encode())
+        headers = [{"Key": f"x-{at}", "Value": form} for at, form in enumerate(VARIABLES)]
+        logs = {"GrpcService": {"Target": {"URI": f"127.0.0.1:{collector.address.port}"}, "InitialMetadata": headers}}
+        checks = {"HttpService": {"Target": {"URI": f"127.0.0.1:{authorizer.address.port}", "Timeout": "20s"}}}
+        self.extend(
+            {"Name": "builtin/otel-access-logging", "Required": True, "Arguments": {"Config": logs}},
+            {"Name": "builtin/ext-authz", "Arguments": {"Config": checks}},
+        )
+        self.assertEventually(lambda: self.upstream.get().body, mark.encode())
+        self.assertEventually(lambda: bool(collector.requests), True)
 
 
 def on_request(*lines: str) -> str:

@@ -94,7 +94,7 @@ class OpenTelemetryTests(SynchronousTestCase):
         excludes this Consul version anyway.
         """
         log = otel("a", GrpcService={"Target": {"Service": {"Name": "absent"}}})
-        self.assertEqual(configuration(extended(log)).skipped, [log.name])
+        self.assertEqual(configuration(extended(log)).skipped, [f"the extension {log.name} is skipped"])
         self.assertEqual(configuration(extended(replace(log, consul_version="< 1"))).skipped, [])
 
 

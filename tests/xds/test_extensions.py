@@ -94,6 +94,15 @@ class FilterTests(SynchronousTestCase):
             self.assertEqual(result.resources[LISTENER].keys(), {PUBLIC, UPSTREAM} - {*closed})
             self.assertIn(one.name, str(result.closed or result.missing))
 
+    def test_laterVariable(self) -> None:
+        """The doctor gets the name of a variable that the proxy's Envoy lacks, with only the extension that has it."""
+        service = LOCAL | {"InitialMetadata": [{"Key": "a", "Value": "%REQUEST_HEADER(secret)%"}]}
+        script = extension("lua", Listener="inbound", Script="x")
+        snapshot = sidecar(extension("ext-authz", Config={"GrpcService": service}), script)
+        result = configuration(replace(snapshot, proxy=replace(snapshot.proxy, envoy_version="1.36.2")))
+        text = "sends the variable REQUEST_HEADER as text, since it needs a later Envoy than 1.36.2"
+        self.assertEqual(result.skipped, [f"the extension builtin/ext-authz {text}"])
+
     def test_restricted(self) -> None:
         """An upstream's listener is marked as restricted only for an extension that can refuse outbound traffic."""
         other = extension("property-override", Patches=[patch("listener", "/stat_prefix", "x")])

@@ -2,12 +2,12 @@
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.xds.envoy import Envoy
 from tests.xds.reading import pieces
-from tests.xds.snapshots import configuration, found
-from tests.xds.test_delta import talking
-from tests.xds.test_extensions import extension, sidecar
+from tests.xds.snapshots import configuration, found, known
+from txconsul.records.catalog.services import EnvoyExtension
 from txconsul.xds.called_clusters import ACCESS_LOG, AUTHORIZER
-from txconsul.xds.delta import Deltas
+from txconsul.xds.delta import Deltas, read_request
 from txconsul.xds.envoy_protobuf import CLUSTER, LISTENER
 
 #: The words of Envoy 1.36.
@@ -17,13 +17,13 @@ REASON = "Error adding/updating cluster(s) x: malformed IP address: ::1. Conside
 class WithoutIPv6Tests(SynchronousTestCase):
     def setUp(self):
         self.deltas = Deltas()
-        self.envoy = talking(self.deltas)
+        self.envoy = Envoy(lambda request: self.deltas.handle_request(read_request(request)))
         self.reason, self.rejections = REASON, 0
 
     def configure(self, uri, name="ext-authz"):
         """Give the proxy an extension with this target. Its Envoy rejects each response that has C{::1}."""
-        one = extension(name, Config={"GrpcService": {"Target": {"URI": uri}}})
-        self.deltas.change(configuration(sidecar(one)).resources)
+        one = EnvoyExtension(name=f"builtin/{name}", arguments={"Config": {"GrpcService": {"Target": {"URI": uri}}}})
+        self.deltas.change(configuration(known(envoy_extensions=(one,))).resources)
         while (response := self.deltas.next()) is not None:
             url, _, _, nonce = pieces(response)
             if url == CLUSTER and b"::1" in response:

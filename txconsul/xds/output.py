@@ -45,7 +45,7 @@ class ProxyResources(NamedTuple):
     @ivar unreachable: the upstreams that need a part of the mesh which does not exist.
     @ivar denied: the services that deny requests because a JWT provider cannot be used.
     @ivar called: the names of the clusters that filters call.
-    @ivar skipped: the names of the extensions that cannot be applied, and without which the proxy runs.
+    @ivar skipped: a sentence for each extension, or variable of one, without which the proxy runs.
     """
 
     resources: Resources
@@ -131,7 +131,12 @@ class Output:
     def skipped(self, extension: str, why: str) -> None:
         """Log that an extension cannot be applied. The doctor gets only its name, since C{why} may quote settings."""
         self.missing(f"extension {extension} is skipped: {why}")
-        self._notes.append((_SKIPPED, extension))
+        self._notes.append((_SKIPPED, f"the extension {extension} is skipped"))
+
+    def sent_as_text(self, extension: str, variable: str, envoy_version: str) -> None:
+        """Tell the log and the doctor that Envoy lacks a variable in a header of an extension."""
+        text = f"the extension {extension} sends the variable {variable} as text, since it needs a later Envoy than "
+        self._notes += [(kind, text + envoy_version) for kind in (_MISSING, _SKIPPED)]
 
     def problem(self, text: str) -> None:
         """Log an invalid value, and what is left out because of it."""

@@ -222,7 +222,7 @@ class XDSStream:
         is_changed = self._configured(self._for_open_connections(config))
         self._log_problems(config)
         self._failure, self._denied = _failure_in(config), config.denied
-        self._skipped = [f"the extension {name} is skipped" for name in config.skipped]
+        self._skipped = config.skipped
         self.update_entrance()
         return is_changed
 

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Sequence
 
 from txconsul.language.duration import parse_duration
 from txconsul.records.config_entry.envoy.arguments import CalledService, Header, Target
-from txconsul.records.config_entry.envoy.called_headers import header_format
+from txconsul.records.config_entry.envoy.called_headers import format_for_version
 from txconsul.records.mesh.discovery_chain import CompiledDiscoveryChain
 from txconsul.xds.builders.addresses import address
 from txconsul.xds.builders.clusters import Cluster, add_cluster
@@ -35,9 +35,15 @@ _LOCALHOST = ("127.0.0.1", "::1")
 
 
 class CalledServices:
-    """Finds or adds the clusters for the extensions of one proxy."""
+    """
+    Finds or adds the clusters for the extensions of one proxy, and builds the headers for them.
 
-    def __init__(self, out: Output, upstreams: Sequence[UpstreamRouting]) -> None:
+    @ivar lacking_variables: the names of those in the headers that the proxy's Envoy lacks.
+    """
+
+    def __init__(self, out: Output, upstreams: Sequence[UpstreamRouting], envoy_version: str) -> None:
+        self.lacking_variables: set[str] = set()
+        self._envoy_version = envoy_version
         self._out = out
         self._upstreams = upstreams
         self._added: dict[str, list[tuple[Target, str]]] = {}
@@ -86,8 +92,17 @@ class CalledServices:
                 "authority": service.authority or None,
             },
             "timeout": optional_duration(service.target.timeout),
-            "initial_metadata": header_values(service.initial_metadata),
+            "initial_metadata": self.header_values(service.initial_metadata),
         }
+
+    def header_values(self, headers: Iterable[Header]) -> list[Message]:
+        """Return Envoy's C{HeaderValue}s."""
+        values: list[Message] = []
+        for header in headers:
+            value, lacking = format_for_version(header.value, self._envoy_version)
+            self.lacking_variables.update(lacking)
+            values.append({"key": header.key, "value": value})
+        return values
 
 
 def _targets_with_traffic(chain: CompiledDiscoveryChain) -> set[str]:
@@ -101,11 +116,6 @@ def _targets_with_traffic(chain: CompiledDiscoveryChain) -> set[str]:
         if node.resolver is not None:
             ids.add(node.resolver.target)
     return ids
-
-
-def header_values(headers: Iterable[Header]) -> list[Message]:
-    """Envoy's C{HeaderValue}s."""
-    return [{"key": header.key, "value": header_format(header.value)} for header in headers]
 
 
 def retry_intervals(base: str, most: str | None) -> Message:

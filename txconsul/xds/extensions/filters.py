@@ -24,7 +24,7 @@ from txconsul.xds.builders.filters import envoy_filter
 from txconsul.xds.builders.intention_filters import start_of_filter
 from txconsul.xds.called_clusters import AUTHORIZER
 from txconsul.xds.envoy_protobuf import Message, declare, integer_field, prebuilt, typed
-from txconsul.xds.extensions.called_services import CalledServices, header_values, optional_duration, retry_intervals
+from txconsul.xds.extensions.called_services import CalledServices, optional_duration, retry_intervals
 from txconsul.xds.extensions.required_script import refusing_on_errors
 from txconsul.xds.resource_changes import (
     HTTP_MANAGER,
@@ -179,7 +179,7 @@ def _http_service(service: CalledService, services: CalledServices) -> Message:
     request, response = service.authorization_request, service.authorization_response
     to_request = {
         "allowed_headers": _matchers(request.allowed_headers),
-        "headers_to_add": header_values(request.headers_to_add),
+        "headers_to_add": services.header_values(request.headers_to_add),
     }
     from_response = {field: _matchers(getattr(response, field)) for field in response.__struct_fields__}
     timeout = optional_duration(service.target.timeout) or _DEFAULT_TIMEOUT

@@ -70,7 +70,7 @@ def _prepare_all(
 
     @param envoy_version: empty if Envoy has not named it.
     """
-    services, prepared = CalledServices(out, upstreams), []
+    services, prepared = CalledServices(out, upstreams, envoy_version), []
     for extension in extensions:
         raw = by_lower_name(extension.arguments)
         wanted_kind = raw.get("proxytype") or raw.get("proxy_type")
@@ -80,7 +80,10 @@ def _prepare_all(
             if unmet := _unmet_constraint(extension, envoy_version):
                 out.missing(f"extension {extension.name} is skipped: {unmet}")
             else:
+                services.lacking_variables.clear()
                 prepared.append(_prepare(out, extension, services))
+                for variable in sorted(services.lacking_variables):
+                    out.sent_as_text(extension.name, variable, envoy_version)
         except Exception as error:  # also a fault of ours must not cost the other extensions, or the intentions
             why = " ".join(out.reason(f"extension {extension.name}", error).split())
             chosen = raw.get("listenertype") or raw.get("listener_type") or raw.get("listener") or INBOUND

@@ -6,7 +6,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.methods.mesh.entry_warnings import entry_warnings
 from txconsul.records.catalog.services import EnvoyExtension
-from txconsul.records.config_entry.envoy.called_headers import header_format, percent_warning
+from txconsul.records.config_entry.envoy.called_headers import format_for_version, header_format, percent_warning
 from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry
 from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
 from txconsul.steps import finish
@@ -62,3 +62,25 @@ class PercentTests(SynchronousTestCase):
                 (warning,) = finish(entry_warnings(kind(name="global", envoy_extensions=extensions)))
                 self.assertIn('"x-key"', warning)
                 self.assertNotIn("secret", warning)
+
+
+class VersionTests(SynchronousTestCase):
+    """Variables that only later releases of Envoy have."""
+
+    def test_releases(self) -> None:
+        """A variable is text up to the last release that lacks it, and stays for the next and for an unknown one."""
+        for value, name, last, first in (
+            ("%REQUEST_HEADER(x)%", "REQUEST_HEADER", "1.36.4", "1.37.0"),
+            ("%DYNAMIC_METADATA(a):3%", "DYNAMIC_METADATA", "1.36.4", "1.37.0"),
+            ("%SPAN_ID%", "SPAN_ID", "1.37.9", "1.38.0"),
+            ("%UPSTREAM_LOCAL_ADDRESS_WITHOUT_PORT(24)%", "UPSTREAM_LOCAL_ADDRESS_WITHOUT_PORT", "1.37.0", "1.38.2"),
+            ("%LISTENER_NAME%", "LISTENER_NAME", "1.38.3", "1.39.0"),
+        ):
+            self.assertEqual(format_for_version(f"a {value}", last), (f"a %{value}%", [name]))
+            for version in (first, "2.0.0", ""):
+                self.assertEqual(format_for_version(value, version), (value, []))
+
+    def test_similar(self) -> None:
+        """Older variables with similar names stay, and escaped ones are not escaped again."""
+        value = "%REQUEST_HEADERS_BYTES% %QUERY_PARAM(a)% %DYNAMIC_METADATA(a:3)% %REQUESTED_SERVER_NAME% %%SPAN_ID%%"
+        self.assertEqual(format_for_version(value, "1.36.2"), (value, []))

@@ -87,8 +87,9 @@ _CAUSES = {
         "Stop the client that holds the connections, or raise the agent's limit of open files and restart it.",
     ),
     EXTENSION: (
-        "the proxies run without an optional extension",
-        "Correct or remove the extension that the error names. The log there has the reason.",
+        "the proxies run without an optional extension, or without a variable in an extension's header",
+        "Correct or remove the extension that the error names, or upgrade an Envoy that lacks a variable. "
+        "The log there has the reason.",
     ),
     NO_ROUTE: (
         "an upstream needs a mesh gateway, proxy or datacenter that does not exist",

@@ -4,7 +4,7 @@ The rules for C{%} in the header values for a service that an extension calls.
 Envoy reads these values as formats. For an invalid one it rejects the listener, or its process aborts if the value is
 metadata of gRPC. So only the variables that it has keep their percent signs, and all others are escaped.
 
-Source: Envoy's documentation of the substitution formatter, and what Envoy 1.40 accepts.
+Source: Envoy's documentation of the substitution formatter, and what Envoy 1.36 to 1.40 accept.
 """
 
 from __future__ import annotations
@@ -72,6 +72,20 @@ _ACCEPTED = {
     for name in names
 }
 _WITHOUT_ARGUMENT = frozenset(_PLAIN)
+#: For each release of Envoy: how the variables begin that it has added, or to which it has added an argument or length.
+_ADDED = {
+    (1, 37): re.compile(
+        r"%(COALESCE|(REQUEST|RESPONSE)_HEADER|RESPONSE_TRAILER|\w+_ENDPOINT_ID)\b"
+        r"|%REQUESTED_SERVER_NAME\([^)]|%DYNAMIC_METADATA\(.*\):[0-9]+%$"
+    ),
+    (1, 38): re.compile(
+        r"%(QUERY_PARAMS|SPAN_ID|\w+_(DETECTED_CLOSE_TYPE|LOCAL_CLOSE_REASON|ATTEMPTED|ATTEMPTED_WITHOUT_PORT))\b"
+        r"|%DOWNSTREAM_PEER_ISSUER_|%\w+_ADDRESS_WITHOUT_PORT\([^)]"
+    ),
+    (1, 39): re.compile(
+        r"%(DOWNSTREAM_CX_RTT|LISTENER_NAME|ROUTE_RESOLUTION_\w+|\w+_TLS_GROUP|UPSTREAM_SERVER_NAME)\b"
+    ),
+}
 
 #: Something in the form of a variable. Its argument ends before the next one, so that the search takes linear time.
 _VARIABLE = re.compile(r"%([A-Z0-9_]+)((?:\((?:(?!%[A-Z0-9_]+\().)*?\))?(?::[0-9]+)?)%")
@@ -93,6 +107,22 @@ def header_format(value: str) -> str:
     return "".join([part for part, _ in _parts(value)])
 
 
+def format_for_version(value: str, envoy_version: str) -> tuple[str, list[str]]:
+    """
+    Return L{header_format} with the variables escaped that a version of Envoy lacks, and the names of these.
+
+    @param envoy_version: empty if it is unknown; then it lacks none.
+    """
+    release = tuple(map(int, envoy_version.split("."))) if envoy_version else max(_ADDED)
+    later = [pattern for added_in, pattern in _ADDED.items() if release < added_in]
+    parts, names = [], []
+    for part, _ in _parts(value):
+        is_lacking = any(pattern.match(part) for pattern in later)
+        parts.append(part.replace("%", "%%") if is_lacking else part)
+        names += re.findall(r"^%(\w+)", part) if is_lacking else []
+    return "".join(parts), names
+
+
 def percent_warning(value: str) -> str:
     """Return the rest of a sentence about a doubtful C{%} in a value, without quoting it; empty if it has none."""
     warnings = {warning for _, warning in _parts(value)}
@@ -105,7 +135,8 @@ def _parts(value: str) -> Iterator[tuple[str, str]]:
     while len(value) <= _VALUE_LENGTH_MAX and (percent_index := value.find("%", position)) >= 0:
         length, is_kept, warning = _read_percent(value, percent_index)
         part = value[percent_index : percent_index + length]
-        yield value[position:percent_index] + (part if is_kept else part.replace("%", "%%")), warning
+        yield value[position:percent_index], ""
+        yield part if is_kept else part.replace("%", "%%"), warning
         position = percent_index + length
     yield value[position:], ""
 
