@@ -33,6 +33,8 @@ class RotationTests(ProcessTestCase):
             path.rename(f"{path}.1")
         os.remove(file)
         agent.signal(signal.SIGHUP)
+        self.comes(log.exists, True)
+        agent.signal(signal.SIGHUP)  # a thread reopens the file, so the first error may still be in the old one
         self.comes(lambda: "the agent keeps the old one" in log.read_text(), True)
         urlopen(f"http://{host}:{port}/v1/status/peers", timeout=DEADLINE_SECONDS).close()
         self.comes(lambda: "/v1/status/peers" in audit.read_text(), True)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shlex
 import stat
 from pathlib import Path
 from types import SimpleNamespace
@@ -86,7 +87,7 @@ class DataDirectoryTests(SynchronousTestCase):
         (self.path / "raft" / "raft.db").write_bytes(b"x")
         error = self.assertRaises(DirectoryRefused, self.directory.open)
         self.assertIn("raft/raft.db is Consul's own", str(error))
-        self.assertIn(f"txconsul migrate copy {self.path} NEW", str(error))
+        self.assertIn(f"txconsul migrate copy {shlex.quote(str(self.path))} NEW", str(error))
         self.assertEqual(os.listdir(self.path), ["raft"])
 
     def test_directoryOfConsulsClient(self) -> None:
@@ -99,7 +100,7 @@ class DataDirectoryTests(SynchronousTestCase):
             self.directory.open()
             self.directory.close()
         [event] = events
-        self.assertIn(f"txconsul migrate copy {self.path} NEW", formatEvent(event))
+        self.assertIn(f"txconsul migrate copy {shlex.quote(str(self.path))} NEW", formatEvent(event))
 
     def test_noDirectory(self) -> None:
         """A path that cannot be a directory is refused, with its name."""

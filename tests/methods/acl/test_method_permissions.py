@@ -536,7 +536,7 @@ class QueryTests(_MethodTestCase):
             service = replace(service, failover=replace(service.failover, skip_local_datacenter=skips))
             target = SimpleNamespace(peer="", datacenter=datacenter)
             executing = query_execution._execute_at(
-                self.server, None, PreparedQuery(service=service), ALLOW_ALL, target
+                self.server, None, PreparedQuery(service=service), ALLOW_ALL, target, []
             )
             self.assertEqual(self.outcome(executing), expected)
 
