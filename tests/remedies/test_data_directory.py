@@ -24,15 +24,12 @@ from txconsul.storage.group_id import encode_group_id
 
 _SAME_FILES = "it only undoes a change of the settings; tests/agent/damage/test_protection.py sees the warning end"
 UNTESTED = {
-    data_directory.outlast_failed_entry: "tests/real/test_failed_entry.py follows its section of the manual",
     data_files.put_back_protection: _SAME_FILES,
     data_files.put_back_authority: _SAME_FILES,
     data_files.put_back_management_token: "it only undoes a change of the settings, and deletes the token that it made",
-    data_files.run_as_server_again: "it only undoes a change of the settings",
     data_files.register_again: "it deletes only a file that cannot be read",
     data_files.put_back_own_id: "it only undoes a change of the files; test_otherNodeID puts back an ID",
     first_start.copy_consul_directory: "it needs the files of Consul; test_migrated follows that command's output",
-    first_start.replace_bootstrap: "it needs a snapshot of Consul; test_migrated removes the same setting",
 }
 
 

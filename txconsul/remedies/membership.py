@@ -133,10 +133,17 @@ def separate_from_former_servers(*, is_server: bool) -> str:
 
 
 def rename_datacenter(name: str) -> str:
-    """Return the steps for several clusters in the WAN pool that have the datacenter name C{name}."""
+    """
+    Return the steps for several clusters in the WAN pool that have the datacenter name C{name}.
+
+    While the pool has a renamed server under its former name too, that server forwards requests for C{name} to itself.
+    """
+    forget = with_name("txconsul force-leave -wan -prune", f"NODE.{name}")
     return (
-        f"Stop the servers of the cluster that should not be {name}, and keep their data. If it is another site, give "
-        "all its agents another name in the setting datacenter before you start them again."
+        f"Stop the servers of the cluster that should not be {name}, and keep their data. When 'txconsul members -wan' "
+        f"at a running server shows them as failed, run '{forget}' there for each. If it is another site, give all its "
+        "agents another name in the setting datacenter before you start them again. With verify_server_hostname, its "
+        "servers also need certificates for that name."
     )
 
 
