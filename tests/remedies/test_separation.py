@@ -30,6 +30,7 @@ class UnknownVoter(Membership):
         finding = self.finding(self.leader, "server-down", 30)
         self.assertIn("not a member of the gossip pool", finding["Cause"])
         self.run_commands(finding, self.leader)
+        self.advice = finding["Action"]
         self.do(self.leader, "PUT", "kv/meanwhile", b"2")
         self.assertEqual(self.voters(), sorted(agent.name for agent in rest if agent.is_server))
 
@@ -60,6 +61,13 @@ class PlainVoterTests(UnknownVoter, FaultTestCase):
 @slow
 class SecuredVoterTests(UnknownVoter, SecuredFaultTestCase):
     is_secured = True
+
+    def test_credentials(self):
+        """The second command of the advice ends the admission of a lost voter."""
+        self.forget()
+        self.lost.kill()
+        self.command(self.leader, *self.advice.split("'")[1].replace("NAME", self.lost.name).split()[1:])
+        self.assertNotIn(self.lost.name, [agent["Name"] for agent in self.do(self.leader, "GET", "operator/agents")])
 
 
 @slow

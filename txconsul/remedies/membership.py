@@ -36,10 +36,13 @@ def remove_former_server(name: str, asked: str, *, is_secured: bool) -> Steps:
     )
 
 
-def remove_peer(address: str) -> Steps:
-    """Return the steps for a server that is in the Raft group, but not in the gossip pool."""
+def remove_peer(address: str, *, is_secured: bool) -> Steps:
+    """Return the steps for a server that is in the Raft group, but not in the gossip pool. Its name is unknown."""
     command = f"txconsul operator raft remove-peer -address={address}"
-    return Steps(f"Start it. If it will not come back, the leader removes it, or you can: {command}", (command,))
+    text = f"Start it. If it will not come back, the leader removes it, or you can: {command}"
+    if is_secured:
+        text += f". Its credentials stay valid until you also run '{removal_command(is_secured=True)}'."
+    return Steps(text, (command,))
 
 
 def remove_running_server() -> str:

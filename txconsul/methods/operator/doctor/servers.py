@@ -188,7 +188,7 @@ def _server_down(examination: Examination, server: ServerSummary, severity: str)
     if not error:
         needs.append(conditions.reachable(local.node))  # the asked agent may be the one without gossip
         cause = f"{start} is in the Raft group, but not a member of the gossip pool."
-        action, commands = membership.remove_peer(server.address)
+        action, commands = membership.remove_peer(server.address, is_secured=is_secured(examination))
     elif server.status == FAILED:
         title, cause = f"Server {name} has failed", f"{start} has failed: {error}"
         if not local.address and _is_unknown_to_leader(server, examination):
