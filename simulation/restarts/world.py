@@ -49,8 +49,8 @@ class RestartsWorld(AgentsWorld):
             return
         self._stopping[server.name] = server.agent
         stop = _Stop(self, server)
-        if interruption := rng.choice((None, None, None, stop.signal_again, stop.kill)):
-            self.clock.callLater(rng.uniform(0.0, 1.5), interruption)
+        if interruption := rng.choice((None, None, None, stop.signal_again, stop.signal_again, stop.kill)):
+            self.clock.callLater(rng.choice((0.3, 1.5)) * rng.random(), interruption)
 
     def _has_clients(self, server: MemoryAgent) -> bool:
         """Return whether a client agent is connected to a server."""
