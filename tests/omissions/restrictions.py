@@ -243,7 +243,7 @@ ENTRIES = {
             "* Listeners.TLS": ("mesh/api-gateway.md", "Without TLS settings, a listener serves plain text"),
             "*.Certificates": (
                 "mesh/api-gateway.md",
-                "but no `Certificates`, the gateway uses its certificate of the mesh",
+                "but no `Certificates`, it uses a certificate from the mesh's CA",
             ),
             "*.MinVersion": ("mesh/api-gateway.md", "The lowest version is TLS 1.2 by default"),
             "*.Hostname": ("mesh/api-gateway.md", "A listener without a `Hostname` accepts every host"),

@@ -103,7 +103,9 @@ class EncryptionTests(Following, FaultTestCase):
     def test_calls(self):
         """The steps of the named section encrypt RPC without cutting an agent off."""
         (self.folder / "ca").write_bytes(certificate_pem(CA[0]))
-        steps = re.findall(r"^\d\. (Servers|Clients): set ([^.]*)", named_section(self.advice), re.MULTILINE)
+        steps = re.findall(
+            r"^\d\. \[?(Servers|Client agents)[^:]*: set ([^.]*)", named_section(self.advice), re.MULTILINE
+        )
         everything = re.findall(r"`(\w+)`", str(steps))
         for who, keys in steps:
             for agent in self.cluster.servers if who == "Servers" else self.cluster.clients:
