@@ -111,7 +111,8 @@ class ServerPort(Factory):
         bytes are closed. The same makers are used inside TLS. The one for L{FirstByte.TLS_INSECURE} is only used inside
         TLS.
     @ivar native_tls: makes the protocol of a connection that begins with L{NATIVE_TLS}; None refuses it.
-    @ivar admits: whether a connection gets the protocol that it has asked for.
+    @ivar admits: whether a connection gets the protocol that it has asked for. A stopping server sends client agents
+        away with it. It protects nothing: TLS and certificates are checked before it.
     @ivar connections: the open connections.
     @ivar server_hosts: the IP addresses of the other servers. Their TLS handshakes do not wait behind those of client
         agents, so that a new leader can be elected while thousands of these reconnect.

@@ -148,6 +148,19 @@ class PlainTests(CommonTests, FaultTestCase):
         stats = self.cluster.result(routing.stats(routing.router.find("dc1", f"{self.server.address}:8300")))
         self.assertLess(stats.last_contact, 3)
 
+    def test_returningAgent(self):
+        """An agent that was sent away and prefers the stopping server again gets its new subscription elsewhere."""
+        self.prepare()
+        self.keep_others_busy()
+        self.server.stop()
+        self.cluster.until(lambda: self.subscribers() == 0)
+        for client in self.clients:
+            router = client.agent.routing.router
+            router.prefer(router.at(f"{self.server.address}:8300"), router.at(f"{self.others[0].address}:8300"))
+            client.request("GET", "/v1/health/service/db?index=1&wait=1s", headers=self.headers)
+        self.cluster.advance(0.3)
+        self.assertEqual((self.server.is_up, self.subscribers()), (True, 0))
+
     def test_busyServers(self):
         """While the others are busy, the agents go as slowly as the bound of 15 s allows."""
         self.prepare()

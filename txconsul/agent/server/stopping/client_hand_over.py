@@ -43,6 +43,8 @@ PING_SECONDS = 1.0
 #: All agents are sent within so many seconds, however busy the others are. With a last ping, the time for the last
 #: calls and another transfer of leadership, the hand-over stays below 15 s.
 SENDING_SECONDS = 11.5
+#: Seconds between two lines of the log about the agents that remain.
+LOG_SECONDS = 3.0
 
 #: The protocols that client agents keep open. A snapshot has another one, and is not interrupted.
 _KINDS = (FirstByte.FRAMES, FirstByte.MULTIPLEX, FirstByte.GRPC)
@@ -119,7 +121,7 @@ class ClientHandOver:
                 self._send_away(waiting.pop())
             while self._finishing and self._finishing[0][0] <= now:
                 self._close(self._finishing.popleft()[1])
-            if waiting and now >= logged_at + 3:
+            if waiting and now >= logged_at + LOG_SECONDS:
                 logged_at = now
                 self._log.info("Waiting for the other servers to take client agents: agents={left}", left=len(waiting))
             await deferLater(clock, PAUSE_SECONDS)
