@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import re
 
@@ -67,6 +68,22 @@ class Latin1Tests(SynchronousTestCase):
     def test_lock(self):
         """The prefix of a lock is text, and its program gets the bytes that were given."""
         self.assertEqual(parsed("lock", MISREAD, "cat", MISREAD).rest, ["ü", "cat", MISREAD])
+
+    def test_exec(self):
+        """The words of C{exec} stay as they were read, so that an agent in the same locale gets the given bytes."""
+        self.assertEqual(parsed("exec", "cat", MISREAD, "ü").rest, ["cat", MISREAD, "ü"])
+
+    def test_domainInFileNames(self):
+        """The domain of C{tls ca create} keeps its bytes, since the files are named after it."""
+        self.assertEqual(parsed("tls ca create", f"-domain={MISREAD}")["domain"], MISREAD)
+
+    def test_proxyVariables(self):
+        """The variables that name a proxy find the IDs that C{services register} has sent."""
+        services = json.dumps({"ü": {"Kind": "connect-proxy", "Proxy": {"DestinationServiceID": "ü"}}})
+        for variable in "CONNECT_PROXY_ID", "CONNECT_SIDECAR_FOR":
+            agent = FakeAgent({"GET /v1/agent/services": answer(services)})
+            invoke("connect", "envoy", "-bootstrap", agent=agent, environment={variable: MISREAD})
+            self.assertIn("/v1/agent/service/%C3%BC", [request.target for request in agent.requests], variable)
 
     def test_intentionFiles(self):
         """The arguments of C{intention create} are paths only with C{-file}."""

@@ -23,6 +23,7 @@ _SOURCE_ARGUMENT = {"acl set-agent-token": 1, "kv import": 0, "kv put": 1}
 #: Commands and groups whose arguments are local paths, or words for a local program.
 _LOCAL_COMMANDS = {"acl bootstrap", "config write", "connect envoy", "connect uvicorn", "migrate", "services"}
 _LOCAL_COMMANDS |= {"operator export-for-consul", "snapshot", "validate", "watch"}
+_LOCAL_COMMANDS |= {"exec"}  # an agent encodes these words by its own locale, which is mostly the same
 
 
 def as_text(word: str) -> str:
@@ -48,7 +49,7 @@ def parse_arguments(command: str, flags: Sequence[Flag], words: Sequence[str]) -
 def _is_path(command: str, flag: str) -> bool:
     if flag.endswith(("-file", "-dir")):
         return not flag.startswith("prometheus-")
-    return flag in _PATH_FLAGS or (command, flag) == ("tls cert create", "key")
+    return flag in _PATH_FLAGS or (command.startswith("tls ") and flag in ("domain", "key"))  # -domain names files
 
 
 def _as_source(word: str) -> str:
