@@ -204,7 +204,7 @@ class PlainTests(CommonTests, FederationTestCase):
     def test_restoreSource(self):
         """Replication from a rebuilt primary continues without a loss when its snapshot is restored."""
         snapshot, text = self.rebuild_primary()
-        self.assertIn("Restore the snapshot of that datacenter", text)
+        self.assertIn("If that datacenter has lost its data, restore its snapshot", text)
         self.do(self.one, "PUT", "snapshot", snapshot)
         self.assert_repaired()
 

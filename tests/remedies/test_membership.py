@@ -198,6 +198,10 @@ class PlainTests(ChangedServers, FaultTestCase):
         self.command(self.leader, "join", other.address)
         return other, "separate-clusters"
 
+    def test_mergeWithoutExpect(self):
+        """Several emptied servers must lose C{bootstrap_expect}, since they may meet before they reach the others."""
+        self.assertIn("Leave out a higher bootstrap_expect", membership.merge_clusters(is_secured=False))
+
     @follows(membership.form_cluster)
     def test_newServerIsOnlyCutOff(self):
         """A new server that has not reached its cluster is first told to check the network, and then joins."""

@@ -198,14 +198,15 @@ def _confirm(source: str, is_repeat: bool) -> str:
 
 def restore_or_accept_source(source: str = "", *, is_repeat: bool = False) -> str:
     """
-    Return the steps for replication that is paused because its source is another cluster than before.
+    Return the steps for replication that is paused because its source is another cluster than before, or may be. A
+    source that only cannot be identified now must not be restored: it would lose its writes since the snapshot.
 
     @param source: its name, if it is not the primary.
     @param is_repeat: the text is for the output of C{confirm-primary} itself.
     """
     return (
-        "Restore the snapshot of that datacenter. If there is none, the copies here may be the last ones: save a "
-        f"snapshot of this datacenter, and {_confirm(source, is_repeat)}."
+        "If that datacenter has lost its data, restore its snapshot. If there is none, the copies here may be the last "
+        f"ones: save a snapshot of this datacenter, and {_confirm(source, is_repeat)}."
     )
 
 

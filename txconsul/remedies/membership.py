@@ -99,10 +99,11 @@ def merge_clusters(*, is_secured: bool | None = None) -> str:
 
     @param is_secured: None if that is unknown.
     """
+    expect = "" if is_secured else "Leave out a higher bootstrap_expect too, or they may found a cluster together. "
     return (
         "Only if the clusters were meant to be one: choose the one whose data you keep, and stop all servers of the "
         f"other one. Then do this for each of those. {start_empty(AgentFacts(is_secured=is_secured))} "
-        f"See {manual('troubleshooting.md', 'Two clusters in one datacenter')}."
+        f"{expect}See {manual('troubleshooting.md', 'Two clusters in one datacenter')}."
     )
 
 
