@@ -146,6 +146,17 @@ class OwnClusterTests(TwoClustersTestCase):
 
 
 class ChoosingTests(FormingTestCase):
+    def test_newCluster(self):
+        """
+        Each server of a new cluster has the ID after the first few writes. Without the ID, a server that is cut off
+        then would not follow the others to new addresses.
+        """
+        servers = self.make(*group(3, 1))
+        self.cluster.until(lambda: any(server.leads for server in servers), 60)
+        for server in servers:
+            self.assertEqual(server.ask("PUT", "/v1/kv/a", "x").status, 200)
+        self.assertNotIn("", [*map(id_of, servers)])
+
     def test_upgrade(self):
         """A cluster of 0.5.0 gets one ID when all its servers are upgraded, and keeps it after a downgrade."""
         older = [self.patch(group_id, "SINCE", (99, 0, 0)), self.patch(leader_duties, "origin", lambda *_, **__: ())]

@@ -10,7 +10,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 
-from twisted.application.service import Service
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import deferLater
@@ -20,6 +19,7 @@ from txconsul.agent.timers import cancel, in_background
 from txconsul.basics.backoff import Backoff
 from txconsul.consensus import Consensus
 from txconsul.errors import DiskFailed, DiskFull, TxconsulError
+from txconsul.leader.state_watcher import StateWatcher
 from txconsul.methods.operator import status
 from txconsul.metrics.jobs import NoJob
 from txconsul.net.throttled_log import ThrottledLog
@@ -28,7 +28,8 @@ from txconsul.rpc.raft.decoding import RaftHeader
 from txconsul.rpc.raft.transport import RaftTransport
 from txconsul.rpc_api.forwarder import Forwarder
 from txconsul.serf.server_members import ServerParts, by_id
-from txconsul.state.origin import ASSIGNED, stored_origin
+from txconsul.state.db.watches import metadata
+from txconsul.state.origin import ASSIGNED, ORIGIN_KEY, stored_origin
 from txconsul.state.store import Store
 from txconsul.storage.disk_thread import Worker
 from txconsul.storage.group_id import GROUP_ID_NAME, decode_group_id, encode_group_id
@@ -40,7 +41,7 @@ SINCE = (0, 6, 0)
 RETRY = Backoff(0.1, 5.0)
 
 
-class GroupID(Service):
+class GroupID(StateWatcher):
     """Stores the ID, and learns it from the leader. As a duty of the leader, it chooses one if there is none."""
 
     jobs = NoJob("a group also works without an ID")
@@ -64,12 +65,13 @@ class GroupID(Service):
         @param announce: passes the ID to gossip.
         @param servers: returns the servers that gossip knows.
         """
+        super().__init__(store, clock)
         self._files, self._worker = files, worker
         self._transport, self._announce = transport, announce
-        self._consensus, self._store, self._clock = consensus, store, clock
+        self._consensus = consensus
         self._servers = servers
         self._forwarder = forwarder
-        self._log = ThrottledLog(self._clock, "txconsul.raft")
+        self._raft_log = ThrottledLog(clock, "txconsul.raft")
         self._choosing: Deferred[None] | None = None
         if stored := decode_group_id(files.read(GROUP_ID_NAME)):
             self._use(stored)
@@ -81,12 +83,12 @@ class GroupID(Service):
 
     def _adopt(self, id: str) -> None:
         self._use(id)
-        self._log.logger.info("The Raft group has the ID {id}", id=id)
+        self._raft_log.logger.info("The Raft group has the ID {id}", id=id)
         self._worker.run(self._files.write, GROUP_ID_NAME, encode_group_id(id)).addErrback(self._on_disk_error)
 
     def _on_disk_error(self, reason: Failure) -> None:
         reason.trap(DiskFull, DiskFailed)
-        self._log.logger.warn("Cannot store the Raft group's ID until the next start: {error}", error=reason.value)
+        self._raft_log.logger.warn("Cannot store the Raft group's ID until the next start: {error}", error=reason.value)
 
     # ---- requests of other servers ----
 
@@ -110,7 +112,7 @@ class GroupID(Service):
     def _refuse(self, sender: RaftHeader) -> None:
         if any(server.id == sender.id for server in self._servers()):  # the two clusters have joined
             self._consensus.note_refused(sender.id, sender.address)
-        self._log.warn(
+        self._raft_log.warn(
             sender.id,
             "Refusing the Raft requests of server {id} at {address}, which belongs to another cluster. This ends when"
             " that cluster has no server with this address: see 'txconsul operator raft list-peers' there",
@@ -120,10 +122,12 @@ class GroupID(Service):
 
     # ---- the leader ----
 
-    def startService(self) -> None:
-        """Leadership was gained."""
-        super().startService()
-        self._choosing = in_background(self._choose(), self._log.logger, "The Raft group's ID cannot be chosen")
+    def _check(self) -> None:
+        """Choose the ID as soon as the origin is stored, so that it reaches the followers with the first writes."""
+        if not stored_origin(self._store):
+            self._watch_keys(metadata(ORIGIN_KEY))
+            return
+        self._choosing = in_background(self._choose(), self._raft_log.logger, "The Raft group's ID cannot be chosen")
 
     def stopService(self) -> None:
         """Leadership was lost."""
