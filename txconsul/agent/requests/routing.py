@@ -44,6 +44,7 @@ from txconsul.scheduling.time_slices import TimeSlicer
 from txconsul.serf.coordinate import distance, have_same_dimensions
 from txconsul.serf.members import Member
 from txconsul.serf.messages import MemberStatus
+from txconsul.serf.node import SerfNode
 from txconsul.serf.outputs import Event, EventKind, MemberEvent, MembersChanged
 from txconsul.serf.server_members import ServerParts, server_of
 from txconsul.storage.disk_thread import Worker
@@ -98,6 +99,8 @@ class Routing(Service):
         self._configuration = configuration
         self._pools = pools
         self._clock = network.clock
+        #: The names of the WAN members that are kept out of the router; see L{_replaced_members}.
+        self._replaced: set[str] = set()
         own_names = (configuration.node_name,) if configuration.server else ()
         self.router = Router(configuration.datacenter, random, own_names, network.clock.seconds)
         self.calls = ConnectionPool(
@@ -252,7 +255,21 @@ class Routing(Service):
             server = server_of(member)
             if server is not None and not server.segment:
                 (self._on_local_server if is_lan else self._on_wan_server)(server, event.kind)
+        if not is_lan and pool.node is not None and pool.node.swim.uses_udp:  # mesh gateways find servers by name
+            self._exclude_replaced(pool.node, members)
         self._driver.schedule_drain()
+
+    def _exclude_replaced(self, node: SerfNode, changed: tuple[Member, ...]) -> None:
+        """Remove the replaced servers of the WAN pool from the router, and add those that are no longer replaced."""
+        if not self._replaced and all(member.address != node.swim.me.address for member in changed):
+            return
+        members = node.members.servers()
+        before, self._replaced = self._replaced, _replaced_members(members, node.swim.me.name)
+        for member in members:
+            is_replaced = member.name in self._replaced
+            if (is_replaced or member.name in before) and (server := server_of(member)) is not None:
+                is_gone = is_replaced or member.status is MemberStatus.LEFT
+                self._on_wan_server(server, EventKind.LEAVE if is_gone else EventKind.JOIN)
 
     def _on_local_server(self, server: ServerParts, kind: EventKind) -> None:
         if server.datacenter == self._configuration.datacenter:
@@ -272,6 +289,25 @@ class Routing(Service):
         else:
             self.router.wan_changed(server, kind not in _GONE, self._clock.seconds())
             self._resume_waiting()
+
+
+def _replaced_members(members: list[Member], own_name: str) -> set[str]:
+    """
+    Return the names of the WAN members to which this server must not forward, since requests could go in a loop.
+
+    A server gets requests for another datacenter if the pool still lists one of that datacenter's servers at its
+    address. Only such servers can form a loop, and RPC has no hop limit. So they avoid that datacenter's members whose
+    gossip address now belongs to this server, or to a live server of a different datacenter.
+    """
+    own_address = next((one.address for one in members if one.name == own_name), None)
+    datacenters = {one.tags.get("dc") for one in members if one.address == own_address and one.name != own_name}
+    listed = [one for one in members if one.tags.get("dc") in datacenters]
+    present = [one for one in members if one.status is MemberStatus.ALIVE or one.name == own_name]
+    return {
+        one.name
+        for one in listed
+        if any(other.address == one.address and other.tags.get("dc") != one.tags.get("dc") for other in present)
+    }
 
 
 def _peer_of(server: ServerParts) -> Peer:
