@@ -228,7 +228,10 @@ class Door:
         if retry is not None and retry.term is not None:
             retry.term.check()
         if method.redirect is not None and self.context.status.is_server:
-            redirected = method.redirect(request, self._server)
+            try:
+                redirected = method.redirect(request, self._server)
+            except NotYetWritten:
+                return self._hold(method, request, context, retry, Failure())
             if redirected is not request:  # the received bytes no longer match, and must not be forwarded
                 request, context = redirected, not_relayed(context, context.token)
         rule = method.rule
@@ -244,8 +247,10 @@ class Door:
         # with that hook, a client agent does not address the request to the primary.
         if rule is _PRIMARY and (method.redirect is None or self.context.status.is_server):
             if self.context.status.is_server:
-                # This raises while the servers disagree on which datacenter is the primary.
-                self._server.check_shared_write()
+                try:
+                    self._server.check_shared_write()  # raises while it is not settled which datacenter is the primary
+                except NotYetWritten:
+                    return self._hold(method, request, context, retry, Failure())
             primary = self.context.primary  # empty, which means the local datacenter, in the primary and in clients
             if primary and request.datacenter != primary and type(context) is Relayed:
                 context = not_relayed(context, context.token)  # the received bytes name the old datacenter

@@ -471,8 +471,8 @@ class ServerContext(DoorContext):
     @ivar confirm_source: on the leader; see L{txconsul.leader.replication_sources.ReplicationSources.confirm}.
     @ivar feature_gate_lock: held while the leader sets a feature gate.
     @ivar read_indexes: None if this server forwards reads while it does not lead.
-    @ivar check_shared_write: raises an error while the servers disagree on the primary datacenter, so that a write of
-        what all datacenters share could be lost.
+    @ivar check_shared_write: raises an error while the servers disagree on the primary datacenter, or have not stored
+        it, so that a write of what all datacenters share could be lost.
     @ivar changes_role: whether this server's C{primary_datacenter} gives its datacenter another role than the state.
     @ivar risks_promotion: whether a leader would promote this server, although it must not vote there.
     @ivar refusing_limits: returns the config entries whose rate limits refuse requests.

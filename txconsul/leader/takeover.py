@@ -23,7 +23,7 @@ from twisted.python.failure import Failure
 
 from txconsul.connect.root_records import is_of_secondary
 from txconsul.door.server_context import CurrentTerm, RaftAccess
-from txconsul.errors import InvalidRequest
+from txconsul.errors import InvalidRequest, NotYetWritten
 from txconsul.leader.cluster_identity import ClusterIdentity, stored_identity
 from txconsul.metrics.jobs import Job
 from txconsul.records.acl.builtin_policies import ANONYMOUS_SECRET
@@ -187,6 +187,8 @@ class PrimaryAgreement:
         Check a write that belongs to the primary datacenter, before it is committed or forwarded.
 
         @raise InvalidRequest: it could be lost, or would be forwarded in a circle.
+        @raise NotYetWritten: the promotion is not stored yet. If it were undone now, replication would see no reason to
+            pause, and would undo the write.
         """
         own, primary = self.datacenter, self.primary
         problem = self.disagreement() if is_leader and (primary == own or self.is_changing()) else ""
@@ -194,6 +196,8 @@ class PrimaryAgreement:
             problem = self._forwarding_problem()
         if problem:
             raise InvalidRequest(f"Global ACL objects and config entries cannot be changed now: {problem}")
+        if is_leader and primary == own and self.is_changing():
+            raise NotYetWritten(f"Datacenter {own} is still taking over as the primary")
 
     def _forwarding_problem(self) -> str:
         own, primary, leader = self.datacenter, self.primary, self._consensus.leader_id

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import jwt
+from twisted.internet.task import deferLater
 
 from simulation.agents_tls import openssl_time
 from tests import slow
@@ -14,6 +15,7 @@ from tests.providers.jwt_keys import KEY, PUBLIC
 from tests.providers.vault.mock_vault import ROOT_TOKEN, MockVault
 from tests.transports.mesh_gateway.datacenters import SECRET, FederationTestCase
 from txconsul.leader.mesh import ca
+from txconsul.leader.takeover import PrimaryAgreement
 from txconsul.testing import MemoryCluster
 from txconsul.testing.memory_agent import BEGAN_UTC
 
@@ -274,6 +276,48 @@ class BuiltinTests(PromotionTestCase):
 def vault(intermediate, root=None):
     keys = {"Address": "http://vault:8200", "Token": ROOT_TOKEN, "IntermediatePKIPath": intermediate}
     return {"ca_provider": "vault", "ca_config": keys | ({"RootPKIPath": root} if root else {})}
+
+
+@slow
+class FirstWriteTests(PromotionTestCase):
+    """A promoted server stops right after its first write, and returns as a secondary of the former primary."""
+
+    def assert_kept(self, path, body, listing):
+        self.begin(acl=acl(enable_token_replication=True))
+        server = self.cluster["dc2-server1"]
+        self.cluster.result(server.stop())
+        server.configuration["primary_datacenter"] = "dc2"
+        self.slow_down_promotion()
+        server.start()
+        self.leader()
+        self.done(server, "PUT", path, body)
+        server.kill()
+        server.configuration["primary_datacenter"] = "dc1"
+        server.start()
+        self.cluster.advance(20)
+        self.assertIn("first-write", ask(server, "GET", listing).text)
+
+    def slow_down_promotion(self):
+        """Let the promotion's entries take half a second, as on a slow disk."""
+        store, clock = PrimaryAgreement.store_promotion, self.cluster.clock
+
+        async def store_slowly(agreement, id):
+            await deferLater(clock, 0.5)
+            await store(agreement, id)
+
+        self.patch(PrimaryAgreement, "store_promotion", store_slowly)
+
+    def test_configEntry(self):
+        """Replication does not delete a config entry that was written at the start of a promotion."""
+        self.assert_kept("config", ENTRY | {"Name": "first-write"}, "config/service-defaults")
+
+    def test_policy(self):
+        """Replication does not delete a policy that was written at the start of a promotion."""
+        self.assert_kept("acl/policy", {"Name": "first-write"}, "acl/policies")
+
+    def test_token(self):
+        """Replication does not delete a global token that was written at the start of a promotion."""
+        self.assert_kept("acl/token", {"Description": "first-write"}, "acl/tokens")
 
 
 class VaultTests(PromotionTestCase):

@@ -221,7 +221,7 @@ class LeaderDuties(ReportingMultiService):
         if self._settings.connect:
             yield self._first_writes("features", lambda: features(server.store, datacenter, group.members()))
             yield APIGateways(server, self._wall)
-            yield Federation(server, datacenter, self._settings.federation_state_interval)
+            yield self._takeover.after(Federation(server, datacenter, self._settings.federation_state_interval))
 
     def _acl_duties(self) -> Iterator[Service]:
         """Yield the duties for ACLs. The primary datacenter owns policies and roles; the others replicate them."""
