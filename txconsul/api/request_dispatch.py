@@ -198,7 +198,7 @@ class APIDispatcher(API):
         """Return whether a query without a token was denied for a default token that was replaced while it waited."""
         may_repeat = request.method == b"GET" and b"?" in request.target and _WITHOUT_WAIT not in request.target
         is_denied = may_repeat and isinstance(reason.value, PermissionDenied)
-        return is_denied and not same_secret(call.context.token, self.token_of(request))
+        return is_denied and call.context.token != self.token_of(request)
 
     def token_of(self, request: Request) -> str:
         """The token whose permissions count for a request: its own, or the one of requests without a token."""

@@ -6,9 +6,11 @@ import gc
 import json
 import re
 
+from twisted.internet.defer import Deferred
 from twisted.internet.protocol import Factory, Protocol
 from twisted.trial.unittest import SynchronousTestCase
 
+from txconsul.agent.tokens.stream_tokens import StreamTokens
 from txconsul.api.kv import events
 from txconsul.testing import MemoryCluster
 
@@ -188,6 +190,51 @@ class OutageTests(TokenTestCase):
         self.delete_old()
         self.cluster.advance(30)
         self.assertFalse(mesh.is_withdrawn, mesh.text)
+
+    def test_stopped(self):
+        """An agent that stops no longer tries to have a new token checked."""
+        self.replace_in_outage(self.new["SecretID"])
+        tokens = self.agent.agent._serving.api.stream_tokens
+        self.cluster.result(self.agent.stop())
+        self.assertIsNone(tokens._switching)
+
+
+class DeletedBeforeCheckTests(TokenTestCase):
+    """The default token is replaced, and the check of the new one does not end."""
+
+    def setUp(self):
+        super().setUp()
+        self.keys = self.follow_keys()
+        self.patch(StreamTokens, "_is_checked", lambda tokens, token: Deferred())
+        self.set_default(self.new["SecretID"])
+
+    def test_denied(self):
+        """A stream of keys goes on with the new token if the former one is deleted."""
+        self.delete_old()
+        self.cluster.advance(15)
+        self.put("a")
+        self.assertEqual((self.keys.keys, self.keys.is_open), (["a"], True))
+
+    def test_otherFailure(self):
+        """A stream of keys does not take the unchecked token because of an outage. It ends, as with any token."""
+        changed = []
+        self.patch(events._Stream, "_change_token", lambda stream, token: changed.append(token))
+        self.cluster["server1"].kill()
+        self.cluster.until(lambda: not self.keys.is_open, 120)
+        self.assertEqual(changed, [])
+
+
+class DeniedQueryTests(TokenTestCase):
+    def test_notRepeated(self):
+        """A query that is denied for the present default token causes no more calls than one without parameters."""
+        self.set_default("")
+        asked = self.cluster["server1"].agent.server.door.asked
+        calls = []
+        for path in ("/v1/kv/a", "/v1/kv/b?raw"):
+            before = asked["KVS.Get"]
+            self.assertEqual(self.agent.ask("GET", path).status, 403)
+            calls.append(asked["KVS.Get"] - before)
+        self.assertEqual(calls[0], calls[1])
 
 
 class AsyncCacheOutageTests(OutageTests):
