@@ -8,7 +8,7 @@ from twisted.internet.defer import CancelledError, Deferred, fail, maybeDeferred
 
 from tests.methods.acl.permitted import EndpointTestCase, permitted
 from txconsul.door.agent_context import require_part
-from txconsul.door.authorizer import ALLOW_ALL
+from txconsul.door.authorizer import ALLOW_ALL, TokenUnresolved
 from txconsul.door.blocking_query import AgentQuery
 from txconsul.door.call_duration_metrics import MeasuredDoor
 from txconsul.door.dispatcher import Door
@@ -566,6 +566,17 @@ class WaitingTests(_RoutingTestCase):
         query = AgentQuery(self.server, 9, lambda call: changes.append(call) or int, values.__next__, (2).__eq__)
         for _ in range(3):
             changes[0]()
+        self.assertEqual(self.successResultOf(query.done), 2)
+
+    def test_ownDataDuringLookup(self):
+        """While its token is looked up, a query for an agent's own data does not read again at each change."""
+        changes, lookup = [], Deferred()
+        read = Mock(side_effect=[TokenUnresolved(lookup), 2])
+        query = AgentQuery(self.server, 9, lambda call: changes.append(call) or int, read, (2).__eq__)
+        for _ in range(3):
+            changes[0]()
+        self.assertNoResult(query.done)
+        lookup.callback(None)
         self.assertEqual(self.successResultOf(query.done), 2)
 
 

@@ -142,6 +142,11 @@ class AddressTests(FoundedTestCase):
         admission = SimpleNamespace(is_admitted=lambda one: one.name != "forged")
         self.assertEqual(operator_parts._outdated_agents(pools, admission, 2), ["late"])
 
+    def test_removalBeforePools(self):
+        """The removal of a server does nothing in a pool that has not started."""
+        pools = SimpleNamespace(lan=SimpleNamespace(node=None, do=self.fail), wan=None)
+        self.assertIsNone(operator_parts._force_leave(pools, "dc1", SimpleNamespace(name="lost", role="server")))
+
 
 class UnadmittedMemberTests(SynchronousTestCase):
     """The failed members that the leader marks as left. This object stands for the LAN pool."""

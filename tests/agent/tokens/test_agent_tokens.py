@@ -50,6 +50,10 @@ class AgentTokensTests(SynchronousTestCase):
         tokens.configure({"default": "new"})
         self.assertEqual(tokens.default, "new")
 
+    def test_onlyConfigured(self) -> None:
+        """There is no warning about a token that only the configuration has."""
+        self.assertEqual(AgentTokens({"default": "d"}).warnings_about("default"), [])
+
     def test_kept(self) -> None:
         """Stored tokens are loaded again and have priority over the configuration. Only the owner can read the file."""
         directory = self.mktemp()

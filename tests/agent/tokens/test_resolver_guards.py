@@ -33,10 +33,11 @@ from txconsul.configuration.sections.cluster import ACL
 from txconsul.door.authorizer import ALLOW_ALL, Authorizer, TokenUnresolved
 from txconsul.door.read_responses import ReadResponse
 from txconsul.door.token_resolver import ACLNotFound
-from txconsul.errors import ACLDisabled, NoKnownServers, NoPathToDatacenter, PermissionDenied, TooManyRequests
+from txconsul.errors import ACLDisabled, NoKnownServers, NoLeader, NoPathToDatacenter, PermissionDenied, TooManyRequests
 from txconsul.language.go.time import pack_time
 from txconsul.records.acl.objects import ACLLink, ACLPolicy, ACLRole, ACLToken
 from txconsul.records.acl.requests import ACLTokenResponse
+from txconsul.rpc_api.remote_errors import HOP
 from txconsul.serf.server_members import CACHED_TOKENS, TOKEN_USE
 
 SETTINGS = ACL(
@@ -148,6 +149,19 @@ class _ResolverTestCase(SynchronousTestCase):
 
 class CacheTests(_ResolverTestCase):
     """An agent that has only its memory."""
+
+    def test_unchecked(self):
+        """A token counts as unchecked only at a server that extends caches, and only if it is denied for that."""
+        for is_server, down_policy, default_policy, is_unchecked in (
+            (True, "extend-cache", "deny", True),
+            (True, "extend-cache", "allow", False),
+            (True, "deny", "deny", False),
+            (False, "extend-cache", "deny", False),
+        ):
+            store = Guarded().store if is_server else None
+            self.make(store=store, down_policy=down_policy, default_policy=default_policy)
+            authorizer = self.resolver.without_servers("secret")
+            self.assertEqual(authorizer.is_unchecked, is_unchecked, (is_server, down_policy, default_policy))
 
     def test_refusals(self):
         """A local token of another datacenter is refused, and so is one that a server has refused."""
@@ -409,6 +423,8 @@ class SecondaryTests(_ResolverTestCase):
             (True, ACLDisabled(), "extend-cache", SHARED, ALLOW_ALL.accessor),
             (False, NoPathToDatacenter(), "extend-cache", SHARED, "shared"),
             (False, NoKnownServers(), "extend-cache", SHARED, UNKNOWN_ACCESSOR),
+            (False, NoLeader(2 * HOP + NoLeader.text), "extend-cache", SHARED, "shared"),
+            (False, NoLeader(HOP + NoLeader.text), "extend-cache", SHARED, UNKNOWN_ACCESSOR),
         ):
             self.make(store=Guarded().store if is_server else None, shared=_OtherServers(found), down_policy=policy)
             self.response = error

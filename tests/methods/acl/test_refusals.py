@@ -617,3 +617,8 @@ class ReturningTokenTests(_ACLTestCase):
         """
         self.becomes_secondary()
         self.assertFalse(self.may_return("initial"))
+
+    def test_secured(self):
+        """In a secured cluster, which refuses C{initial_management}, the reply does not warn."""
+        self.server.secure = Mock()
+        self.assertFalse(self.may_return("initial"))
