@@ -121,7 +121,11 @@ class TwoSitesTests(GossipTestCase):
         self.assertEqual((self.term(), self.checks(self.cluster.agents.values())), before)
 
     def failed(self):
-        return [check["Node"] for check in self.get("health/state/critical")]
+        """
+        Return the critical client agents. A follower can be critical too, if gossip has failed it before it suspected
+        the other: until then, the cut looks like a fault of that one follower.
+        """
+        return [check["Node"] for check in self.get("health/state/critical") if check["Node"].startswith("client")]
 
     def test_crashedClient(self):
         """A leader that keeps the larger site still marks a crashed client agent as critical."""
