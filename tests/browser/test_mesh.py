@@ -138,7 +138,8 @@ class IntentionTests(MeshBrowserTestCase):
 
     def sources(self) -> dict[str, Any]:
         """The sources of the destination db, by peer and name."""
-        return {one.get("Peer", "") + one["Name"]: one for one in self.entry("service-intentions", "db")["Sources"]}
+        entry = self.entry("service-intentions", "db") or {"Sources": []}
+        return {one.get("Peer", "") + one["Name"]: one for one in entry["Sources"]}
 
     def save(self) -> None:
         """Agree to the change of a stored intention, and wait for the list."""
@@ -257,13 +258,13 @@ class IntentionTests(MeshBrowserTestCase):
         self.sees("The intention is deleted")
 
         self.click("cron")
-        for answer, left in (("first", ["cron"]), ("last", None)):
+        for answer, left in (("first", ["cron"]), ("last", [])):
             self.click("Delete")
             self.click_at("dialog .danger")
             self.sees("Also delete the JWT requirement?")
             self.assertEqual([*self.sources()], ["cron"])
             self.click_at(f"dialog .actions button:{answer}-child")
-            self.comes(lambda: self.entry("service-intentions", "db") and [*self.sources()], left)
+            self.comes(lambda: [*self.sources()], left)
 
 
 class ConfigEntryTests(MeshBrowserTestCase):
