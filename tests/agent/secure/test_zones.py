@@ -52,6 +52,7 @@ class ZonesTests(OperatedTestCase):
         types = sorted(server["NodeType"] for server in state["Servers"].values())
         self.assertEqual(types, ["zone-standby"] * 4 + ["zone-voter"] * 3)
         self.assertIn("   b:\n      Failure Tolerance: 2\n", self.command(self.client, "autopilot", "state"))
+        self.wait(lambda: len(self.get(self.client, "/v1/agent/members")) == len(self.cluster.agents), 90)
         self.assertEqual(self.findings(), [])
 
         voter = state["Servers"][state["RedundancyZones"]["b"]["Voters"][0]]["Name"]
