@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, assert_type
 from tests.real.client.agent_case import AgentTestCase, RealConsul
 from tests.waiting import DEADLINE_SECONDS
 from txconsul.client import Blocking, BlockingClient, Client, Entry, Lock, LockLost
+from txconsul.client.runtime.thread import thread_runtime
 
 LOG = "txconsul.client"
 
@@ -172,8 +173,13 @@ class BlockingTests(AgentTestCase):
         """
         client = Client(self.address, environment={})
 
-        async def cancel_late(result: Any) -> None:
+        async def cancel_late(call: Any) -> None:
+            # With an earlier result, the task would cancel itself in its only step, and asyncio would drop the value.
+            task_waits = threading.Event()
+            thread_runtime().submit(task_waits.wait)
+            result = call()
             task = asyncio.create_task(result)
+            asyncio.get_running_loop().call_soon(task_waits.set)
             result.addCallback(lambda _: task.cancel())
             with self.assertRaises(asyncio.CancelledError):
                 await task
@@ -186,9 +192,9 @@ class BlockingTests(AgentTestCase):
                 await asyncio.wait([entering])
                 await client.kv.put("colour", "blue")
                 watch = client.kv.watch("colour")
-                await cancel_late(anext(watch))
+                await cancel_late(lambda: anext(watch))
                 self.assertIsNotNone(await asyncio.wait_for(anext(watch), DEADLINE_SECONDS))
-                await cancel_late(client.sessions.create(ttl=600))
+                await cancel_late(lambda: client.sessions.create(ttl=600))
 
         errors: list[object] = []
         asyncio.run(main())
