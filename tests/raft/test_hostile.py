@@ -343,3 +343,9 @@ class HostileTests(SynchronousTestCase):
         witness.core.receive(AppendEntries((1 << 64) - 1), "b", 1.0)
         witness.core.receive(AppendEntries(-1), "b", 1.0)
         self.assertEqual((witness.core.take_output(), witness.core.term), ([], 1))
+
+    def test_snapshotWithNegativeIndex(self) -> None:
+        """A snapshot with a negative index is refused, even if its term contradicts the follower's log."""
+        core = Witness().core
+        core.receive(InstallSnapshot(3, "", -1, 2, configuration("a", "b", "c"), -1), "b", 0.0)
+        self.assertEqual(core.take_output()[-1], Send("b", InstallSnapshotReply(3, False, -1)))

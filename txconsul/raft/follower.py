@@ -220,7 +220,7 @@ class Follower(ServerState):
             self._reply_to_snapshot(message, sender, success=True)
         elif (
             not self.log.base_term <= message.last_log_term <= message.term  # terms never decrease in a log
-            or message.configuration_index > message.last_log_index
+            or not 0 <= message.configuration_index <= message.last_log_index
         ):
             self._reply_to_snapshot(message, sender, success=False)
         else:
