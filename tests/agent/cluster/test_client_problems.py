@@ -64,6 +64,33 @@ class ReportTests(ProblemsTestCase):
         self.client.start()
         self.assertHealthyAfter(5)
 
+    def report(self, server, *codes):
+        request = ReportProblemsRequest(node="client1", problems=tuple(ClientProblem(code=code) for code in codes))
+        server.agent.door.call(METHOD, request, Context(token=ROOT))
+        self.cluster.advance(1)
+
+    def test_restartedServer(self):
+        """A report ends at all servers if its end is told to a server that has lost it in a restart."""
+        self.make(3)
+        self.start()
+        self.report(self.server, "full-disk")
+        restarted = self.cluster["server2"]
+        restarted.kill()
+        restarted.start()
+        self.cluster.advance(15)
+        self.assertFinds("full-disk", "client1")
+        self.report(restarted)
+        self.assertHealthyAfter(0)
+
+    def test_emptyReportNotRelayed(self):
+        """A server that has run for as long as a report lasts does not relay a healthy agent's empty report."""
+        self.make(3)
+        self.start()
+        self.cluster.advance(25)
+        received = self.reports_received()
+        self.report(self.server)
+        self.assertEqual(self.reports_received(), received + 1)
+
     def test_disk(self):
         """
         The doctor reports a client agent's nearly full disk, then its hanging disk, and nothing once the disk has

@@ -79,6 +79,7 @@ class ClientReports:
         self._routing = routing
         self._wall_ns = wall_ns
         self._reports: dict[str, _Stored] = {}
+        self._started_at = context.clock.seconds()
         #: Since when a member has had its L{UNREPORTED_TAG}, in seconds since 1970.
         self._unreported_since: dict[str, int] = {}
         self._keys = [KeyComparison(context, pools, pool, wall_ns) for pool in (pools.lan, pools.wan) if pool]
@@ -103,7 +104,9 @@ class ClientReports:
         previous_report = self._reports.pop(member.name, None)
         if request.problems:
             self._reports[member.name] = self._to_stored(request, previous_report)
-        if not request.relayed and (request.problems or previous_report):
+        # The other servers may still have a report from before this server's start, which an empty one must end.
+        is_new = self._context.clock.seconds() < self._started_at + self._report_seconds()
+        if not request.relayed and (request.problems or previous_report or is_new):
             self._relay(replace(request, token="", relayed=True), token)
         return self._reply()
 
@@ -117,7 +120,11 @@ class ClientReports:
         start_times = {(problem.code, problem.name): since for problem, since in earlier_problems}
         known = [problem if _is_known(problem) else _UNKNOWN for problem in request.problems]
         problems = [(one, start_times.get((one.code, one.name)) or max(now - one.age, 0)) for one in known]
-        return _Stored(tuple(problems), seconds + MISSED_MAX * repeat_seconds(len(self._lan.core.members)))
+        return _Stored(tuple(problems), seconds + self._report_seconds())
+
+    def _report_seconds(self) -> float:
+        """Return how long a server keeps a report that is not repeated."""
+        return MISSED_MAX * repeat_seconds(len(self._lan.core.members))
 
     def _relay(self, request: ReportProblemsRequest, token: str) -> None:
         """
