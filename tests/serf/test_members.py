@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from itertools import permutations
+
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.counting import at_most_lines
@@ -70,6 +72,40 @@ class SameTimeTests(SynchronousTestCase):
         self.intents.receive_leave(LeaveIntent(l_time=8, node="other"), 0)
         self.intents.receive_times({"other": 8}, [], 0)
         self.assertIs(self.members.get("other").status, MemberStatus.LEAVING)
+
+
+class OrderTests(SynchronousTestCase):
+    """What a node hears of a member that has left at the time 7 can arrive in any order."""
+
+    STEPS = {
+        "alive": lambda members, _: members.mark_joined(
+            Member("other", bytes(4), 8301, {}, MemberStatus.ALIVE, bytes(6))
+        ),
+        "leave": lambda _, intents: intents.receive_leave(LeaveIntent(l_time=7, node="other"), 0),
+        "listed as left": lambda _, intents: intents.receive_times({"other": 7}, ["other"], 0),
+        "join": lambda _, intents: intents.receive_join("other", 8, 0),
+    }
+
+    def orders_without(self, status: MemberStatus, *steps: str) -> list[tuple[str, ...]]:
+        """Return the orders of these steps and any reports of the leave after which the member has another status."""
+        wrong = []
+        for reports in (["leave"], ["listed as left"], ["leave", "listed as left"]):
+            for order in permutations((*steps, *reports)):
+                members = MemberStates("me", 300)
+                intents = Intents("me", Settings(timing=LAN), members, staying=lambda: True, emit=lambda _: None)
+                for step in order:
+                    self.STEPS[step](members, intents)
+                if members.get("other").status is not status:
+                    wrong.append(order)
+        return wrong
+
+    def test_returned(self) -> None:
+        """A member that has joined again at the time 8 is alive."""
+        self.assertEqual(self.orders_without(MemberStatus.ALIVE, "alive", "join"), [])
+
+    def test_notReturned(self) -> None:
+        """A member that has not joined again is leaving."""
+        self.assertEqual(self.orders_without(MemberStatus.LEAVING, "alive"), [])
 
 
 class EraseTests(SynchronousTestCase):

@@ -54,6 +54,8 @@ class Intent(Enum):
 
     JOIN = "join"
     LEAVE = "leave"
+    #: A push/pull has listed the member as left, which does not say at what time.
+    GUESSED_LEAVE = "guessed leave"
 
 
 class IntentOutcome(Enum):
@@ -153,8 +155,8 @@ class MemberStates:
             self.alive_count += member.status is MemberStatus.ALIVE
             intent = self._intents.get(member.name)
             if intent is not None:
-                known.l_time = intent[1]
-                if intent[0] is Intent.LEAVE:
+                known.l_time, known.guessed = intent[1], intent[0] is Intent.GUESSED_LEAVE
+                if intent[0] is not Intent.JOIN:
                     self._store(known, replace(member, status=MemberStatus.LEAVING))
         else:
             self._store(known, member)
@@ -220,13 +222,15 @@ class MemberStates:
         """
         known = self._known.get(name)
         if known is None:
-            return self._remember(Intent.LEAVE, name, l_time, now)
+            return self._remember(Intent.GUESSED_LEAVE if guessed else Intent.LEAVE, name, l_time, now)
         # Whoever has a real leave intent ignores a join of the same time, so this node needs a newer one.
         is_tie = l_time == known.l_time and not guessed
         if name == self._name and staying and (l_time > known.l_time or is_tie):
             return IntentOutcome.REFUTE
         if l_time <= known.l_time:
             return IntentOutcome.OLD
+        if guessed and not known.guessed and known.member.status is MemberStatus.LEAVING:
+            return IntentOutcome.OLD  # the guess could hide a join that has followed the real intent
         # Store the time even if the status does not change. Otherwise two such intents would be sent on forever.
         known.l_time = l_time
         known.guessed = guessed and (known.guessed or known.member.status is MemberStatus.ALIVE)
@@ -242,7 +246,8 @@ class MemberStates:
     def _remember(self, intent: Intent, name: str, l_time: int, now: float) -> IntentOutcome:
         """Keep the newest intent about an unknown node for a while."""
         previous = self._intents.get(name)
-        if previous is not None and l_time <= previous[1]:
+        ends_guess = intent is Intent.JOIN and previous is not None and previous[:2] == (Intent.GUESSED_LEAVE, l_time)
+        if previous is not None and l_time <= previous[1] and not ends_guess:
             return IntentOutcome.OLD
         if previous is None and len(self._intents) >= self.INTENTS_MAX:
             return IntentOutcome.OLD
