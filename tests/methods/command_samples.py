@@ -67,6 +67,8 @@ class Commands:
     def __init__(self, rng: Random, store: Store) -> None:
         self._rng = rng
         self._store = store
+        #: Later tombstones are not reaped. A leader keeps them for minutes, so that readers see the deletions first.
+        self.reap_index_max = 1 << 63
         #: Each store gets another mix, so that rare combinations of one subject occur.
         self._weights = [weight * rng.choice((1, 1, 6)) for weight in _WEIGHTS.values()]
 
@@ -253,8 +255,9 @@ class Commands:
         return Command.PREPARED_QUERY, PreparedQueryRequest(op=self._pick("create", "create", "delete"), query=query)
 
     def housekeeping(self) -> Sample:
+        reap_index = min(self._store.index - self._pick(0, 5), self.reap_index_max)
         return self._pick(
-            (Command.TOMBSTONE, TombstoneRequest(op="reap", reap_index=self._store.index - self._pick(0, 5))),
+            (Command.TOMBSTONE, TombstoneRequest(op="reap", reap_index=reap_index)),
             (Command.AUTOPILOT, AutopilotSetConfigRequest()),
         )
 

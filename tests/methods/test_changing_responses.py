@@ -68,6 +68,7 @@ def faults_after_writes(seed: int, batches: int = 25) -> Iterator[str]:
     for _ in range(batches):
         for client in clients:
             yield from [f"seed {seed}: {client}: {fault}, after {server.batch}" for fault in client.faults()]
+        server.commands.reap_index_max = server.index
         server.write(rng.choice((1, 1, 1, 2, 3)))
 
 
@@ -107,6 +108,7 @@ def faults_at_pauses(seed: int) -> Iterator[str]:
     server = Server(rng)
     server.write(60)
     for method, request in requests():
+        server.commands.reap_index_max = server.index
         token = rng.choice(TOKENS)
         paused, other = Client(server, method, request, token), Client(server, method, request, token)
         if any(True for _ in paused.in_steps()):
