@@ -182,7 +182,9 @@ class PlainTests(ThreeServers, DataDirectoryTestCase):
             shutil.rmtree(server.data / "raft")
         self.deployment.start()
         self.client.do("PUT", "kv/new", token=self.root)
-        self.assertIn("new cluster: Use 'txconsul snapshot restore'", self.action(self.server, "lost-raft-data"))
+        # A server that gets the founder's log before it has bootstrapped itself has no warning.
+        founder = next(one for one in self.cluster.servers if one.agent.server.consensus.has_bootstrapped)
+        self.assertIn("new cluster: Use 'txconsul snapshot restore'", self.action(founder, "lost-raft-data"))
         self.server.do("PUT", "snapshot", snapshot, self.root)
         self.assertHealed()
 
