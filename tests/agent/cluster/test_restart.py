@@ -6,6 +6,7 @@ from collections import Counter
 
 from tests import slow
 from tests.agent.cluster.restarted import CHECKS, RestartCase
+from txconsul.agent.checks.check_runner import CheckRunner
 from txconsul.api.agent.services import ROUTES
 from txconsul.records.health import CRITICAL, PASSING
 
@@ -174,6 +175,8 @@ class FirstResultTests(RestartCase):
     @slow
     def test_initial_status(self):
         """A new check with an initial status is not run early. A restart does not make a failing one pass."""
+        start = CheckRunner.start  # its random delay could be short by chance
+        self.patch(CheckRunner, "start", lambda runner, delay=None: start(runner, 30 if delay is None else delay))
         self.status = CRITICAL
         started = self.cluster.clock.now
         self.start_with_web(status=PASSING)
