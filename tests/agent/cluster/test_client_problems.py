@@ -82,6 +82,18 @@ class ReportTests(ProblemsTestCase):
         self.report(restarted)
         self.assertHealthyAfter(0)
 
+    def test_unknownClient(self):
+        """A report ends at all servers if its end is told to a server that has missed the agent's join."""
+        self.make(3)
+        self.start()
+        self.cluster.advance(25)
+        unaware = self.cluster["server2"]
+        unaware.agent.pools.lan.core.members.erase("client1")
+        self.report(self.server, "full-disk")
+        self.assertFinds("full-disk", "client1")
+        self.report(unaware)
+        self.assertHealthyAfter(0)
+
     def test_emptyReportNotRelayed(self):
         """A server that has run for as long as a report lasts does not relay a healthy agent's empty report."""
         self.make(3)

@@ -97,16 +97,15 @@ class ClientReports:
         @raise InvalidRequest: the request lists problems, but does not name a living client agent.
         """
         member = self._lan.core.members.get(request.node)
-        if member is None or not _is_living_client(member):
-            if request.problems:
-                raise InvalidRequest("this server knows no living client agent with that name")
-            return self._reply()
-        previous_report = self._reports.pop(member.name, None)
+        is_known = member is not None and _is_living_client(member)
+        if request.problems and not is_known:
+            raise InvalidRequest("this server knows no living client agent with that name")
+        previous_report = self._reports.pop(request.node, None)
         if request.problems:
-            self._reports[member.name] = self._to_stored(request, previous_report)
-        # The other servers may still have a report from before this server's start, which an empty one must end.
+            self._reports[request.node] = self._to_stored(request, previous_report)
+        # An empty report must also end one that only the other servers have, since this one is new or refused it.
         is_new = self._context.clock.seconds() < self._started_at + self._report_seconds()
-        if not request.relayed and (request.problems or previous_report or is_new):
+        if not request.relayed and (request.problems or previous_report or is_new or not is_known):
             self._relay(replace(request, token="", relayed=True), token)
         return self._reply()
 
