@@ -46,7 +46,7 @@ class ReportTests(ProblemsTestCase):
         for server in self.cluster.servers:
             server.kill()
             server.start()
-        self.cluster.advance(30)
+        self.cluster.advance(50)  # for a push/pull, if a server has missed a client agent, and then its next report
         self.assertFinds("clock-skew", "client1, client2")
         self.client.wall_offset = self.cluster["client2"].wall_offset = 0.0
         self.assertHealthyAfter(two_looks)
