@@ -6,9 +6,10 @@ import re
 from functools import partial
 from pathlib import Path
 
+from simulation.agents_tls import openssl_time
 from tests import slow
 from tests.agent.doctor.faults import KEY, ROOT, FaultTestCase
-from tests.net.tls.issued import CA, SERVER, authority, certificate_pem
+from tests.net.tls.issued import CA, authority, certificate_pem
 from tests.remedies import follows
 from tests.remedies.following import Following, configure, named_section, settings_in
 from txconsul.remedies import settings
@@ -71,8 +72,8 @@ class EncryptionTests(Following, FaultTestCase):
         self.folder.mkdir(parents=True)
         self.cluster = MemoryCluster(1, 1, datacenters=("dc1", "dc2"), configuration={"primary_datacenter": "dc1"})
         self.addCleanup(self.cluster.stop)
-        for agent in self.cluster.agents.values():
-            agent.wall_offset = SERVER[0].not_valid_before_utc.timestamp() - BEGAN_UTC
+        for agent in self.cluster.agents.values():  # the tests issue certificates at the real time
+            agent.wall_offset = openssl_time() - BEGAN_UTC
         self.cluster.start().advance(5)
         self.acknowledge()
         self.advice = self.finding(self.cluster.leader(), "wan-without-tls")["Action"]
