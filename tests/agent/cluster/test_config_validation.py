@@ -43,6 +43,11 @@ class ValidationTests(MeshTestCase):
         self.assertRegex(self.problem(b'Kind = "mesh"\nTLS = ='), "^At 2:")
         self.assertIn("Write longer ones in JSON", self.problem(b"#" * (TEXT_BYTES_MAX + 1)))
 
+    def test_twoEntries(self) -> None:
+        """HCL with two entries is refused, because the editor would write them as one."""
+        text = b'Kind = "service-defaults"\nName = "a"\nKind = "service-defaults"\nName = "b"'
+        self.assertIn('line 4: Name is both "a" and "b"', self.problem(text))
+
     def test_longText(self) -> None:
         """A thousand lines of HCL are read, and an error in the last one is found."""
         sources = "".join(f'Sources {{ Name = "web-{number}", Action = "allow" }}\n' for number in range(1000))

@@ -19,6 +19,7 @@ from txconsul.errors import BadRequest, TxconsulError, is_unknown_method
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
 from txconsul.language.hcl.key_line_numbers import line_prefix
+from txconsul.language.hcl.one_object import require_one_object
 from txconsul.language.hcl.scanner import HCLError
 from txconsul.language.hcl.values import parse
 from txconsul.methods.mesh import config_entries
@@ -33,6 +34,7 @@ TEXT_BYTES_MAX = 128 * 1024
 
 def _decode_hcl(text: str) -> ConfigEntry:
     try:
+        require_one_object(text)
         return entry_from(parse(text))
     except (BadValue, HCLError) as error:
         raise BadRequest(str(error)) from None
