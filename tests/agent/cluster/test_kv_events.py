@@ -8,6 +8,7 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow
+from txconsul.state.kv_events import changes
 from txconsul.testing import MemoryAgent, MemoryCluster
 
 EVENTS = "/v1/txconsul/kv/events"
@@ -62,6 +63,27 @@ class EventsTests(SynchronousTestCase):
             json.loads(line) for line in server.ask("GET", f"{EVENTS}?from={index}&prefix=events").body.splitlines()
         ]
         self.assertEqual([event["Type"] for line in lines for event in line["Events"]], ["put", "expire"])
+
+    def test_gap(self) -> None:
+        """A waiting reader gets status 410 at a write with too many events, whatever its prefix."""
+        self.patch(changes, "EVENTS_MAX", 1)
+        (index, _), server = self.put("a/1", "a/2")[-1], self.cluster["server1"]
+        waiting = server.request("GET", f"{EVENTS}?from={index}&prefix=b&wait=5s")
+        self.cluster.advance(1)
+        server.ask("DELETE", "/v1/kv/a/?recurse")
+        self.assertEqual(self.cluster.result(waiting).status, 410)
+
+    def test_indexOfAnotherCluster(self) -> None:
+        """Each agent responds with status 410 to an index that the leader has not reached."""
+        responses = [agent.request("GET", f"{EVENTS}?from=1000000") for agent in self.cluster.agents.values()]
+        self.assertEqual([self.cluster.result(response).status for response in responses], [410] * 4)
+
+    def test_followerBehind(self) -> None:
+        """A follower that stays behind a reader's index gets the events from the leader."""
+        follower = next(server for server in self.cluster.servers if not server.agent.server.consensus.is_leader)
+        self.patch(follower.agent.server.machine.observer, "applied", lambda index: None)
+        first, second = self.put("a", "b")
+        self.assertEqual(after(follower, first[0]), [second])
 
     def test_wrongClock(self) -> None:
         """A clock that is a year ahead deletes no events, also after a restart."""

@@ -8,6 +8,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow
 from txconsul.methods.kv import history
+from txconsul.state.kv_events import changes
 from txconsul.testing import MemoryCluster
 
 ROUTE = "/v1/txconsul/kv"
@@ -131,6 +132,18 @@ class BrowsingTests(SynchronousTestCase):
         self.patch(history, "ENTRY_CHANGES_MAX", 1)
         part = self.json("GET", f"{ROUTE}/deletions?prefix=a/")
         self.assertEqual(([change["Key"] for change in part["Changes"]], part["Omitted"]), (["a/bb"], 1))
+
+    def test_gap(self) -> None:
+        """The history and the deletions name a write with too many events, and continue past it."""
+        self.patch(changes, "EVENTS_MAX", 1)
+        for key in ("mine/a", "theirs/a", "theirs/b"):
+            self.json("PUT", f"/v1/kv/{key}")
+        self.json("DELETE", "/v1/kv/mine/a")
+        self.json("DELETE", "/v1/kv/theirs/?recurse")
+        for query, types in (("history?key=mine/a", ["delete", "put"]), ("deletions?prefix=", ["delete"])):
+            part = self.json("GET", f"{ROUTE}/{query}")
+            self.assertEqual([change["Type"] for change in part["Changes"]], types)
+            self.assertEqual([gap["Index"] for gap in part["Gaps"]], [part["Changes"][0]["Index"] + 1])
 
     @slow
     def test_keepExpiry(self) -> None:

@@ -16,7 +16,7 @@ from tests.door.guarded import Guarded
 from tests.http.connected import Transport, get
 from txconsul.api.request_dispatch import APIDispatcher
 from txconsul.api.route_table import ROUTES
-from txconsul.errors import IndexNotReached, NoKnownServers, NoLeader, NotYetUpgraded, PermissionDenied, RetryElsewhere
+from txconsul.errors import EventsGone, NoKnownServers, NoLeader, NotYetUpgraded, PermissionDenied, RetryElsewhere
 from txconsul.http.request import Request
 from txconsul.http.server import UNREAD_SECONDS_MAX, HTTPFactory
 from txconsul.methods.kv.events import QUIET_SECONDS, EventsDisabled
@@ -299,7 +299,7 @@ class StreamTests(SynchronousTestCase):
             error_from_message("rpc error getting client: connection refused\ndata: x"): 200,
             error_from_message(HOP + EventsDisabled.text): 500,
             NotYetUpgraded("The servers run Consul"): 500,
-            IndexNotReached(): 410,
+            EventsGone(): 410,
             PermissionDenied(): 403,
         }
         for error, status in statuses.items():

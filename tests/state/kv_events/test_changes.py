@@ -160,16 +160,16 @@ class EventsTests(SynchronousTestCase):
 
     def test_hugeTree(self) -> None:
         """
-        Deleting a tree that exceeds the limit of bytes or of events discards the history: reading from an earlier index
-        raises L{EventsGone}. Later writes give events again.
+        Deleting a tree that exceeds the limit of bytes or of events leaves a gap: a reader gets the events before it,
+        and then L{EventsGone}. Later writes give events again.
         """
         for limit, most in (("ENTRY_BYTES_MAX", 3000), ("EVENTS_MAX", 2)):
             self.patch(kv_events, limit, most)
             began = self.following.index
             for key in (b"a/1", b"a/2", b"a/3"):
                 self.following.kv("set", key, b"1" * 2000)
-            self.assertEqual(len(self.following.events(began)), 3)
             self.following.kv("delete-tree", b"a/")
+            self.assertEqual(len(self.following.events(began)), 3)
             index = self.following.index
             self.assertRaises(EventsGone, self.following.events, index - 1)
             self.following.kv("set", b"b", b"%d" % index)

@@ -123,6 +123,13 @@ class KeyChange(KVEvent, frozen=True):
     time: Time = b""
 
 
+class HistoryGap(Record, frozen=True):
+    """A write whose events were too many to keep, and the time at which the responding server recorded it."""
+
+    index: Uint = 0
+    time: Time = b""
+
+
 class KeyHistory(Record, frozen=True):
     """
     A part of a history.
@@ -131,6 +138,7 @@ class KeyHistory(Record, frozen=True):
     @ivar since: the time of the oldest log entry that was looked at; None if there was none.
     @ivar before: where the next part starts; 0 if the server has nothing older.
     @ivar omitted: how many changes of its oldest log entry are left out, because they are too many.
+    @ivar gaps: the writes in this part whose changes are unknown, the newest first.
     """
 
     enabled: bool = False
@@ -138,3 +146,4 @@ class KeyHistory(Record, frozen=True):
     since: Annotated[bytes | None, TIME] = None
     before: Uint = 0
     omitted: Annotated[int, OMIT_JSON] = 0
+    gaps: Annotated[tuple[HistoryGap, ...], OMIT_JSON] = ()

@@ -47,7 +47,16 @@ function Reach({ result, none }) {
     ${Before > 0 && html`<button aria-disabled=${result.busy} onClick=${result.more}>Look further back</button>`}</div>`;
 }
 
-// children: a function of the changes, which is called if there are any. what: is missing otherwise.
+// The writes whose changes the server could not record.
+function Gaps({ gaps }) {
+  if (!gaps.length) return null;
+  const { Index, Time } = gaps[0];
+  const earlier = gaps.length > 1 && ` So did ${plural(gaps.length - 1, "earlier write")}.`;
+  return html`<p class="note warning"><span>This history has a gap. The write at index ${Index} (<${Ago} time=${Time} />)
+    changed more than the server can record, so its changes are missing here.${earlier}</span></p>`;
+}
+
+// children: a function of the changes and the gaps, which is called if there are changes. what: is missing otherwise.
 function Changes({ result, what, children }) {
   const show = (parts) => {
     if (parts[0].unsupported) {
@@ -57,11 +66,13 @@ function Changes({ result, what, children }) {
       return html`<p class="soft below">To keep a history of keys, set <code>kv_events { enabled = true }</code> at all servers.</p>`;
     }
     const changes = parts.flatMap((part) => part.Changes || []);
+    const gaps = parts.flatMap((part) => part.Gaps || []);
     const { Enabled } = parts.at(-1);
-    return html`${changes.length > 0 && children(changes)}
+    return html`<${Gaps} gaps=${gaps} />
+      ${changes.length > 0 && children(changes, gaps)}
       ${
         Enabled
-          ? html`<${Reach} result=${result} none=${!changes.length && what} />`
+          ? html`<${Reach} result=${result} none=${!changes.length && !gaps.length && what} />`
           : html`<p class="soft below">Older changes are not known: a server without a history has responded.</p>`
       }`;
   };
@@ -133,11 +144,12 @@ export function History(of) {
   const index = of.entry?.ModifyIndex || 0;
   const [readAt, setReadAt] = useState(index);
   const result = useHistory(url`/v1/txconsul/kv/history?dc=${of.dc}&key=${of.name}`, { version: readAt });
-  const versions = (changes) => {
+  const versions = (changes, gaps) => {
     const oldest = changes.at(-1);
     const all = oldest.OldValue && !isDeletion(oldest) ? [...changes, { Value: oldest.OldValue }] : changes;
+    const olderThan = (i) => !gaps.some(({ Index }) => all[i + 1]?.Index < Index && Index < all[i].Index) && all[i + 1];
     const rowOf = (change, i) =>
-      html`<${Version} key=${`${change.Index} ${i}`} of=${of} change=${change} older=${all[i + 1]} isFirst=${i === 0} />`;
+      html`<${Version} key=${`${change.Index} ${i}`} of=${of} change=${change} older=${olderThan(i)} isFirst=${i === 0} />`;
     return html`<${List} items=${all} row=${rowOf} />`;
   };
   const newest = result.data?.[0].Changes?.[0];
