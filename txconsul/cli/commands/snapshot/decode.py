@@ -65,14 +65,11 @@ def run(call: Call) -> None:
     name = file_argument(call)
     with open_snapshot(name) as (meta, state):
         call.print(_json_line("SnapshotHeader", meta), raw=True)
-        reader = StateReader(state.read)
         readers = _readers()
         with failing("Error extracting snapshot data", BadMessage):
-            reader.value("the header")
-            while (record_type := reader.type_byte()) is not None:
-                name = type_name(record_type)
-                value = reader.value(f"msg type {name}")
-                call.print(_json_line(name, readers.get(record_type, _to_json_value)(value)), raw=True)
+            for record_type, value in StateReader(state.read).records():
+                data = readers.get(record_type, _to_json_value)(value)
+                call.print(_json_line(type_name(record_type), data), raw=True)
 
 
 def _readers() -> dict[int, Callable[[object], object]]:

@@ -8,7 +8,7 @@ first record.
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from types import SimpleNamespace
 
@@ -102,13 +102,10 @@ def survey(read: Callable[[int], bytes], groups: KeyGrouping | None) -> Survey:
     """
     statistics = Survey()
     reader = StateReader(read)
-    reader.value("the header")
-    while (record_type := reader.type_byte()) is not None:
-        name = type_name(record_type)
-        value = reader.value(f"msg type {name}")
+    for record_type, value in reader.records():
         size = reader.offset - statistics.size
         statistics.size = reader.offset
-        _count_record(statistics.types, name, size)
+        _count_record(statistics.types, type_name(record_type), size)
         if groups is not None and record_type == Command.KVS and isinstance(value, dict):
             key = value.get(b"Key")
             if isinstance(key, bytes) and key.startswith(groups.prefix):
@@ -146,18 +143,18 @@ class StateReader:
         offset: int = self._unpacker.tell()
         return offset
 
-    def type_byte(self) -> int | None:
-        """The next record's type, or None at the end."""
-        byte: bytes = self._unpacker.read_bytes(1)
-        return byte[0] if byte else None
-
-    def value(self, what: str) -> object:
+    def records(self) -> Iterator[tuple[int, object]]:
         """
-        The next value.
+        Yield the type and the value of each record behind the header.
 
-        @param what: for the error message.
-        @raise BadMessage: it is malformed or cut off.
+        @raise BadMessage: the stream is malformed or cut off.
         """
+        self._value("the header")
+        while byte := self._unpacker.read_bytes(1):
+            yield byte[0], self._value(f"msg type {type_name(byte[0])}")
+
+    def _value(self, what: str) -> object:
+        """Return the next value. @param what: for the error message."""
         try:
             return self._unpacker.unpack()
         except msgpack.OutOfData:

@@ -53,9 +53,13 @@ class ProgressLines:
 
     def show(self, kind: str, done: int, total: int) -> None:
         """Write a line if one is due; see L{txconsul.agent.object_check.check.Progress}."""
+        self.print(f"Checking {kind} {done} of {total}" if kind else f"Loading the snapshot: {done} %")
+
+    def print(self, text: str) -> None:
+        """Write this line if one is due."""
         if time.monotonic() - self._last >= _PROGRESS_SECONDS:
             self._last = time.monotonic()
-            self._call.print_error(f"Checking {kind} {done} of {total}" if kind else f"Loading the snapshot: {done} %")
+            self._call.print_error(text)
 
 
 def format_problems(problems: Sequence[ObjectProblem]) -> Iterator[str]:
