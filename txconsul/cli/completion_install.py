@@ -14,6 +14,7 @@ from shlex import join, quote
 from typing import BinaryIO
 
 from txconsul.cli.command_call import write_line
+from txconsul.cli.files import check_replaceable, replacement
 from txconsul.net.os_errors import system_error
 
 INSTALL, UNINSTALL = "autocomplete-install", "autocomplete-uninstall"
@@ -49,6 +50,7 @@ def configure(action: str, environment: Mapping[str, str], stdout: BinaryIO, std
     status = 0
     for path, text in scripts.items():
         try:
+            check_replaceable(path)
             outcome = _install(path, text) if action == INSTALL else _uninstall(path)
         except OSError as error:
             write_line(stderr, f"{path}: {system_error(error)}")
@@ -116,14 +118,7 @@ def _read_file(path: str) -> bytes:
 def _write(path: str, data: bytes) -> None:
     """Replace the file at once, so that a full disk leaves the old one. A link stays a link."""
     path = os.path.realpath(path)
-    new = f"{path}.txconsul-new"
-    try:
-        with open(new, "wb") as file:
-            if os.path.exists(path):
-                shutil.copymode(path, new)  # first, since the file may have secrets
-            file.write(data)
-        os.replace(new, path)
-    except OSError:
-        if os.path.exists(new):
-            os.remove(new)
-        raise
+    with replacement(path) as file:
+        if os.path.exists(path):
+            shutil.copymode(path, file.name)
+        file.write(data)

@@ -1,7 +1,13 @@
-"""File operations of commands that differ between systems."""
+"""
+Writes the files that commands make.
+
+A file, or a link to one, is replaced in one step. A pipe, a device or an open descriptor is never replaced: a command
+writes into it with L{output_file}, or refuses it with L{replacement}.
+"""
 
 from __future__ import annotations
 
+import errno
 import os
 import stat
 import sys
@@ -9,12 +15,76 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from io import UnsupportedOperation
-from typing import BinaryIO, TextIO, cast
+from typing import BinaryIO, cast
 
+from txconsul.cli.command_call import Call
 from txconsul.system.files import sync
+from txconsul.system.special_files import is_special, open_special
 
 #: Seconds between the tries to replace a file on Windows: about two in all.
 _REPLACE_PAUSES = (0.01, 0.05, 0.2, 0.5, 1.25)
+
+
+@contextmanager
+def output_file(call: Call, name: str) -> Iterator[BinaryIO]:
+    """
+    Like L{replacement}, but if the name is that of a pipe, a device or an open descriptor, copy the file there when
+    the block has succeeded. The command's messages then go to standard error, so that they do not mix with the data.
+
+    @raise OSError: it cannot be written.
+    """
+    if not is_special(name):
+        with replacement(name) as file:
+            yield file
+        return
+    from shutil import copyfileobj
+    from tempfile import gettempdir
+
+    call.print_only_to_stderr()
+    with open(open_special(name), "wb") as target, _private_file(os.path.join(gettempdir(), "txconsul")) as file:
+        yield file
+        file.seek(0)
+        copyfileobj(file, target)
+
+
+@contextmanager
+def replacement(name: str) -> Iterator[BinaryIO]:
+    """
+    Yield a new file that only its owner may read. It durably gets the name, in one step, if the block succeeds.
+    Until then, its attribute C{name} is a path at which it can be verified.
+
+    @raise OSError: it cannot be written, or what has the name must not be replaced.
+    """
+    check_replaceable(name)
+    with _private_file(name) as file:
+        yield file
+        file.flush()
+        sync(file.fileno())
+        file.close()
+        replace_file(file.name, name)
+    try:
+        sync_folder(os.path.dirname(name) or os.curdir)
+    except OSError as error:
+        if error.errno not in (errno.EACCES, errno.EINVAL):  # the folder may not be read, or cannot be synced
+            raise
+
+
+def check_replaceable(name: str) -> None:
+    """@raise OSError: the name is that of a folder, a pipe, a device or an open descriptor."""
+    if is_special(name) or (os.path.isdir(name) and not os.path.islink(name)):
+        raise OSError("not a regular file")
+
+
+@contextmanager
+def _private_file(prefix: str) -> Iterator[BinaryIO]:
+    """Yield a new file that only its owner may read. It is removed afterwards, unless the block has renamed it."""
+    name = f"{prefix}.{os.urandom(4).hex()}.tmp"  # another run may use the same prefix
+    try:
+        with open(name, "x+b", opener=lambda path, flags: os.open(path, flags, 0o600)) as file:
+            yield file
+    finally:
+        with suppress(OSError):
+            os.remove(name)
 
 
 def replace_file(old: str | bytes, new: str | bytes) -> None:
@@ -32,24 +102,7 @@ def replace_file(old: str | bytes, new: str | bytes) -> None:
     return os.replace(old, new)
 
 
-@contextmanager
-def secret_file(name: str) -> Iterator[TextIO]:
-    """
-    Yield a new file that only its owner may read. It gets the name in one step, and only if the block succeeds.
-
-    @raise OSError: it cannot be written.
-    """
-    temporary = os.fsencode(f"{name}.{os.urandom(4).hex()}.tmp")  # another run may write the same name
-    try:
-        with open(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w", encoding="utf-8") as file:
-            yield file
-        replace_file(temporary, os.fsencode(name))
-    finally:
-        with suppress(OSError):
-            os.remove(temporary)
-
-
-def sync_folder(path: bytes) -> None:
+def sync_folder(path: str | bytes) -> None:
     """Write a folder's names to the disk. Windows cannot open a folder for that."""
     if sys.platform != "win32":
         folder = os.open(path, os.O_RDONLY)

@@ -25,6 +25,7 @@ from txconsul.net.unix_sender import UnixSender
 from txconsul.process.child_processes import set_child_file_limit
 from txconsul.system.processes import best_file_limit, file_limit, set_file_limit
 from txconsul.system.signals import exit_within, raise_held_signals
+from txconsul.system.special_files import is_special
 
 T = TypeVar("T")
 
@@ -160,7 +161,7 @@ class PidFile:
                 raise CannotStart(f"pid_file {self._path}: {error.strerror}") from error
 
     def remove(self) -> None:
-        """Delete the file, if it exists."""
-        if self._path:
+        """Delete the file, if it exists. A device such as C{/dev/null} stays."""
+        if self._path and not is_special(self._path):
             with suppress(OSError):
                 Path(self._path).unlink()

@@ -320,16 +320,6 @@ class SaveTests(FileTestCase):
         self.patch(tempfile, "tempdir", self.mktemp())
         self.assertEqual(invoke("snapshot", "save", str(name), agent=self.agent(archive())).status, 0)
 
-    def test_readableLeftover(self) -> None:
-        """
-        A saved snapshot has the mode 0600, even if an earlier run left a C{.unverified} file that anyone can read.
-        """
-        name = self.folder() / "a.snap"
-        Path(f"{name}.unverified").touch()
-        os.chmod(f"{name}.unverified", 0o644)
-        invoke("snapshot", "save", str(name), agent=self.agent(archive()))
-        self.assertEqual(name.stat().st_mode & 0o777, 0o600)
-
     def test_overlappingRuns(self) -> None:
         """A run that fails does not touch the file that another run with the same name has just verified."""
         name = self.folder() / "a.snap"
@@ -410,9 +400,7 @@ class SaveTests(FileTestCase):
         )
         outcome = invoke("snapshot", "save", "no/such/a.snap", agent=self.agent(archive()))
         self.assertEqual(outcome.status, 1)
-        self.assertRegex(
-            outcome.err, r"^Error writing unverified snapshot file: open no/such/a.snap.\w+.unverified: no such file"
-        )
+        self.assertRegex(outcome.err, r"^Error writing snapshot file: open no/such/a.snap: no such file")
 
     def test_readOnly(self) -> None:
         """On a read-only file system, the error is that of writing, not that of removing what was not written."""
@@ -425,7 +413,7 @@ class SaveTests(FileTestCase):
         self.patch(os, "remove", refuse)
         outcome = invoke("snapshot", "save", name, agent=self.agent(archive()))
         self.assertEqual(outcome.status, 1)
-        self.assertRegex(outcome.err, "^Error writing unverified snapshot file: open .*: read-only file system$")
+        self.assertRegex(outcome.err, "^Error writing snapshot file: open .*: read-only file system$")
 
 
 class PipeTests(SynchronousTestCase):

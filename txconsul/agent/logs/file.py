@@ -17,6 +17,7 @@ from threading import Lock
 
 from txconsul.configuration.own_files import log_path
 from txconsul.errors import TxconsulError
+from txconsul.system.special_files import is_special
 
 #: The default age for rotation, in seconds.
 ROTATE_SECONDS = 24 * 3600.0
@@ -86,7 +87,7 @@ class LogFile:
         try:
             status = os.fstat(descriptor)
             # C{/dev/stdout} may be a file, but it must not be renamed
-            self._is_file = stat.S_ISREG(status.st_mode) and not self.path.startswith(("/dev/", "/proc/"))
+            self._is_file = not is_special(self.path)
             if self._mode is not None and self._is_file and stat.S_IMODE(status.st_mode) != self._mode:
                 os.fchmod(descriptor, self._mode)
         except OSError:  # the file may be another user's, or append-only

@@ -6,7 +6,6 @@ import json
 import os
 import shutil
 import tarfile
-import tempfile
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -16,13 +15,12 @@ from txconsul.cli.api_client import APIClient, ApiError, APIResponse
 from txconsul.cli.arguments import Arguments
 from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.commands.operator.raft import peers_table
-from txconsul.cli.files import replace_file
+from txconsul.cli.files import check_replaceable, replacement
 from txconsul.cli.http_flags import CLIENT_FLAGS
 from txconsul.cli.interrupts import Interrupted, interruptible, sleep
 from txconsul.language.duration import SECOND, format_duration
 from txconsul.language.go.flags import BOOL, DURATION, LIST, STRING, Flag
 from txconsul.net.os_errors import file_error, system_error
-from txconsul.system.files import sync
 
 #: What can be recorded; by default all.
 TARGETS = ("metrics", "logs", "pprof", "host", "agent", "members")
@@ -184,6 +182,9 @@ def _prepare(call: Call, client: APIClient) -> tuple[CapturePlan, str]:
     output = os.path.normpath(call.flags["output"] or f"consul-debug-{time.strftime(_TIME, time.localtime())}")
     if os.path.exists(output):
         raise Failed(f"output directory already exists: {output}")
+    if call.flags["archive"]:
+        with failing(f"cannot write {output}{_EXTENSION}", OSError):
+            check_replaceable(output + _EXTENSION)
     try:
         os.makedirs(output, mode=0o755)
     except OSError as error:
@@ -197,24 +198,12 @@ def pack(folder: str, name: str) -> None:
 
     @raise Failed: the archive cannot be written. Then the folder stays.
     """
-    temporary_path = ""
     try:
-        descriptor, temporary_path = tempfile.mkstemp(
-            prefix=f"{os.path.basename(name)}.tmp", dir=os.path.dirname(name) or "."
-        )
-        with os.fdopen(descriptor, "wb") as file:
-            with tarfile.open(fileobj=file, mode="w:gz") as archive:
-                archive.add(folder, os.path.basename(os.path.normpath(folder)))
-            file.flush()
-            sync(file.fileno())
-        replace_file(temporary_path, name)
-        temporary_path = ""
+        with replacement(name) as file, tarfile.open(name, "w:gz", file) as archive:
+            archive.add(folder, os.path.basename(os.path.normpath(folder)))
         shutil.rmtree(folder)
     except OSError as error:
         raise Failed(f"Archive creation failed: {system_error(error)}") from None
-    finally:
-        if temporary_path:
-            os.unlink(temporary_path)
 
 
 #: Responses that do not change: target, path and parameters.

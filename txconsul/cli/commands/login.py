@@ -8,24 +8,20 @@ from contextlib import suppress
 from txconsul.cli.arguments import ONLY_FLAGS
 from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.commands.acl.object_requests import Item, call_api
-from txconsul.cli.files import secret_file
+from txconsul.cli.files import check_replaceable, output_file, replacement
 from txconsul.cli.http_flags import HTTP_WRITE_FLAGS
 from txconsul.cli.input_data import read_text
 from txconsul.language.go.flags import KEY_VALUES, OPTIONAL_BOOL, STRING, Flag
 from txconsul.net.os_errors import file_error
+from txconsul.system.special_files import is_special
 
 _CALLBACK_ADDRESS = "localhost:8550"
 #: Appended to the name of a token's file: the file with the URL of the logout at the OIDC provider.
 _LOGOUT_SUFFIX = ".oidc-logout"
 
 
-def _write(name: str, secret: str) -> None:
-    """Write a secret in one step, into a file that only its owner may read."""
-    with secret_file(name) as file:
-        file.write(secret)
-
-
 def _remove(name: str) -> None:
+    check_replaceable(name)
     with suppress(FileNotFoundError):
         os.remove(os.fsencode(name))
 
@@ -61,13 +57,17 @@ def login(call: Call) -> None:
     """
     for name in ("method", "token-sink-file"):
         call.required_flag(name, f"Missing required '-{name}' flag")
-    token = _log_in_with_browser(call) if call.flags["type"] == "oidc" else _log_in_with_bearer_token(call)
     sink = call.flags["token-sink-file"]
     try:
         os.makedirs(os.path.dirname(sink) or os.curdir, 0o755, exist_ok=True)
-        _write(sink, token["SecretID"])
+        with output_file(call, sink) as file:
+            token = _log_in_with_browser(call) if call.flags["type"] == "oidc" else _log_in_with_bearer_token(call)
+            file.write(token["SecretID"].encode())
+        if is_special(sink):
+            return
         if logout_url := token.get("IDPLogoutURL"):
-            _write(sink + _LOGOUT_SUFFIX, logout_url)
+            with replacement(sink + _LOGOUT_SUFFIX) as file:
+                file.write(logout_url.encode())
         else:
             _remove(sink + _LOGOUT_SUFFIX)  # that of an earlier login
     except OSError as error:
