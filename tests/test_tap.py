@@ -18,8 +18,10 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.net.tls.issued import CA, certificate_pem
 from txconsul import tap
+from txconsul.agent.lifecycle.loopback_mark import is_meant_for_cluster
 from txconsul.agent.listeners.http import ui_url
-from txconsul.configuration import AGENT_FLAGS, agent_flags
+from txconsul.configuration import AGENT_FLAGS, AgentConfiguration, agent_flags
+from txconsul.storage.disk_thread import Inline
 from txconsul.tap import Options
 
 
@@ -177,3 +179,82 @@ class OptionsTests(SynchronousTestCase):
         self.assertEqual(listed, sorted(flag.name for flag in AGENT_FLAGS))
         self.assertIn("-data-dir", Options().getUsage())
         self.assertIn("-data-dir", str(Options()))
+
+
+class LoopbackTests(SynchronousTestCase):
+    """A server that is not meant for a cluster stays on loopback."""
+
+    def setUp(self) -> None:
+        self.directory = Path(self.mktemp())
+        self.patch(tap, "process_status", Mock())
+        self.patch(tap, "DiskThread", lambda reactor, name: Inline())
+        self.patch(tap._AgentProcess, "_add_agent", Mock())
+
+    def start(self, *arguments: str, listens: bool = True) -> AgentConfiguration:
+        """Start a server up to the point where it would open its data, and return the configuration of a reload."""
+        options = Options()
+        options.parseOptions(["--server", f"--data-dir={self.directory}", *arguments])
+        service = tap._AgentProcess(options, Mock())
+        service.startService()
+        if listens:
+            service._on_listening()
+        (self.directory / "node-id").touch()
+        self.assertEqual(options.reread().rpc_bind, options.configuration.rpc_bind)
+        return options.reread()
+
+    def add_files(self, *names: str) -> None:
+        self.directory = Path(self.mktemp())
+        for name in names:
+            (self.directory / name).parent.mkdir(parents=True, exist_ok=True)
+            (self.directory / name).touch()
+
+    def test_newServer(self) -> None:
+        """RPC and both gossip pools listen on loopback, at the first start and at the next."""
+        for arguments in ([], ["--dc=dc1", "--bootstrap", "--client=0.0.0.0", "--node=a", "--secure=false"]):
+            one = self.start(*arguments)
+            hosts = {one.rpc_bind.host, one.serf_lan_bind.host, one.serf_wan_bind.host, one.advertise_address}
+            self.assertEqual((hosts, one.is_loopback_only), ({"127.0.0.1"}, True))
+
+    def test_log(self) -> None:
+        """The start names the flag that lets other machines join."""
+        with capturedLogs() as events:
+            self.start()
+        self.assertIn("--bind", "".join(map(formatEvent, events)))
+
+    def test_foreignFiles(self) -> None:
+        """Files that no agent has written do not make a directory a used one."""
+        self.add_files(".DS_Store", "lost+found/1")
+        self.assertTrue(self.start().is_loopback_only)
+
+    def test_usedDirectory(self) -> None:
+        """A directory with any file of an agent and without the mark stays on the network."""
+        for name in ("node-id", "format", "raft/vote", "serf/local.snapshot"):
+            self.add_files(name)
+            self.assertEqual(self.start().rpc_bind.host, "0.0.0.0", name)
+
+    def test_meantForCluster(self) -> None:
+        """Each flag for a cluster removes the mark, so that later starts without it stay on the network."""
+        file = Path(self.mktemp() + ".hcl")
+        file.touch()
+        advertise = "--advertise=10.0.0.1"
+        for argument in (
+            *("--bind=10.0.0.1", "--serf-lan-bind=10.0.0.1", "--serf-wan-bind=10.0.0.1", advertise),
+            *("--advertise-wan=10.0.0.1", "--bootstrap-expect=1", "--read-replica", "--transport=wan=twisted"),
+            *(f"--config-file={file}", "--hcl=ui = true", "--secure", "--encrypt=" + "A" * 43 + "="),
+        ):
+            self.add_files()
+            self.start()
+            self.assertFalse(self.start(argument).is_loopback_only, argument)
+            self.assertEqual(self.start().rpc_bind.host, "0.0.0.0", argument)
+
+    def test_joining(self) -> None:
+        """A flag for joining is meant for a cluster."""
+        configuration = self.start()
+        for flag in ("--join", "--retry-join", "--join-wan", "--retry-join-wan", "--primary-gateway"):
+            self.assertTrue(is_meant_for_cluster(agent_flags([flag, "10.0.0.1"]), configuration), flag)
+
+    def test_failedStart(self) -> None:
+        """A start with C{--bind} that does not open its ports leaves the mark."""
+        self.start()
+        self.start("--bind=10.0.0.1", listens=False)
+        self.assertTrue(self.start().is_loopback_only)

@@ -154,6 +154,16 @@ class ShellTests(SynchronousTestCase):
         self.follow("Find a service by DNS")
         self.check("sleep 1; curl localhost:8500/v1/health/state/critical", "[]")
 
+    def test_onlyThisMachine(self) -> None:
+        """README's server refuses to join another machine. With C{--bind}, it serves its key at that address."""
+        self.start_first_server()
+        for flag in ("", "-wan"):
+            self.check(f"! txconsul join {flag} 192.0.2.1", "Error...", "...with --bind ADDRESS)", "Failed...")
+        self.check("kill $!; wait; twist txconsul --server --dc dc1 --bind 127.0.0.2 >second.log &")
+        self.check("sleep 1; txconsul operator raft list-peers", "Node...", "...127.0.0.2:8300  leader...")
+        self.check("txconsul kv get greeting", "hello")
+        self.check("sleep 1; test ! -e txconsul-data/loopback-only")
+
     def test_datacenter(self) -> None:
         """The datacenter of Getting started survives its leader, and its last step leaves no process and no file."""
         self.check("mkdir scratch && cd scratch")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Mapping
+from pathlib import Path
 
 #: The file that makes a data directory that of a secured agent, and the first server's file with the management token.
 SECURED_AGENT_FILE, MANAGEMENT_TOKEN_FILE = "secure/agent.json", "management.token"
@@ -12,6 +13,8 @@ SECURED_AGENT_FILE, MANAGEMENT_TOKEN_FILE = "secure/agent.json", "management.tok
 ROOTS_FILE, LISTENERS_FILE = "secure/ca.pem", "secure/env.json"
 #: What was in effect at earlier starts. It has no extension, so that no release reads it as configuration.
 PROTECTION_FILE = "protection"
+#: An empty file that keeps a server under C{twist} on loopback.
+LOOPBACK_MARK = "loopback-only"
 
 #: The name of the log file, if C{log_file} is a directory.
 _LOG_NAME = "consul.log"
@@ -24,6 +27,7 @@ DATA_FILES = frozenset(
         "auto-config.json",
         "format",
         "lock",
+        LOOPBACK_MARK,
         MANAGEMENT_TOKEN_FILE,
         "node-id",
         PROTECTION_FILE,
@@ -33,6 +37,15 @@ DATA_FILES = frozenset(
     )
     for suffix in ("", ".new", ".tmp")  # while the file is replaced
 )
+
+
+def has_agent_files(directory: Path) -> bool:
+    """
+    Return whether a directory contains files that an agent writes into its data directory, apart from Raft's. Empty
+    folders and files with other names do not count.
+    """
+    patterns = (*DATA_FILES, "checks/*", "secure/*", "serf/*", "services/*")
+    return any(os.path.isfile(path) for pattern in patterns for path in directory.glob(pattern))
 
 
 def log_path(configured: str) -> str:

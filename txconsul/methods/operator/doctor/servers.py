@@ -43,7 +43,10 @@ from txconsul.remedies import membership
 
 _LIST_PEERS = "txconsul operator raft list-peers"
 _IF_IT_RUNS = "If it runs, ask its own doctor, and check its advertise_addr."
-START_SERVERS = "Start the servers. If they run, check the network to them, and retry_join."
+START_SERVERS = (
+    "Start the servers. If they run, check the network to them, and retry_join. A server that twist has started alone"
+    " needs --bind ADDRESS, or other machines cannot reach it."
+)
 START_MISSING_SERVERS = membership.regain_quorum()
 
 
