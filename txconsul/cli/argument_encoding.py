@@ -42,7 +42,8 @@ def parse_arguments(command: str, flags: Sequence[Flag], words: Sequence[str]) -
     if command.startswith(tuple(_LOCAL_COMMANDS)) or (command == "intention create" and parsed["file"]):
         return parsed
     for index, word in enumerate(parsed.rest[:1] if command == "lock" else parsed.rest):
-        parsed.rest[index] = _as_source(word) if index == _SOURCE_ARGUMENT.get(command) else as_text(word)
+        if (command, index) != ("kv restore", 0):  # the snapshot's path
+            parsed.rest[index] = _as_source(word) if index == _SOURCE_ARGUMENT.get(command) else as_text(word)
     return parsed
 
 
