@@ -223,7 +223,7 @@ class ACLCommandTests(SynchronousTestCase):
             "policy delete": "Must specify either the -id or -name parameters",
             "role read": "Must specify either the -id or -name parameters",
             "role delete": "Must specify the -id or -name parameters",
-            "role update": "Cannot update a role without specifying the -id parameter",
+            "role update": "Must specify either the -id or -name parameters",
             "binding-rule read": "Must specify the -id parameter.",
             "binding-rule delete": "Must specify the -id parameter",
             "auth-method read": "Must specify the -name parameter",
@@ -231,6 +231,12 @@ class ACLCommandTests(SynchronousTestCase):
             "token clone": "Cannot update a token without specifying the -accessor-id parameter",
         }.items():
             self.assertEqual(self.run_("acl", *words.split()).err, f"{text}\n")
+
+    def test_roleByName(self) -> None:
+        """C{acl role update} finds a role by its name, which keeps its ID."""
+        role = self.shown("acl", "role", "create", "-name=shops", "-service-identity=web")
+        changed = self.shown("acl", "role", "update", "-name=shops", "-description=new")
+        self.assertEqual((changed["ID"], changed["Name"], changed["Description"]), (role["ID"], "shops", "new"))
 
     def test_logout(self) -> None:
         """C{logout} with a token that was not created by a login reports an error."""

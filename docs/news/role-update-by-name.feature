@@ -1,0 +1,1 @@
+`acl role update -name` finds the role without `-id`.
