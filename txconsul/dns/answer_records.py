@@ -124,10 +124,10 @@ class AnswerRecords(msgspec.Struct):
             exists = (lookup is not None and await self._look_up(lookup)) or await self._exists_without_records(
                 name, lookup
             )
-        except NoPathToDatacenter as error:
-            drop_frames(error)
-            return NXDOMAIN
         except TxconsulError as error:
+            if type(error) is NoPathToDatacenter:  # a missing one may only be down
+                drop_frames(error)
+                return NXDOMAIN
             self.context.log.warn(
                 type(error), "DNS lookup of {name} failed: {error}", name=format_name(self.question.name), error=error
             )

@@ -10,12 +10,12 @@ from collections.abc import Callable, Generator, Iterable
 from typing import Any
 
 from twisted.internet.defer import Deferred, inlineCallbacks
-from twisted.internet.interfaces import IReactorTime
+from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.logger import Logger
 
 from txconsul.remedies.gossip_keys import replace_keyring_file
 from txconsul.serf.keyring_file import KEYRING_BYTES_MAX, read_keyring, write_keyring
-from txconsul.serf.outputs import MemberEvent, UserEventReceived
+from txconsul.serf.outputs import EventKind, MemberEvent, UserEventReceived
 from txconsul.serf.snapshot import LINE_BYTES_MAX, Snapshot
 from txconsul.storage.background_file_writer import Journal
 from txconsul.storage.disk_thread import Worker
@@ -30,6 +30,7 @@ class SnapshotFile:
     Serf's snapshot file.
 
     @ivar state: its content.
+    @ivar earlier_members: the names of the alive and failed members of an earlier run, of which this run has no news.
     """
 
     def __init__(
@@ -48,6 +49,10 @@ class SnapshotFile:
         """
         self.state = Snapshot(rejoin_after_leave=rejoin_after_leave)
         self._journal = Journal(path, clock, worker, self.state.contents, files=files, measured=measured)
+        self._records_failures = False
+        self._clock = clock
+        self.earlier_members: set[str] = set()
+        self._expiry: IDelayedCall | None = None
 
     @inlineCallbacks
     def open(self) -> Generator[Deferred[Any], Any, None]:
@@ -66,6 +71,20 @@ class SnapshotFile:
         self._append(self.state.receive(event))
         if isinstance(event, UserEventReceived):
             self._journal.write_now()
+            return
+        self.earlier_members.discard(event.member.name)
+        if self._records_failures and event.kind is EventKind.FAILED:
+            self._append(self.state.record_failure(event.member))
+
+    def remember_members(self, seconds: float) -> None:
+        """Fill C{earlier_members} for so many seconds, and write the names of failed members from now on."""
+        self._records_failures = True
+        self.earlier_members = {*self.state.members, *self.state.failed}
+        self._expiry = self._clock.callLater(seconds, self._forget_earlier_members)
+
+    def _forget_earlier_members(self) -> None:
+        self.forget(sorted(self.earlier_members & self.state.failed))
+        self.earlier_members.clear()
 
     def forget(self, names: Iterable[str]) -> None:
         """Remove members."""
@@ -100,6 +119,8 @@ class SnapshotFile:
 
     def close(self) -> Deferred[None]:
         """Close the file. The Deferred fires when everything is written, or the write has failed."""
+        if self._expiry is not None and self._expiry.active():
+            self._expiry.cancel()
         return self._journal.close()
 
     def _append(self, lines: bytes) -> None:

@@ -35,6 +35,7 @@ _ERROR_CLASSES: tuple[tuple[str, type[errors.TxconsulError]], ...] = (
     (errors.LeadershipLost.text, errors.LeadershipLost),
     (errors.NotReadyForConsistentReads.text, errors.NotReadyForConsistentReads),
     (errors.LeaderNotTracked.text, errors.LeaderNotTracked),
+    (errors.DatacenterMissing.text, errors.DatacenterMissing),
     (errors.NoPathToDatacenter.text, errors.NoPathToDatacenter),
     (errors.DatacenterUnreachable.text, errors.DatacenterUnreachable),
     (errors.NoKnownServers.text, errors.NoKnownServers),

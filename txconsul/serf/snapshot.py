@@ -5,7 +5,8 @@ Lines are appended, and the file is sometimes rewritten (compacted). L{Snapshot}
 the writing. Lines are C{alive: NAME ADDR:PORT}, C{not-alive: NAME}, C{clock: N}, C{event-clock: N}, C{query-clock: N},
 C{leave}, C{coordinate: JSON} (of old versions; ignored) and C{#} comments. The node's own incarnation is the comment
 C{# incarnation: N}, since Serf has no line for it. It is repeated just before C{leave}; otherwise another program has
-written that line.
+written that line. The comment C{# failed: NAME} says that a member that is not alive has not left. The next line about
+that member ends it.
 
 Source: docs/internals/wire/gossip.md, section 5 (snapshot file).
 """
@@ -43,6 +44,7 @@ _CLOCK, _EVENT_CLOCK, _QUERY_CLOCK = b"clock: ", b"event-clock: ", b"query-clock
 _CLOCKS = (_CLOCK, _EVENT_CLOCK, _QUERY_CLOCK)
 _LEAVE = b"leave"
 _INCARNATION = b"# incarnation: "
+_FAILED = b"# failed: "
 _IGNORED = (b"#", b"coordinate: ")
 
 
@@ -53,6 +55,7 @@ class Snapshot:
     Every method that returns bytes returns the lines to append, in order.
 
     @ivar has_lost_event_clock: an earlier run has left the pool, so it is unknown which events that run has seen.
+    @ivar failed: the names of L{record_failure}, until these members return, leave or are reaped.
     """
 
     def __init__(self, *, rejoin_after_leave: bool = False, compact_min: int = COMPACT_MIN_BYTES) -> None:
@@ -73,6 +76,7 @@ class Snapshot:
         self._damaged = False
         self._left = False
         self.has_lost_event_clock = False
+        self.failed: set[str] = set()
 
     @property
     def members(self) -> Mapping[str, Address]:
@@ -128,10 +132,14 @@ class Snapshot:
                 return "no address"
             self._members[decode_string(name)] = address
             self._lines[decode_string(name)] = line + b"\n"
+            self.failed.discard(decode_string(name))
         elif line.startswith(_NOT_ALIVE):
             gone_name = decode_string(line[len(_NOT_ALIVE) :])
             self._members.pop(gone_name, None)
             self._lines.pop(gone_name, None)
+            self.failed.discard(gone_name)
+        elif line.startswith(_FAILED):
+            self.failed.add(decode_string(line[len(_FAILED) :]))
         elif line.startswith(_CLOCKS):
             name, _, digits = line.partition(b" ")
             time = _read_time(digits)
@@ -148,8 +156,7 @@ class Snapshot:
             if not follows_incarnation:
                 self._incarnation += UNSTORED_INCARNATIONS
             if not self._rejoins:
-                self._members.clear()
-                self._lines.clear()
+                self._forget_all()
                 self.has_lost_event_clock |= self._times[_EVENT_CLOCK] > 0
                 self._times = dict.fromkeys(_CLOCKS, 0)
         elif not line.startswith(_IGNORED):
@@ -175,15 +182,25 @@ class Snapshot:
             if address == stored_address:
                 return b""
             self._members[name] = address
+            self.failed.discard(name)
             self._lines[name] = _alive_line(name, address)
             return self._count_bytes(self._lines[name])
-        if stored_address is None or event.kind is EventKind.UPDATE:
+        if (stored_address is None and name not in self.failed) or event.kind is EventKind.UPDATE:
             return b""
         return self.forget(name)
 
+    def record_failure(self, member: Member) -> bytes:
+        """Record that a member which L{receive} has removed has failed, and not left."""
+        if self._left or not _can_be_written(member):
+            return b""
+        self.failed.add(member.name)
+        return self._count_bytes(_failed_line(member.name))
+
     def forget(self, name: str) -> bytes:
-        """Remove one of the L{members}."""
-        del self._members[name], self._lines[name]
+        """Remove one of the L{members}, or of those that have failed."""
+        self._members.pop(name, None)
+        self._lines.pop(name, None)
+        self.failed.discard(name)
         return self._count_bytes(_NOT_ALIVE + _encode(name) + b"\n")
 
     def tick(self, l_time: int, query_l_time: int) -> bytes:
@@ -213,9 +230,13 @@ class Snapshot:
             return b""
         self._left = True
         if not self._rejoins:
-            self._members.clear()
-            self._lines.clear()
+            self._forget_all()
         return self._count_bytes(self._incarnation_line() + _LEAVE + b"\n")
+
+    def _forget_all(self) -> None:
+        self._members.clear()
+        self._lines.clear()
+        self.failed.clear()
 
     def _incarnation_line(self) -> bytes:
         return b"%s%d\n" % (_INCARNATION, self._incarnation) if self._incarnation else b""
@@ -240,7 +261,7 @@ class Snapshot:
 
     def contents(self) -> bytes:
         """The whole compacted file. The caller must replace the file with it."""
-        lines = list(self._lines.values())
+        lines = [*self._lines.values(), *map(_failed_line, sorted(self.failed))]
         lines += [b"%s%d\n" % (clock, time) for clock, time in self._times.items()]
         lines.append(self._incarnation_line())
         if self._left:
@@ -249,6 +270,10 @@ class Snapshot:
         self._size = self._compacted_size = len(whole)
         self._damaged = False
         return whole
+
+
+def _failed_line(name: str) -> bytes:
+    return _FAILED + _encode(name) + b"\n"
 
 
 def _alive_line(name: str, address: Address) -> bytes:

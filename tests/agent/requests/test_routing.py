@@ -49,7 +49,7 @@ class FakePools:
     def __init__(self) -> None:
         core = SimpleNamespace(members=[1, 2, 3])
         self.lan = SimpleNamespace(core=core, node=None)
-        self.wan: Any = SimpleNamespace(core=core, node=None)
+        self.wan: Any = SimpleNamespace(core=core, node=None, earlier_members=tuple)
         self.callback: Any = None
 
     def listen(self, callback: Any) -> None:
