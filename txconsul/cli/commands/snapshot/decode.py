@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from base64 import b64encode
 from collections.abc import Callable
+from functools import partial
 from ipaddress import ip_address
 
 from msgspec.structs import replace
@@ -11,36 +13,29 @@ from txconsul.cli.command_call import Call, command, failing
 from txconsul.cli.commands.snapshot.file import file_argument, open_snapshot
 from txconsul.cli.commands.snapshot.inspect import StateReader, type_name
 from txconsul.codec import json
+from txconsul.codec.config_entry import kind_of, read_request
 from txconsul.codec.gomsgpack import BadMessage, from_wire, unpack, unpack_first
-from txconsul.records.acl.objects import ACLAuthMethod, ACLBindingRule, ACLPolicy, ACLRole, ACLToken
+from txconsul.codec.peering import coder
+from txconsul.errors import Corrupt
 from txconsul.records.base import Record
 from txconsul.records.catalog.coordinates import Coordinate
 from txconsul.records.catalog.nodes import RegisterRequest
-from txconsul.records.catalog.prepared_queries import PreparedQuery
 from txconsul.records.command import Command
+from txconsul.records.config_entry.kinds import KINDS
 from txconsul.records.kv.keys import DirEntry
-from txconsul.records.kv.sessions import Session
-from txconsul.records.mesh.ca import CAConfiguration, CAConsulProviderState, CARoot
 from txconsul.records.mesh.federation import FederationStateRequest
+from txconsul.records.mesh.intentions import Intention
 from txconsul.records.mesh.virtual_ip import FreeVirtualIP, ServiceVirtualIP
-from txconsul.records.operator.autopilot import SECRET_KEYS, AutopilotConfig, SystemMetadataEntry
+from txconsul.records.operator.autopilot import SECRET_KEYS, SystemMetadataEntry
+from txconsul.state.snapshot import STORED
 
 #: The record of each type. Other types are shown without one.
 _RECORDS: dict[int, type[Record]] = {
+    **{number: table.record for number, table in STORED.items() if not table.is_message},
     Command.REGISTER: RegisterRequest,
     Command.KVS: DirEntry,
-    Command.SESSION: Session,
     Command.TOMBSTONE: DirEntry,
-    Command.ACL_TOKEN_SET: ACLToken,
-    Command.ACL_POLICY_SET: ACLPolicy,
-    Command.ACL_ROLE_SET: ACLRole,
-    Command.ACL_BINDING_RULE_SET: ACLBindingRule,
-    Command.ACL_AUTH_METHOD_SET: ACLAuthMethod,
-    Command.PREPARED_QUERY: PreparedQuery,
-    Command.AUTOPILOT: AutopilotConfig,
-    Command.CONNECT_CA: CARoot,
-    Command.CONNECT_CA_PROVIDER_STATE: CAConsulProviderState,
-    Command.CONNECT_CA_CONFIG: CAConfiguration,
+    Command.INTENTION: Intention,
     Command.FEDERATION_STATE: FederationStateRequest,
 }
 
@@ -66,7 +61,7 @@ def run(call: Call) -> None:
     with open_snapshot(name) as (meta, state):
         call.print(_json_line("SnapshotHeader", meta), raw=True)
         readers = _readers()
-        with failing("Error extracting snapshot data", BadMessage):
+        with failing("Error extracting snapshot data", Corrupt):
             for record_type, value in StateReader(state.read).records():
                 data = readers.get(record_type, _to_json_value)(value)
                 call.print(_json_line(type_name(record_type), data), raw=True)
@@ -75,12 +70,19 @@ def run(call: Call) -> None:
 def _readers() -> dict[int, Callable[[object], object]]:
     """By record type, the function from a decoded value to what is shown."""
     readers: dict[int, Callable[[object], object]] = {number: from_wire(record) for number, record in _RECORDS.items()}
+    readers |= {number: partial(_read_message, table.record) for number, table in STORED.items() if table.is_message}
     readers[Command.COORDINATE_BATCH_UPDATE] = _read_coordinates
     readers[Command.SERVICE_VIRTUAL_IP] = _virtual_ip_reader(ServiceVirtualIP)
     readers[Command.FREE_VIRTUAL_IP] = _virtual_ip_reader(FreeVirtualIP)
     readers[Command.CONFIG_ENTRY] = _read_config_entry
     readers[Command.SYSTEM_METADATA] = _read_metadata
     return readers
+
+
+def _read_message(record: type[Record], value: object) -> Record:
+    if type(value) is not bytes:
+        raise BadMessage("expected a protobuf message")
+    return coder(record).decode(value)
 
 
 def _read_metadata(value: object) -> SystemMetadataEntry:
@@ -108,10 +110,13 @@ def _virtual_ip_reader(record: type[ServiceVirtualIP | FreeVirtualIP]) -> Callab
 
 
 def _read_config_entry(value: object) -> object:
-    """Decode a request that is packed into bytes, after the name of its kind."""
+    """Decode a request that is packed into bytes. An entry of a known kind is shown as the HTTP API shows it."""
     if type(value) is not bytes:
         raise BadMessage("a config entry that is no bytes")
-    return _to_json_value(unpack(unpack_first(value)[1]))
+    if kind_of(value) not in KINDS:
+        return _to_json_value(unpack(unpack_first(value)[1]))
+    request = read_request(value)
+    return {"Datacenter": request.datacenter, "Entry": request.entry, "Op": request.op, "Token": request.token}
 
 
 def _json_line(name: str, data: object) -> bytes:
@@ -119,10 +124,13 @@ def _json_line(name: str, data: object) -> bytes:
 
 
 def _to_json_value(value: object) -> object:
-    """Make JSON's types of a msgpack value whose record type is unknown."""
+    """Make JSON's types of a msgpack value whose record type is unknown. Bytes that are not UTF-8 become base64."""
     match value:
         case bytes():
-            return value.decode("utf-8", "replace")
+            try:
+                return value.decode()
+            except UnicodeDecodeError:
+                return b64encode(value).decode()
         case dict():
             return {str(_to_json_value(name)): _to_json_value(item) for name, item in value.items()}
         case list():

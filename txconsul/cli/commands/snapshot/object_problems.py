@@ -25,7 +25,7 @@ def warnings_after_restore(call: Call, name: str, own_primary: str) -> list[str]
     from txconsul.agent.object_check.snapshot_file import load_state, problems_of_state
     from txconsul.leader.takeover import stored_role
 
-    show = ProgressLines(call).show if call.writes_to_terminal else lambda kind, done, total: None
+    show = ProgressLines(call).show if call.shows_progress else lambda kind, done, total: None
     try:
         with open_snapshot(name) as (_, state):
             problems = problems_of_state(store := load_state(state, show), None, show)

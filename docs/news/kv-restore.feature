@@ -1,0 +1,1 @@
+`txconsul kv restore SNAPSHOT PREFIX` gets deleted keys back from a snapshot, without rolling back the rest of the datacenter.
