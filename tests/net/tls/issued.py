@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import datetime
 import os
+import ssl
+from contextlib import suppress
 from typing import Any
 
 from cryptography import x509
@@ -80,3 +82,28 @@ class Files(SynchronousTestCase):
         files = {"ca_file": "", "ca_path": "", **self.server_files(), **options}
         who = identity(*(files.pop(name) for name in ("cert_file", "key_file", "ca_file", "ca_path")))
         return server_options(who, **{"verify_incoming": False, **files})  # type: ignore[arg-type]
+
+
+def as_older_java(certificate: x509.Certificate) -> bytes:
+    """
+    Return a certificate as PEM with a NULL in its signature algorithm, signed by L{CA}. cryptography refuses that
+    since release 49.
+    """
+
+    def element(tag: bytes, content: bytes) -> bytes:
+        return tag + b"\x82" + len(content).to_bytes(2) + content
+
+    oid = bytes.fromhex("06082a8648ce3d040302")
+    algorithm = b"\x30\x0c" + oid + b"\x05\x00"
+    old = certificate.tbs_certificate_bytes
+    signed = element(b"\x30", old[2 + (old[1] & 0x7F) :].replace(b"\x30\x0a" + oid, algorithm))
+    signature = b"\0" + CA[1].sign(signed, ec.ECDSA(hashes.SHA256()))
+    whole = element(b"\x30", signed + algorithm + bytes((3, len(signature))) + signature)
+    return ssl.DER_cert_to_PEM_cert(whole).encode()
+
+
+def is_readable(pem: bytes) -> bool:
+    """Return whether this release of cryptography parses a certificate."""
+    with suppress(ValueError):
+        return bool(x509.load_pem_x509_certificate(pem))
+    return False

@@ -17,7 +17,17 @@ from twisted.internet.testing import StringTransport
 from twisted.protocols.tls import TLSMemoryBIOFactory
 from twisted.trial.unittest import TestCase
 
-from tests.net.tls.issued import CA, CLIENT, SERVER, STRANGER, Files, certificate_pem, key_pem
+from tests.net.tls.issued import (
+    CA,
+    CLIENT,
+    SERVER,
+    STRANGER,
+    Files,
+    as_older_java,
+    certificate_pem,
+    is_readable,
+    key_pem,
+)
 from txconsul.http.response import HTTPResponse
 from txconsul.http.server import HTTPFactory
 from txconsul.net.direct import DirectNetwork
@@ -62,6 +72,12 @@ class OptionTests(Files):
         self.assertIn(f"key_file {text}: no usable PEM private key in it", self.refused(key_file=text))
         damaged = self.write(b"-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n")
         self.assertIn(f"cert_file {damaged}: a certificate is damaged", self.refused(cert_file=damaged))
+
+    def test_olderJava(self) -> None:
+        """The error for an own certificate that only OpenSSL can parse names the library that refuses it."""
+        if is_readable(pem := as_older_java(SERVER[0])):
+            self.skipTest("this release of cryptography reads the certificates of older Java")
+        self.assertRegex(self.refused(cert_file=self.write(pem)), "the package cryptography .* refuses the encoding")
 
     def test_encryptedKey(self) -> None:
         """An encrypted key is refused, without a prompt for its passphrase."""

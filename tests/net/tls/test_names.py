@@ -9,7 +9,7 @@ from OpenSSL import crypto
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import ROOT
-from tests.net.tls.issued import CA
+from tests.net.tls.issued import CA, SERVER, as_older_java, is_readable
 from txconsul.net.tls.names import has_name
 
 USUAL = [x509.DNSName("server.dc1.consul"), x509.DNSName("*.server.dc1.consul"), x509.IPAddress(ip_address("10.0.0.1"))]
@@ -34,6 +34,8 @@ def certificate(*names):
 
 
 class NameTests(SynchronousTestCase):
+    certificate = staticmethod(certificate)
+
     def test_unusualNames(self):
         """
         An unusual alternative name in a certificate matches nothing, and the certificate's other names still match.
@@ -41,21 +43,57 @@ class NameTests(SynchronousTestCase):
         valid = ["server.dc1.consul", "SERVER.dc1.consul", "s1.server.dc1.consul", "10.0.0.1"]
         others = ["server.dc2.consul", "a.b.server.dc1.consul", "a.consul-server", "a.consul", "10.0.0.2", "host", ""]
         for unusual in UNUSUAL:
-            presented = certificate(unusual, *USUAL)
+            presented = self.certificate(unusual, *USUAL)
             self.assertEqual([name for name in valid + others if has_name(presented, name)], valid, unusual)
 
     def test_finalDot(self):
         """A host name may have one final dot, and an address none."""
         valid = ["server.dc1.consul.", "s1.server.dc1.consul.", "dotted.consul."]
         others = ["server.dc1.consul..", "server.dc2.consul.", "10.0.0.1.", "."]
-        presented = certificate(*USUAL, x509.DNSName("dotted.consul."))
+        presented = self.certificate(*USUAL, x509.DNSName("dotted.consul."))
         self.assertEqual([name for name in valid + others if has_name(presented, name)], valid)
 
     def test_noUsableName(self):
         """Without a usable name a certificate is valid for nothing, not even its common name."""
-        for presented in None, certificate(), certificate(*UNUSUAL):
+        for presented in None, self.certificate(), self.certificate(*UNUSUAL):
             self.assertFalse(has_name(presented, "common"))
 
+    def test_commonName(self):
+        """The common name does not count beside alternative names of any type."""
+        for names in [x509.IPAddress(ip_address("10.0.0.1"))], USUAL:
+            self.assertFalse(has_name(self.certificate(*names), "common"))
+
+    def test_patternsAsNames(self):
+        """A name that is itself a pattern does not match other names."""
+        presented = self.certificate(USUAL[0])
+        self.assertEqual([name for name in (".dc1.consul", "*.dc1.consul", "\0") if has_name(presented, name)], [])
+
+
+class OlderJavaTests(NameTests):
+    """The same rules hold for a certificate that only OpenSSL can parse."""
+
+    @staticmethod
+    def certificate(*names):
+        return crypto.load_certificate(crypto.FILETYPE_PEM, as_older_java(certificate(*names).to_cryptography()))
+
+    def test_finalDot(self):
+        """A host name may have one final dot. OpenSSL finds no alternative name that has one."""
+        names = ["server.dc1.consul.", "server.dc1.consul..", "10.0.0.1.", "."]
+        self.assertEqual([name for name in names if has_name(self.certificate(*USUAL), name)], names[:1])
+
+    def test_partialWildcard(self):
+        """A wildcard must be a whole label."""
+        pem = as_older_java(certificate(x509.DNSName("s*.dc1.consul")).to_cryptography())
+        if is_readable(pem):
+            self.skipTest("this release of cryptography reads the certificates of older Java")
+        self.assertFalse(has_name(crypto.load_certificate(crypto.FILETYPE_PEM, pem), "server.dc1.consul"))
+
+    def test_issued(self):
+        """The name of a certificate that a CA has issued matches without that CA."""
+        self.assertTrue(has_name(crypto.load_certificate(crypto.FILETYPE_PEM, as_older_java(SERVER[0])), "localhost"))
+
+
+class SourceTests(SynchronousTestCase):
     def test_onePlace(self):
         """Only C{names.py} imports service-identity or mentions Twisted's C{optionsForClientTLS}."""
         pattern = re.compile(r"import service_identity|from service_identity|optionsForClientTLS")
