@@ -123,6 +123,11 @@ class JWTTests(SynchronousTestCase):
         self.refused(self.methods.identify(method, ""), "missing jwt")
         self.refused(self.methods.identify(method, "a.b.c"), "error parsing token")
 
+    def test_refusedCall(self) -> None:
+        """If PyJWT no longer takes our arguments, the login fails with that error, not as one with a wrong key."""
+        with mock.patch.object(jwt.PyJWS, "decode", side_effect=TypeError("no plain keys")):
+            self.assertIn("failed with TypeError", str(self.failureResultOf(self.shown(self.method())).value))
+
     def test_noConfusion(self) -> None:
         """
         A method with a public key refuses a token that is signed with a shared secret (HS256) or not signed at all.

@@ -9,7 +9,7 @@ from twisted.internet.defer import Deferred, succeed
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.net.tls.issued import authority, certificate_pem, key_pem
+from tests.net.tls.issued import as_older_java, authority, certificate_pem, key_pem
 from tests.providers.jwt_keys import KEY, PUBLIC
 from txconsul.errors import InvalidRequest, TxconsulError
 from txconsul.providers import jwt_claims, jwt_keys
@@ -105,6 +105,7 @@ class JWTTests(_ProviderTestCase):
         for pem, expected in (
             (PUBLIC, KEY.public_key()),
             (certificate_pem(certificate).decode(), key.public_key()),
+            (as_older_java(certificate).decode(), key.public_key()),
             (rsa_key.public_bytes(Encoding.PEM, PublicFormat.PKCS1).decode(), rsa_key),
         ):
             for name in ("CERTIFICATE", "PUBLIC KEY", "RSA PUBLIC KEY", "P-256 key", ""):
