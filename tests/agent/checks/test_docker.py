@@ -140,6 +140,75 @@ class DockerTests(SynchronousTestCase):
         self.assertEqual(self.output(found), "Timed out (30s) running check")
 
 
+class HangingTests(SynchronousTestCase):
+    """Programs that outlast the timeout."""
+
+    def setUp(self) -> None:
+        self.network = Answered()
+        self.check = DockerCheck(self.network, daemon_of("tcp://box:1"), "web", ("check",), 1.0, 64)
+        #: For each started program, the status and the body of the response to an inspection.
+        self.programs: list[tuple[int, Any]] = []
+        self.hangs, self.start_status = True, 200
+
+    def respond(self, protocol: Any) -> None:
+        path = protocol.transport.value().split()[1].decode()
+        if path.endswith("/exec"):
+            protocol.dataReceived(answer(201, {"Id": str(len(self.programs))}))
+        elif path.endswith("/json"):
+            protocol.dataReceived(answer(*self.programs[int(path.split("/")[2])]))
+        elif self.start_status != 200:
+            protocol.dataReceived(answer(self.start_status, "no"))
+        else:
+            self.programs.append((200, {"Running": self.hangs, "ExitCode": 0}))
+            if not self.hangs:
+                protocol.dataReceived(answer(200, b""))
+
+    def run_for(self, seconds: int) -> CheckResult:
+        """Run the check once a second, and return the last result."""
+        for _ in range(seconds):
+            running = self.check.run()
+            while self.network.protocols:
+                self.respond(self.network.protocols.pop())
+            self.network.clock.advance(1)
+            result = self.successResultOf(running)
+        return result
+
+    def test_pauses(self) -> None:
+        """After three hanging programs, each further one starts after a pause that doubles from one minute."""
+        counts = [self.run_for(seconds) and len(self.programs) for seconds in (3, 60, 1, 120, 1, 240, 1)]
+        self.assertEqual(counts, [3, 3, 4, 4, 5, 5, 6])
+
+    def test_output(self) -> None:
+        """During a pause the check is critical, and says why."""
+        result = self.run_for(4)
+        self.assertEqual(result.status, CRITICAL)
+        self.assertIn("3 programs of earlier runs still hang in container web", result.output)
+
+    def test_ended(self) -> None:
+        """One more program starts when one ends or Docker forgets it, but not when Docker fails."""
+        self.run_for(5)
+        for number, (state, started) in enumerate([((200, {"Running": False}), 4), ((404, ""), 5), ((500, ""), 5)]):
+            self.programs[number] = state
+            self.run_for(5)
+            self.assertEqual(len(self.programs), started)
+
+    def test_finishedRun(self) -> None:
+        """A finished run resets the count and the pause, although the earlier programs still hang."""
+        self.run_for(70)
+        self.hangs = False
+        self.assertEqual(self.run_for(120).status, PASSING)
+        self.hangs, before = True, len(self.programs)
+        self.run_for(64)
+        self.assertEqual(len(self.programs), before + 4)
+
+    def test_refusedStarts(self) -> None:
+        """Programs that Docker refuses to start do not count."""
+        self.start_status = 500
+        self.run_for(5)
+        self.hangs, self.start_status = False, 200
+        self.assertEqual(self.run_for(1).status, PASSING)
+
+
 class Daemon(Protocol):
     """Responds that there is no container."""
 
