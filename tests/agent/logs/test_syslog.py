@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import socket
 import tempfile
 from pathlib import Path
@@ -60,6 +61,13 @@ class SyslogTests(SynchronousTestCase):
         line = listening.recv(9999)
         self.assertTrue(line.startswith(b"<28>"), line)
         self.assertIn(b'"@message":"said"', line)
+
+    def test_unicodeLineBreaks(self) -> None:
+        """An event in JSON stays one line, whichever of Unicode's line breaks its message has."""
+        listening, log = self.listen(), self.logger(json=True)
+        for text in "a\u2028b\u2029c\x85d\x1ce\rf", "next":
+            log.info("{text}", text=text)
+            self.assertEqual(json.loads(listening.recv(9999).partition(b"]: ")[2])["@message"], text)
 
     def test_restarted(self) -> None:
         """

@@ -101,7 +101,8 @@ class Syslog:
     def _send_event(self, event: LogEvent, at: float) -> int:
         """Send an event line by line, and return the number of lost lines."""
         severity = _SEVERITIES.get(event.get("log_level"), 5)
-        return sum([not self.send(line, severity, at) for line in self._message(event).splitlines()])
+        lines = self._message(event).removesuffix("\n").split("\n")  # JSON may contain Unicode's other line breaks
+        return sum([not self.send(line, severity, at) for line in lines])
 
     def send(self, line: str, severity: int, at: float) -> bool:
         """Send a line, now or later. @param at: its time, in seconds since 1970. @return: False if it is dropped."""
