@@ -120,17 +120,17 @@ class ServiceTests(SynchronousTestCase):
 
     def test_addresses(self) -> None:
         """
-        A service query returns each instance's address, or else its node's, without duplicates. AAAA and MX queries get
-        an empty answer with the SOA record.
+        A service query returns each instance's address, or else its node's, without duplicates. AAAA, MX and TXT
+        queries get an empty answer with the SOA record.
         """
         asking = Asking(service_ttl={"web": 9})
         asking.service("n1", "10.0.0.1", "web")
         asking.service("n2", "10.0.0.2", "web", address="10.9.0.2")
         asking.service("n3", "10.0.0.3", "web", address="10.9.0.2")
         found = ["web.service.consul. 9 A 10.0.0.1", "web.service.consul. 9 A 10.9.0.2"]
-        for kind in ("A", "ANY", "TXT"):
+        for kind in ("A", "ANY"):
             self.assertEqual(asking.answers("web.service.consul", kind), found)
-        for kind in ("AAAA", "MX"):
+        for kind in ("AAAA", "MX", "TXT"):
             message = asking.ask("web.service.consul", kind)
             self.assertEqual((message.rcode, message.answer), (NOERROR, []))
             self.assertEqual([*map(show, message.authority)], [SOA])
@@ -351,6 +351,7 @@ class ServiceTests(SynchronousTestCase):
         self.assertEqual(asking.answers("web.virtual.consul", "SRV"), [])
         asking.service("n1", "10.0.0.1", "web", connect=ServiceConnect(native=True))
         self.assertEqual(asking.answers("web.virtual.consul", "SRV"), ["web.virtual.consul. 0 A 240.0.0.1"])
+        self.assertEqual([asking.answers("web.virtual.consul", kind) for kind in ("TXT", "MX")], [[], []])
         for name in ("none.virtual.consul", "web.virtual.dc1.consul", "web.virtual.east.peer.consul"):
             self.assertEqual((asking.ask(name).rcode, asking.answers(name)), (NOERROR, []))
 
@@ -369,6 +370,15 @@ class ZoneTests(SynchronousTestCase):
         message = asking.ask("x.Consul", "SOA")
         self.assertEqual([*map(show, message.answer)], [SOA])
         self.assertEqual({one.name for one in message.authority}, {(b"Consul",)})
+
+    def test_dottedServer(self) -> None:
+        """A server with dots in its name is a name server, unless the name is not a valid host name."""
+        asking = Asking()
+        for number, name in enumerate(("s1.example.test", "s2..test", "s_3.test")):
+            asking.service(name, f"10.0.0.{number}", "consul", 8300)
+        host = "s1.example.test.node.dc1.consul."
+        self.assertEqual(asking.answers("consul", "NS"), [f"consul. 0 NS {host}"])
+        self.assertEqual(asking.answers(host.rstrip(".")), [f"{host} 0 A 10.0.0.0"])
 
     def test_transfer(self) -> None:
         """A request for a zone transfer (AXFR) gets NOTIMP."""

@@ -230,7 +230,7 @@ class AnswerRecords(msgspec.Struct):
         peer = lookup.peer or lookup.place
         host = await self.lookups.virtual_address(lookup.name, peer, self.settings.datacenter)
         ttl = self.context.ttl_of(lookup.name, self.settings.node_ttl)
-        kind = self.kind if self.kind in (AAAA, ANY) else A  # as in Consul, other types get the IPv4 address
+        kind = A if self.kind == SRV else self.kind  # as in Consul, an SRV query gets the IPv4 address
         for address_text in virtual_forms(host, dual_stack=self.settings.dual_stack) if host else ():
             if (address := rr.parse_address(address_text)) is not None and rr.has_type(address, kind):
                 self.answer.append(rr.address_record(self._lowercase_name(), address, ttl))
