@@ -5,6 +5,7 @@ from __future__ import annotations
 from queue import SimpleQueue
 from typing import Any
 
+from twisted.internet.base import ReactorBase
 from twisted.internet.defer import Deferred
 from twisted.internet.testing import MemoryReactorClock
 from twisted.trial.unittest import SynchronousTestCase
@@ -57,6 +58,11 @@ class TimerTests(SynchronousTestCase):
         for seconds, expected in ((1, ["a"]), (10, ["a"]), (9, ["a", "b"])):
             self.advance(seconds)
             self.assertEqual(self.called, expected)
+
+    def test_privateOverrides(self) -> None:
+        """Twisted still has the one private method that is overridden. Without it, a reset timer would be late."""
+        overridden = [name for name in vars(NestedReactor) if name[0] == "_" != name[1] and hasattr(ReactorBase, name)]
+        self.assertEqual(overridden, ["_moveCallLaterSooner"])
 
     def test_close(self) -> None:
         """Closing the nested reactor removes its timers from the outer reactor, and a later C{callLater} adds none."""
