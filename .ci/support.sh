@@ -7,6 +7,8 @@ export PYTHONHASHSEED=1 PIP_DISABLE_PIP_VERSION_CHECK=1
 export PIP_CONSTRAINT=file://${PWD// /%20}/.ci/constraints.txt
 # Python compiles the modules that are imported. Most of those that pip installs are not.
 export PIP_COMPILE=false
+# A test fails if txconsul makes a call that a library has deprecated; see tests/deprecations.py.
+export TXCONSUL_TEST_DEPRECATIONS=1
 
 # In a whole run, each stage is a process of its own, and this variable names the directory that they share.
 whole_run=${TXCONSUL_CI_WORK:-}

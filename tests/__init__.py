@@ -15,6 +15,7 @@ from hypothesis import HealthCheck, core, settings
 from hypothesis.internal.conjecture import providers
 from twisted.trial import _synctest, util
 
+from tests.deprecations import refuse_deprecated_calls
 from txconsul.testing.read_check import check_reads
 
 ROOT = Path(__file__).resolve().parents[1]
@@ -112,6 +113,10 @@ if _TIMES_FILE := os.environ.get("TXCONSUL_TEST_TIMES"):
             file.write(f"{time.monotonic() - started:.1f} {time.process_time() - cpu_before:.1f} {test.id()}\n")
 
     _synctest.SynchronousTestCase.run = _run_and_record
+
+# Only .ci/run sets this. Elsewhere the libraries are not pinned, and a new release of one must not fail the tests.
+if os.environ.get("TXCONSUL_TEST_DEPRECATIONS"):
+    refuse_deprecated_calls()
 
 # In this process, a read fails if it uses a part of the state that its watch keys do not cover.
 check_reads()

@@ -1,0 +1,34 @@
+"""
+Makes a library's deprecation warning an error, if it is about a call in the package C{txconsul}.
+
+Trial collects the warnings of a test, and issues them again when the test has ended. So the test fails then, the code
+under test runs as usual, and no C{except} hides the error. Agents in other processes are not covered.
+"""
+
+import os
+import re
+import warnings
+
+from cryptography.utils import CryptographyDeprecationWarning
+
+import txconsul
+
+#: Python gives a filter the caller's module, but for a warning that trial issues again, the path of its file.
+_OWN_CODE = rf"txconsul(\.|$)|{re.escape(os.path.dirname(txconsul.__file__) + os.sep)}"
+#: How the warnings begin that a caller cannot avoid.
+_UNAVOIDABLE = (
+    # cryptography's, about the content of a certificate or key that somebody else has made.
+    "Parsed a ",
+    "The parsed certificate ",
+    "Invalid ASN.1 ",
+    r".*\b(DSA|FFDH)\b",
+    # txconsul's own, for a plugin or program with former names.
+    r"txconsul\.",
+    r"\S+ is now called ",
+)
+
+
+def refuse_deprecated_calls() -> None:
+    """Add the filters for warnings."""
+    for category in DeprecationWarning, PendingDeprecationWarning, CryptographyDeprecationWarning:
+        warnings.filterwarnings("error", f"(?!{'|'.join(_UNAVOIDABLE)})", category, _OWN_CODE)
