@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.cli.invoking import invoke
 from txconsul.cli.http_flags import HTTP_FLAGS
+from txconsul.client import BlockingClient
 from txconsul.language.go.flags import parse
 from txconsul.net.http.agent_settings import BadSettings, ClientSettings, read_settings
 
@@ -79,6 +83,30 @@ class SettingsTests(SynchronousTestCase):
         self.assertEqual(self.read(**variables).token, "two")
         self.assertEqual(self.read(CONSUL_HTTP_TOKEN="four").token, "four")
         self.assertEqual(self.read("-token-file", self.file("\n"), "-token=three").token, "three")
+
+    def beside_management_file(self, token: str) -> dict[str, str]:
+        """The variables with a management token's file, and this token."""
+        Path(folder := self.mktemp()).mkdir()
+        (file := Path(folder, "management.token")).write_text("root\n")
+        return {"CONSUL_HTTP_TOKEN_FILE": str(file), "CONSUL_HTTP_TOKEN": token}
+
+    def test_twoTokens(self) -> None:
+        """Commands and clients refuse the management token's file beside another token, and show neither secret."""
+        variables = self.beside_management_file("narrow")
+        error = self.assertRaises(ValueError, BlockingClient, environment=variables)
+        self.assertRegex(str(error), "Unset CONSUL_HTTP_TOKEN_FILE .* or CONSUL_HTTP_TOKEN ")
+        self.assertNotRegex(str(error), r"narrow|\broot\b(?!/)")
+        for line in ("kv export", "lock a b", "doctor", "connect envoy -bootstrap -proxy-id=a", "snapshot save a"):
+            outcome = invoke(*line.split(), environment=variables)
+            self.assertEqual((outcome.status, str(error) in outcome.err), (1, True), line)
+
+    def test_oneToken(self) -> None:
+        """The management token's file is used if the variable is empty or equal. A flag decides between two tokens."""
+        for token in ("", "root"):
+            self.assertEqual(self.read(**self.beside_management_file(token)).token, "root")
+        variables = self.beside_management_file("narrow")
+        self.assertEqual(self.read("-token=mine", **variables).token, "mine")
+        self.assertEqual(self.read("-token-file", variables["CONSUL_HTTP_TOKEN_FILE"], **variables).token, "root")
 
     def test_absentTokenFile(self) -> None:
         """The error for a missing token file names it."""

@@ -9,7 +9,7 @@ from itertools import combinations
 from txconsul.cli.arguments import MANY, Arguments
 from txconsul.cli.command_call import Call, Failed, command
 from txconsul.cli.command_table import SHOW_HELP
-from txconsul.cli.commands.env import shell_quoted
+from txconsul.cli.commands.env import emptied_token, shell_quoted
 from txconsul.cli.interrupts import Interrupted, interruptible, sleep
 from txconsul.cli.tables import table
 from txconsul.demo.cluster import VARIABLE, DemoCluster
@@ -145,7 +145,7 @@ def env(call: Call) -> None:
         name = _programs(call.rest, demo)[0] if call.rest else demo.service_agent().name
         if name not in demo.agents:
             raise Failed(f"{name} is not an agent")
-        variables = demo.variables(demo[name])
+        variables = demo.variables(demo[name]) | emptied_token(call)
         call.print_lines((f"export {key}={shell_quoted(value)}" for key, value in variables.items()), raw=True)
 
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 from twisted.internet.error import ConnectError
 from twisted.internet.protocol import Factory
 from twisted.trial.unittest import SynchronousTestCase
@@ -47,6 +49,28 @@ class EmptyResultTests(LoggingTestCase):
         """
         self.start(acl=acl())
         self.assertEqual((self.warned(), self.warned(f"-token={ROOT}")), (LISTS, ()))
+
+    def test_emptyTokenFile(self):
+        """With an empty token file, each command fails that would otherwise mention the missing token."""
+        self.start(acl=acl())
+        Path(file := self.mktemp()).write_text("\n")
+        agent = Connected(self.cluster["server1"])
+        for line in (*LISTS, "watch -type=nodes"):
+            for flags, variables in (([f"-token-file={file}"], {}), ([], {"CONSUL_HTTP_TOKEN_FILE": file})):
+                outcome = invoke(*line.split(), *flags, agent=agent, environment=variables)
+                self.assertEqual((outcome.status, outcome.out), (1, b""), line)
+                self.assertIn(f"{file} is empty", outcome.err)
+
+    def test_emptyTokenFileWithoutNeed(self):
+        """An empty token file is no error without ACLs, or if the agent's default token finds something."""
+        Path(file := self.mktemp()).write_text("")
+        for settings, line in (
+            ({}, "kv export"),
+            ({"acl": acl(tokens={"initial_management": ROOT, "default": ROOT})}, "catalog nodes"),
+        ):
+            agent = Connected(self.start(**settings)["server1"])
+            outcome = invoke(*line.split(), f"-token-file={file}", agent=agent)
+            self.assertEqual((outcome.status, outcome.err), (0, ""))
 
     def test_withoutACLs(self):
         """Without ACLs, neither the commands nor the error of L{ServiceEndpoint} mention a missing token."""

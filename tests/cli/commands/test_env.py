@@ -38,6 +38,14 @@ class EnvTests(EnvTestCase):
         expected = {"CONSUL_HTTP_ADDR": "https://10.0.0.1:8501", "CONSUL_GRPC_ADDR": "https://[::1]:8503"}
         self.assertEqual(self.variables(), {**expected, "CONSUL_GRPC_CACERT": f"{directory}/secure/ca.pem"})
 
+    def test_emptiesToken(self):
+        """C{CONSUL_HTTP_TOKEN} is emptied only by C{-management}, and only if it is set."""
+        self.write()
+        inherited = {"CONSUL_HTTP_TOKEN": "narrow"}
+        self.assertIn(b"export CONSUL_HTTP_TOKEN=''\n", invoke("env", "-management", environment=inherited).out)
+        self.assertNotIn(b"CONSUL_HTTP_TOKEN", invoke("env", environment=inherited).out)
+        self.assertNotIn("CONSUL_HTTP_TOKEN", self.variables("-management"))
+
     def test_waitsForFounder(self):
         """The command waits until the first server has made its directory, and has written its token."""
         has_token = iter([False, False, True])

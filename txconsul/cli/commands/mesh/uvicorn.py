@@ -63,6 +63,8 @@ def run(call: Call) -> int:
     if call.flags["token"]:  # a flag counts before the environment
         os.environ.pop(_VARIABLES["token-file"], None)
     os.environ.update({variable: call.flags[flag] for flag, variable in _VARIABLES.items() if call.flags[flag]})
+    if call.flags["token-file"] and os.environ.get(_VARIABLES["token"]) != call.settings().token:
+        os.environ.pop(_VARIABLES["token"], None)  # workers must not find two tokens
     instance = {"address": call.flags["address"], "id": call.flags["id"], "tags": call.flags["tag"] or ()}
     instance.update(expose_port=call.flags["expose-port"], expose=call.flags["expose"] or (), check=call.flags["check"])
     try:
