@@ -15,6 +15,7 @@ from twisted.trial.unittest import SynchronousTestCase
 import txconsul
 from tests.cli.invoking import FakeAgent, invoke
 from txconsul.cli import command_table as commands
+from txconsul.cli.arguments import MANY
 from txconsul.cli.command_table import COMMANDS, CommandRow
 from txconsul.cli.dispatch import dispatch
 
@@ -27,6 +28,7 @@ class Probe:
 
     help = "Usage: txconsul probe"
     flags = ()
+    arguments = MANY
 
     def __call__(self, name: str, arguments: list[str], *_: object) -> int:
         return len(arguments)
@@ -127,6 +129,26 @@ class HelpTests(SynchronousTestCase):
             outcome = invoke(*words)
             self.assertEqual((outcome.status, outcome.out), (1, b""))
             self.assertIn("Subcommands:\n    ", outcome.err)
+
+    def test_helpOfProgram(self) -> None:
+        """A help flag behind a program's name does not keep the command from contacting the agent."""
+        for line in ("lock a ./dump", "lock -n 2 a -- ./dump", "exec df", "watch -type nodes ./dump x"):
+            for word in ("-h", "-help", "--help"):
+                outcome = invoke(*line.split(), word, "db1")
+                self.assertEqual((outcome.status, outcome.out), (1, b""), line)
+                self.assertIn("Error querying Consul agent", outcome.err)
+
+    def test_helpBeforeProgram(self) -> None:
+        """A help flag before a program's name, or in its place, prints the command's help."""
+        for line in ("lock -h a b", "lock -timeout 5s -h", "lock a -h", "-h lock a b", "exec --help", "watch -key -h"):
+            outcome = invoke(*line.split())
+            self.assertEqual((outcome.status, outcome.out[:6]), (0, b"Usage:"), line)
+
+    def test_wrongFlagBeforeProgram(self) -> None:
+        """A wrong or misplaced flag is an error, even if the program has a help flag."""
+        for line in ("lock -timeot=5s a ./dump -h db1", "lock a -timeout=5s ./dump -h db1"):
+            outcome = invoke(*line.split())
+            self.assertEqual((outcome.status, "-timeo" in outcome.err.splitlines()[0]), (1, True), line)
 
     def test_helpAnywhere(self) -> None:
         """A help flag prints the command's help whether it stands before the name, after it, or after an argument."""

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import json
+import re
 import shlex
 from contextlib import chdir
 from io import BytesIO
 from pathlib import Path
+from types import SimpleNamespace
 
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -14,6 +16,7 @@ from tests import slow
 from tests.cli.invoking import FakeAgent, answer, invoke
 from txconsul.cli import kv_requests
 from txconsul.cli.api_client import APIClient, APIResponse
+from txconsul.cli.commands.kv import import_export
 from txconsul.client.mesh.rules import IntentionRules
 from txconsul.connect.spiffe import ServiceID
 from txconsul.testing import MemoryCluster
@@ -138,16 +141,55 @@ class OneServerTests(SynchronousTestCase):
         self.assertEqual(outcome.status, 0)
         self.assertRegex(outcome.err, "^Warning: .*acl.tokens.initial_management")
 
+    def times(self):
+        """Return the time of expiry of each key in an export."""
+        return {entry["key"]: entry.get("expires_at") for entry in json.loads(self.terminal.output("kv export"))}
+
     def test_exportOfExpiringKey(self):
-        """An export warns of a key that expires, also on a later page, and has the same output as without expiry."""
+        """An export has the time of a key that expires, also on a later page and among names that are not UTF-8."""
         self.patch(kv_requests, "_PAGE_KEYS", 1)
-        for line in ("a/\udcff 1", "a/\udcff\udcff 2", "-ttl=1h b 3"):
+        for line in ("a/\udcfe 1", "-ttl=1h a/\udcff 2", "b 3"):
             self.terminal.output(f"kv put {line}")
-        plain = self.terminal.output("kv export a/")
-        self.terminal.output("kv put -ttl=1h a/\udcff\udcff 2")
-        outcome = self.terminal.run("kv export a/")
-        self.assertEqual((outcome.status, outcome.out.decode()), (0, plain))
-        self.assertIn("at least one exported key expires", outcome.err)
+        entries = json.loads(self.terminal.output("kv export"))
+        self.assertEqual(["expires_at" in entry for entry in entries], [False, True, False])
+
+    def test_importOfExpiringKey(self):
+        """An imported key expires at the time of the exported one."""
+        for line in ("a 1", "-ttl=1m -flags=7 b 2", "c 3"):
+            self.terminal.output(f"kv put {line}")
+        exported, expires_at = self.terminal.output("kv export"), self.times()["b"]
+        self.terminal.output("kv delete -recurse")
+        self.cluster.advance(30)
+        self.patch(import_export, "time", SimpleNamespace(time_ns=lambda: (expires_at - 30_000) * 1_000_000))
+        self.terminal.output(f"kv import {shlex.quote(exported)}")
+        self.assertEqual([entry["flags"] for entry in json.loads(self.terminal.output("kv export"))], [0, 7, 0])
+        self.assertLess(abs(self.times()["b"] - expires_at), 1000)
+        self.cluster.advance(32)
+        self.assertEqual(self.times(), {"a": None, "c": None})
+
+    def test_writesDuringExport(self):
+        """Keys that are written after an export has read the times do not become permanent."""
+        list_entries = kv_requests.list_entries
+
+        def list_between_writes(client, prefix):
+            for line in ("-ttl=1h changed 2", "-ttl=1h new 1", "permanent 1", "-ttl=1s short 1"):
+                self.terminal.output(f"kv put {line}")
+            entries = list_entries(client, prefix)
+            self.cluster.advance(3)
+            return entries
+
+        self.terminal.output("kv put changed 1")
+        self.patch(kv_requests, "list_entries", list_between_writes)
+        expiring = {key: bool(time) for key, time in self.times().items()}
+        self.assertEqual(expiring, {"changed": True, "new": True, "permanent": False})
+
+    def test_importWithSlash(self):
+        """Keys with a leading slash are imported unchanged with the flag that the refusal names."""
+        text = shlex.quote('[{"key": "a"}, {"key": "/b"}]')
+        (flag,) = re.findall(r" (-[\w-]+)\.$", self.terminal.run(f"kv import {text}").err)
+        self.assertEqual(self.times(), {})
+        self.terminal.output(f"kv import {flag} {text}")
+        self.assertEqual(list(self.times()), ["/b", "a"])
 
     def write_entry(self):
         entry = {"Kind": "service-intentions", "Name": "db", "Sources": [{"Name": "web", "Action": "deny"}]}

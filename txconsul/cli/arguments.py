@@ -41,6 +41,7 @@ class Arguments(NamedTuple):
     @ivar status: the exit status after that message.
     @ivar has_secret: the last argument is a secret.
     @ivar loose_flag: the flag that a word without one is probably meant for.
+    @ivar program_index: the place of a program's name among them. The words behind it are that program's.
     """
 
     most: int = sys.maxsize
@@ -50,6 +51,7 @@ class Arguments(NamedTuple):
     status: int = 1
     has_secret: bool = False
     loose_flag: str = ""
+    program_index: int | None = None
 
 
 #: No arguments. Surplus words get a warning, since Consul ignores them and scripts may have them.
@@ -61,7 +63,7 @@ MANY = Arguments()
 #: Any number of addresses. The command succeeds if one of them works, so none may be a flag.
 ADDRESSES = Arguments(kind="addresses")
 #: A program and its arguments, which may be any words.
-PROGRAM = Arguments(kind="program")
+PROGRAM = Arguments(kind="program", program_index=0)
 #: Options of a program. Only behind C{--} may they look like the command's flags.
 PROGRAM_OPTIONS = Arguments(kind="options")
 #: The command parses the flags between its arguments, and counts the other words.

@@ -6,6 +6,7 @@ import json
 import os
 from base64 import b64encode
 from io import BytesIO
+from types import SimpleNamespace
 
 from hypothesis import given
 from hypothesis import strategies as st
@@ -13,6 +14,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.cli.invoking import FakeAgent, answer, invoke
 from txconsul.cli.api_client import APIResponse
+from txconsul.cli.commands.kv import import_export
 from txconsul.net.http.errors import TransportFailed
 
 
@@ -202,6 +204,12 @@ class DetailsTests(SynchronousTestCase):
 
 class PutTests(SynchronousTestCase):
     """txconsul kv put."""
+
+    def test_indexWithoutCAS(self) -> None:
+        """C{-modify-index} without C{-cas} is refused, also with 0, which would mean that the key must not exist."""
+        for index in (0, 7):
+            outcome = invoke("kv", "put", f"-modify-index={index}", "a", "b")
+            self.assertEqual((outcome.status, outcome.err), (1, "Cannot specify -modify-index without -cas!\n"))
 
     def put(self, *words: str, target: str = "/v1/kv/a", body: str = "true", stdin: bytes = b"") -> tuple[object, ...]:
         """Status, both outputs and the body that was sent."""
@@ -412,6 +420,31 @@ class ExportImportTests(SynchronousTestCase):
             text = '[{"key": "x"}, {"key": "d/"}]'
             outcome = invoke("kv", "import", f"-prefix={prefix}", text, agent=agent)
             self.assertEqual(outcome.out, b"Imported: under/x\nImported: under/d/\n")
+
+    def test_leadingSlash(self) -> None:
+        """A prefix or key with a leading slash is refused before any request. Behind a prefix, a key may have one."""
+        agent = FakeAgent({"PUT /v1/kv/team/a": answer("true")})
+        late = json.dumps([*({"key": f"k{number}"} for number in range(100)), {"key": "/a"}])
+        for words in (["-prefix=/team", '[{"key": "a"}]'], [late]):
+            outcome = invoke("kv", "import", *words, agent=agent)
+            self.assertEqual((outcome.status, agent.requests), (1, []))
+            self.assertIn("begins with a slash", outcome.err)
+        self.assertEqual(invoke("kv", "import", "-prefix=team", '[{"key": "/a"}]', agent=agent).status, 0)
+
+    def test_expired(self) -> None:
+        """An entry whose time has passed is named, and neither written nor deleted."""
+        agent = FakeAgent({"PUT /v1/kv/b": answer("true")})
+        outcome = invoke("kv", "import", '[{"key": "a", "expires_at": 1}, {"key": "b"}]', agent=agent)
+        self.assertEqual((outcome.status, outcome.err), (0, "Skipped, since it has expired: a\n"))
+        self.assertEqual([request.target for request in agent.requests], ["/v1/kv/b"])
+
+    def test_expiryAtConsul(self) -> None:
+        """An agent of Consul gets no permanent copy of a key that expires."""
+        self.patch(import_export, "time", SimpleNamespace(time_ns=lambda: 0))
+        agent = FakeAgent({"PUT /v1/txconsul/kv/a?ttl=1s": answer(status=404)})
+        outcome = invoke("kv", "import", '[{"key": "a", "expires_at": 1000}]', agent=agent)
+        self.assertEqual((outcome.status, len(agent.requests)), (1, 1))
+        self.assertIn("it expires, which Consul cannot do", outcome.err)
 
     def test_badData(self) -> None:
         """Invalid data is refused, with the place and the reason."""
