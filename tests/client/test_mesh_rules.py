@@ -79,7 +79,7 @@ class VerdictTests(SynchronousTestCase):
             self.assertIn("JWT", rules.denial(ServiceID("trust.consul", "dc1", "web")))
 
 
-class LeadingSlashesTests(SynchronousTestCase):
+class SlashesTests(SynchronousTestCase):
     def verdicts(self, denied, *paths):
         """Return the verdicts for some paths under both default policies, if all but one kind of path is allowed."""
         intention = {"SourceName": "web", "Permissions": [{"Action": "deny", "HTTP": denied}, *PATHS]}
@@ -95,12 +95,18 @@ class LeadingSlashesTests(SynchronousTestCase):
         for kind in ("PathExact", "PathPrefix", "PathRegex"):
             self.assertEqual(self.verdicts({kind: "/v1/admin"}, *paths), {"deny"}, kind)
 
+    def test_innerSlashes(self):
+        """A rule that denies C{/v1/admin} also denies that path with any run of plain or escaped slashes in it."""
+        for kind in ("PathExact", "PathPrefix"):
+            self.assertEqual(self.verdicts({kind: "/v1/admin"}, b"/v1//admin", b"/v1%2f/%2Fadmin"), {"deny"}, kind)
+
+    def test_otherEscapes(self):
+        """A denied path with escapes is also denied with other escapes and a double slash."""
+        self.assertEqual(self.verdicts({"PathPrefix": "/caf%C3%A9/a"}, b"/caf%c3%a9//a"), {"deny"})
+
     def test_otherPathsPass(self):
-        """
-        A rule that denies C{/v1/admin} allows other paths, also those with an inner double slash or a twice-escaped
-        one.
-        """
-        paths = b"//", b"//v1/hello", b"/%2Fv1/hello", b"/v1//admin", b"/%252Fv1/admin"
+        """A rule that denies C{/v1/admin} allows other paths, also those with a double or twice-escaped slash."""
+        paths = b"//", b"//v1/hello", b"/%2Fv1/hello", b"/v1//hello", b"/%252Fv1/admin"
         self.assertEqual(self.verdicts({"PathPrefix": "/v1/admin"}, *paths), {"allow"})
 
     def test_denialOfTwoSlashes(self):

@@ -64,7 +64,7 @@ def _permitted(permission: dict[str, Any], request: Request) -> bool:
 
 def _matches(matcher: dict[str, Any], text: str) -> bool:
     if "safe_regex" in matcher:
-        return re.fullmatch(matcher["safe_regex"]["regex"], text) is not None
+        return re.fullmatch(matcher["safe_regex"]["regex"].replace(r"\C", "(?s:.)"), text) is not None
     if "prefix" in matcher:
         return text.startswith(matcher["prefix"])
     return bool(text == matcher["exact"])

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from itertools import product
 
 from hypothesis import given
@@ -46,8 +47,11 @@ def is_allowed(intentions: list[Intention], source: str, request: Request | None
             assert request is not None
             for permission in one.permissions:
                 assert permission is not None
-                if permission.http is None or _is_meant(permission.http, request, permission.action):
-                    return permission.action == "allow" and not _lacks_token(permission.jwt, request)
+                allows = permission.action == "allow" and not _lacks_token(permission.jwt, request)
+                merged = {**request, ":path": re.sub("(?i)(/|%2f)+", "/", request[":path"])}
+                judged = request if allows else merged
+                if permission.http is None or _is_meant(permission.http, judged, permission.action):
+                    return allows
             return default
     return default
 
@@ -84,7 +88,7 @@ HTTP = st.builds(
     path_exact=st.sampled_from(("", "/a")),
     methods=st.sampled_from((None, ("GET",), ("GET", "PUT"))),
     header=st.none() | st.tuples(HEADERS),
-) | st.builds(IntentionHTTPPermission, path_prefix=st.sampled_from(("/a", "/ab")))
+) | st.builds(IntentionHTTPPermission, path_prefix=st.sampled_from(("/", "/a", "/ab", "/a/b")))
 PROVIDERS = st.lists(st.builds(IntentionJWTProvider, name=st.sampled_from((*ISSUERS, "unknown"))), max_size=2)
 JWT = st.none() | st.builds(IntentionJWTRequirement, providers=PROVIDERS.map(tuple))
 PERMISSIONS = st.lists(
@@ -97,7 +101,7 @@ INTENTIONS = st.lists(
 )
 REQUESTS = [
     {":path": path, ":method": method} | more
-    for path in ("/", "/a", "/abc")
+    for path in ("/", "/a", "/abc", "//a", "/a%2f/b")
     for method in ("GET", "PUT", "POST")
     for more in ({}, {"x": "1"}, {"token": "one"}, {"x": "2", "token": "two"})
 ]
@@ -211,6 +215,30 @@ class RulesTests(SynchronousTestCase):
         intention = Intention(source_name="web", permissions=(IntentionPermission(action="deny", http=http),))
         found = rbac_rules([intention], TRUST, default_allow=True, is_http=True)
         self.assertEqual([lets_in(found, "web", one) for one in ({}, {"x": "2"}, {"x": "1"})], [False, False, True])
+
+    def denied(self, paths: list[str], **http: str) -> list[str]:
+        """Return those of some paths that a denial matches."""
+        permission = IntentionPermission(action="deny", http=IntentionHTTPPermission(**http))
+        intention = Intention(source_name="web", permissions=(permission,))
+        found = rbac_rules([intention], TRUST, default_allow=True, is_http=True)
+        return [path for path in paths if not lets_in(found, "web", {":path": path})]
+
+    def test_denialOfTwoSlashes(self) -> None:
+        """A denial of the prefix C{//} needs at least two slashes."""
+        self.assertEqual(self.denied(["/a", "//a", "/%2Fa", "///a"], path_prefix="//"), ["//a", "/%2Fa", "///a"])
+
+    def test_denialOfEscapedSlash(self) -> None:
+        """A denial of the prefix C{/v1%2F} does not deny C{/v1/}."""
+        self.assertEqual(self.denied(["/v1/a", "/v1%2Fa", "//v1%2Fa"], path_prefix="/v1%2F"), ["/v1%2Fa", "//v1%2Fa"])
+
+    def test_denialIsNoPattern(self) -> None:
+        """The characters of a denied path have no special meaning."""
+        self.assertEqual(self.denied(["//a.(b", "//ax(b", "//a.(b/"], path_exact="/a.(b"), ["//a.(b"])
+
+    def test_denialOfLongPath(self) -> None:
+        """A denial of a path that is too long for one pattern covers its other spellings too."""
+        path = "/a" * 100_000
+        self.assertEqual(self.denied([path, f"/{path}", "/a"], path_exact=path), [path, f"/{path}"])
 
     def test_manyPermissions(self) -> None:
         """The rules grow linearly with a list of allowed paths."""
