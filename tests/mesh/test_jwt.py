@@ -9,6 +9,7 @@ from base64 import urlsafe_b64decode
 
 from tests.mesh.harness import Application, MeshTestCase, Response, certificate_files, examples
 from tests.mesh.jwt_issuer import ISSUER, Issuer, requiring
+from tests.real.process import COMMAND
 
 
 class JWTTests(MeshTestCase):
@@ -30,7 +31,7 @@ class JWTTests(MeshTestCase):
         """
         cluster, issuer = self.cluster, Issuer()
         server, ca = self.key_server(issuer)
-        page = examples("intentions.md", "Require a JWT").replace("/etc/ssl/certs/ca-certificates.crt", ca)
+        page = examples("intentions.md", "Require a JWT").replace("/etc/ssl/company-ca.pem", ca)
         api = cluster.service("api", "http")
         cluster.write(*page.replace("keys.example.com", server.address).entries())
         upstream = cluster.service("web", upstreams=["api"]).upstreams["api"]
@@ -66,6 +67,20 @@ class JWTTests(MeshTestCase):
         assert api.envoy is not None
         self.assertEventually(lambda: any(api.envoy.stats("jwks_cluster_login.ssl.fail_verify_san").values()), True)
         self.assertEventually(lambda: upstream.get("/", issuer.bearer()).status, 403)
+        self.assertEqual(impostor.requests, [])
+
+    def test_systemAuthorities(self) -> None:
+        """Without C{TrustedCA}, keys come only from a server that the CAs of the agent's system verify for its name."""
+        issuer = Issuer()
+        (server, ca), (impostor, _) = self.key_server(issuer), self.key_server(issuer, host="127.0.0.1")
+        cluster = self.new_cluster(client=None, program=("env", f"SSL_CERT_FILE={ca}", *COMMAND))
+        cluster.service("api", "http")
+        upstream = cluster.service("web", upstreams=["api"]).upstreams["api"]
+        for keys, status in (server, 200), (impostor, 403):
+            cluster.write(Kind="jwt-provider", Name="p", JSONWebKeySet={"Remote": {"URI": f"https://{keys.address}/"}})
+            sources = [{"Name": "web", "Action": "allow"}]
+            cluster.write(Kind="service-intentions", Name="api", Sources=sources, **requiring("p"))
+            self.assertEventually(lambda: upstream.get("/", issuer.bearer()).status, status)
         self.assertEqual(impostor.requests, [])
 
     def test_defaultAllow(self) -> None:

@@ -222,7 +222,7 @@ ENTRIES = {
             "Name": "login",
             "JSONWebKeySet": {"Remote": {"URI": "https://keys.example/jwks", "JWKSCluster": _AUTHORITY}},
         },
-        {"*.JWKSCluster*": ("mesh/intentions.md", "Envoy otherwise verifies nothing")},
+        {"*.JWKSCluster*": ("mesh/intentions.md", "Without `TrustedCA`, it trusts the CAs")},
         WEB,
     ),
     "api-gateway": Restriction(

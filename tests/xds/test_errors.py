@@ -73,7 +73,7 @@ INVALID = {
     "too large to convert": lambda: cluster_json(common_lb_config={"healthy_panic_threshold": {"value": 10**400}}),
     "no cipher suite ROT13": lambda: cipher_suite("ROT13"),
     "Invalid IPv6 URL": lambda: key_server("https://[::1/keys"),
-    "Port out of range": lambda: key_server("https://keys.example:70000"),
+    "Port out of range": lambda: key_server("http://keys.example:70000"),
     "not a built-in extension": lambda: extension("other", {}),
     "error decoding": lambda: extension("lua", {"Script": [1]}),
     "malformed constraint": lambda: extension("lua", LUA, consul_version="new"),

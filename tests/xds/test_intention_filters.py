@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.xds.envoy import Envoy, rule_names
+from tests.xds.jwt_providers import remote, trusting
 from tests.xds.rbac_evaluation import lets_in
 from tests.xds.reading import pieces
 from tests.xds.snapshots import LEAF, ROOTS, TRUST, found, known, proxy_of
@@ -21,7 +22,7 @@ from txconsul.records.config_entry.intentions import (
     IntentionJWTRequirement,
     IntentionPermission,
 )
-from txconsul.records.config_entry.jwt_provider import JSONWebKeySet, JWTProviderConfigEntry, RemoteJWKS
+from txconsul.records.config_entry.jwt_provider import JWKSTLSCertTrustedCA
 from txconsul.records.config_entry.mesh import RequestNormalizationMeshConfig
 from txconsul.records.config_entry.resolver import ServiceResolverConfigEntry
 from txconsul.records.mesh.gateway_service import GatewayService
@@ -41,7 +42,7 @@ from txconsul.xds.output import Output
 
 JWT = IntentionJWTRequirement(providers=(IntentionJWTProvider(name="login"),))
 LOGIN, CHANGED_LOGIN = (
-    {"login": JWTProviderConfigEntry(name="login", json_web_key_set=JSONWebKeySet(remote=RemoteJWKS(uri=uri)))}
+    {"login": remote(uri, jwks_cluster=trusting(trusted_ca=JWKSTLSCertTrustedCA(filename="/ca")))}
     for uri in ("https://keys.example/jwks", "https://keys.example/new")
 )
 PUBLIC_ONLY = (IntentionPermission(action="allow", http=IntentionHTTPPermission(path_prefix="/public")),)

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.xds.jwt_providers import remote, trusting
 from tests.xds.snapshots import configuration, found, generated, known
 from txconsul.language.duration import SECOND
 from txconsul.records.config_entry import jwt_provider as records
@@ -27,17 +26,6 @@ def sidecar(entry: records.JWTProviderConfigEntry | None, *claims: IntentionJWTC
     return replace(known(intentions=(intention,), config={"protocol": "http"}), jwt_providers={"login": entry})
 
 
-def remote(uri: str = "https://keys.example/jwks", **fields: Any) -> records.JWTProviderConfigEntry:
-    """Return a provider with remote keys."""
-    keys = records.JSONWebKeySet(remote=records.RemoteJWKS(uri=uri, **fields))
-    return records.JWTProviderConfigEntry(name="login", json_web_key_set=keys)
-
-
-def trusting(**fields: Any) -> records.JWKSCluster:
-    """Return the settings of a cluster with TLS."""
-    return records.JWKSCluster(tls_certificates=records.JWKSTLSCertificate(**fields))
-
-
 class ProviderTests(SynchronousTestCase):
     """One provider."""
 
@@ -53,7 +41,7 @@ class ProviderTests(SynchronousTestCase):
         verifies it in the certificate.
         """
         ca = records.JWKSTLSCertTrustedCA(inline_bytes=b"CA")
-        snapshot = sidecar(remote(use_sni=True, jwks_cluster=trusting(trusted_ca=ca)))
+        snapshot = sidecar(remote("https://keys.example/jwks", use_sni=True, jwks_cluster=trusting(trusted_ca=ca)))
         cluster = generated(snapshot)[CLUSTER]["jwks_cluster_login"]
         self.assertEqual(
             [cluster["type"], *(found(cluster, key) for key in ("port_value", "sni", "exact"))],
@@ -61,12 +49,11 @@ class ProviderTests(SynchronousTestCase):
         )
         self.assertEqual(configuration(snapshot).missing, [])
 
-    def test_notVerified(self) -> None:
-        """
-        The log warns that the key server's certificate is not verified if a JWT provider has an HTTPS URL but no
-        trusted CA.
-        """
-        self.assertIn("the certificate of keys.example is not verified", configuration(sidecar(remote())).missing[0])
+    def test_addressIsNoServerName(self) -> None:
+        """An IP address is verified in the certificate, but not sent as SNI, which allows only names."""
+        trust = trusting(trusted_ca=records.JWKSTLSCertTrustedCA(inline_bytes=b"CA"))
+        clusters = generated(sidecar(remote("https://192.0.2.1/", use_sni=True, jwks_cluster=trust)))[CLUSTER]
+        self.assertEqual([found(clusters["jwks_cluster_login"], key) for key in ("sni", "exact")], [[], ["192.0.2.1"]])
 
     def test_unusable(self) -> None:
         """
@@ -78,7 +65,8 @@ class ProviderTests(SynchronousTestCase):
             (None, "not known yet"),
             (records.JWTProviderConfigEntry(), "does not exist"),
             (remote("/jwks"), "URI must be"),
-            (remote(jwks_cluster=plugin), "CaCertificateProviderInstance"),
+            (remote("https://keys.example/", jwks_cluster=plugin), "CaCertificateProviderInstance"),
+            (remote("https://keys.example/"), "no CA certificates"),
             (replace(remote(), forwarding=records.JWTForwardingConfig(header_name="a\n")), "line break"),
         ):
             there = generated(sidecar(entry))

@@ -16,6 +16,7 @@ from tests.dns.asking import question
 from tests.xds.envoy import Envoy
 from tests.xds.reading import pieces
 from txconsul.agent.local import check_settings
+from txconsul.agent.mesh import key_server_trust
 from txconsul.dns.message import SERVFAIL, read_rcode
 from txconsul.errors import InvalidRequest, Unavailable
 from txconsul.leader.mesh.leaf_signing import LeafSigner
@@ -404,7 +405,7 @@ class EntranceTests(MeshTestCase):
         self.assertEqual(self.findings(self.client), [])
 
     def require_jwt(self, keys):
-        """Connect an Envoy that cannot read C{/absent}, and require a token of a provider with these local keys."""
+        """Connect an Envoy that cannot read C{/absent}, and require a token of a provider with these keys."""
         self.start()
         self.sidecar()
         hear = Envoy.hear
@@ -418,19 +419,25 @@ class EntranceTests(MeshTestCase):
         self.patch(Envoy, "hear", reject)
         intentions = {"JWT": {"Providers": [{"Name": "login"}]}, "Sources": [{"Name": "shop", "Action": "allow"}]}
         self.ask("PUT", "config", {"Kind": "service-defaults", "Name": "web", "Protocol": "http"})
-        self.ask("PUT", "config", {"Kind": "jwt-provider", "Name": "login", "JSONWebKeySet": {"Local": keys}})
+        self.ask("PUT", "config", {"Kind": "jwt-provider", "Name": "login", "JSONWebKeySet": keys})
         self.ask("PUT", "config", {"Kind": "service-intentions", "Name": "web", **intentions})
         self.connect()
         self.cluster.advance(6)
 
     def test_rejectedKeys(self):
         """The finding names a provider that Envoy cannot load."""
-        self.require_jwt({"Filename": "/absent"})
+        self.require_jwt({"Local": {"Filename": "/absent"}})
         self.assertFound(self.client, "web-sidecar-proxy: Envoy cannot load the jwt-provider login")
 
     def test_invalidKeys(self):
         """The finding names a provider that the agent leaves out."""
-        self.require_jwt({"JWKS": "e30="})
+        self.require_jwt({"Local": {"JWKS": "e30="}})
+        self.assertFound(self.client, "web-sidecar-proxy: the jwt-provider login cannot be used")
+
+    def test_noSystemAuthorities(self):
+        """The finding names a provider without a C{TrustedCA} if the agent's system has no authorities."""
+        self.patch(key_server_trust, "_authorities", lambda: "")
+        self.require_jwt({"Remote": {"URI": "https://keys.example/"}})
         self.assertFound(self.client, "web-sidecar-proxy: the jwt-provider login cannot be used")
 
     def test_signing(self):

@@ -192,7 +192,8 @@ CASES = {
         "differs proxy n/proxy: local_request_timeout_ms and",
     ),
     "handshake": (lambda s: s.sidecar(config={"handshake_timeout_ms": 5}), "differs proxy n/proxy: handshake_timeout"),
-    "provider": (provider,),
+    "provider": (lambda s: provider(s, URI="http://a.example/"),),
+    "systemCAs": (provider, "differs config entry jwt-provider/p: Without a TrustedCA"),
     "trustedCA": (
         lambda s: provider(s, JWKSCluster={"TLSCertificates": {"TrustedCA": {"Filename": "/ca"}}}),
         "differs config entry jwt-provider/p: With its TrustedCA",

@@ -86,3 +86,9 @@ def of_jwt_provider(entry: JWTProviderConfigEntry) -> Iterator[ObjectProblem]:
             "With its TrustedCA, Envoy also verifies the name of the key server.",
             "Make sure that the server's certificate has the host of the URI.",
         )
+    elif remote and remote.needs_system_authorities:
+        yield differs(
+            "Without a TrustedCA, Envoy verifies the key server with the CAs of the agent's system. Consul verifies"
+            " nothing.",
+            "Set TrustedCA if the server has a private CA. Make sure that its certificate has the host of the URI.",
+        )

@@ -144,6 +144,11 @@ class RemoteJWKS(Record, frozen=True):
     uri: Annotated[str, OMIT_JSON] = ""
     use_sni: Annotated[bool, OMIT_JSON] = False
 
+    @property
+    def needs_system_authorities(self) -> bool:
+        """Whether the keys come by HTTPS, and no authority is named for their server."""
+        return self.uri.lower().startswith("https:") and not (self.jwks_cluster and self.jwks_cluster.tls_certificates)
+
 
 class JSONWebKeySet(Record, frozen=True):
     """The keys that verify tokens: exactly one of these."""
