@@ -251,7 +251,7 @@ class EnvoyTests(SynchronousTestCase):
     def test_run(self) -> None:
         """
         The command replaces itself with Envoy, which can read even a large configuration from C{--config-path}.
-        C{--disable-hot-restart} is added unless C{--restart-epoch} is given.
+        C{--disable-hot-restart} is added unless C{--restart-epoch} is given, and C{--drain-strategy} unless it is.
         """
         ran: list[Any] = []
 
@@ -261,7 +261,12 @@ class EnvoyTests(SynchronousTestCase):
 
         large = {"envoy_extra_static_clusters_json": json.dumps({"name": "x" * 200_000})}
         proxy = {**self.PROXY, "Service": "x", "Proxy": {"Config": large}}
-        for given, added in ((["-l", "debug"], ["--disable-hot-restart"]), (["--restart-epoch", "1"], [])):
+        for given, added in (
+            (["-l", "debug"], ["--disable-hot-restart", "--drain-strategy", "immediate"]),
+            (["--restart-epoch", "1"], ["--drain-strategy", "immediate"]),
+            (["--drain-strategy", "gradual"], ["--disable-hot-restart"]),
+            (["--drain-strategy gradual"], ["--disable-hot-restart"]),
+        ):
             with patch("os.execvpe", become):
                 self.envoy("-proxy-id=p", "-envoy-binary=/opt/envoy", "--", *given, proxy=proxy)
             self.assertEqual(ran.pop(), ("/opt/envoy", "--config-path", "p", added + given))

@@ -20,7 +20,7 @@ _COMMON = ("--concurrency", "1", "--disable-hot-restart", "--file-flush-interval
 #: Envoy's options. Access logs come without delay, and an HTTP connection to a changed listener ends after one request.
 OPTIONS = (*_COMMON, "--drain-strategy", "immediate")
 #: With these, such a connection stays open: the chance that a request ends it grows too slowly for any test.
-NO_DRAIN = (*_COMMON, "--drain-time-s", "1000000000")
+NO_DRAIN = (*_COMMON, "--drain-strategy", "gradual", "--drain-time-s", "1000000000")
 _REJECTED = re.compile(r"config for \S+ rejected")
 
 
