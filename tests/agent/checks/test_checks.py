@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from itertools import product
 from random import Random
 from typing import Any
 from urllib.parse import urlsplit
@@ -49,8 +50,21 @@ class ThresholdTests(SynchronousTestCase):
         """
         next_status = Thresholds(2, 1, 3).next_status
         given = [PASSING, PASSING, CRITICAL, CRITICAL, CRITICAL, PASSING, CRITICAL]
-        expected = [PASSING, PASSING, WARNING, WARNING, CRITICAL, None, WARNING]
+        expected = [PASSING, PASSING, WARNING, WARNING, CRITICAL, None, CRITICAL]
         self.assertEqual([next_status(one) for one in given], expected)
+
+    def test_failureNeverImproves(self) -> None:
+        """No row of results, whether they skip the thresholds or not, lets a failure end the status critical."""
+        results = [CheckResult(status=one, certain=certain) for one in (PASSING, CRITICAL) for certain in (False, True)]
+        for row in product(results, repeat=5):
+            clock, check, statuses = Clock(), Answering(), [CRITICAL]
+            notify = lambda status, output, statuses=statuses: statuses.append(status)  # noqa: E731
+            CheckRunner(check, 10, 5, Thresholds(2, 1, 3), clock, Random(1), notify).start(1)
+            for check.answer in row:
+                before = statuses[-1]
+                clock.advance(10)
+                if before == check.answer.status == CRITICAL:
+                    self.assertEqual(statuses[-1], CRITICAL, row)
 
 
 class Answering:
