@@ -23,7 +23,7 @@ from txconsul.leader.raft_membership import RaftMembership
 from txconsul.raft.autopilot import Known, NodeStatus
 from txconsul.raft.stats import Stats
 from txconsul.records.catalog.nodes import RegisterRequest
-from txconsul.records.catalog.services import Locality
+from txconsul.records.catalog.services import Locality, NodeService
 from txconsul.records.operator.autopilot import DEFAULT_AUTOPILOT
 from txconsul.records.raft.log import Suffrage
 from txconsul.serf.members import Member
@@ -206,6 +206,27 @@ class ReconcileTests(SynchronousTestCase):
         self.hear(client("c", MemberStatus.LEFT))
         self.hear(client("d", MemberStatus.FAILED), reaped=True)
         self.assertEqual([one.node for one in self.served.store.catalog.nodes()[1]], ["a"])
+
+    def instances(self) -> list[str]:
+        """Return the nodes of the service C{consul}."""
+        return sorted(one.node for one in self.served.store.catalog.service_nodes("consul")[1])
+
+    def test_formerServer(self) -> None:
+        """A server that returns as a client agent is no instance of C{consul}, also with a new ID or if it fails."""
+        self.lead(server("b"), server("c"), server("d"))
+        self.assertEqual(self.instances(), ["a", "b", "c", "d"])
+        for member in (client("b"), client("c", id=node_id("new")), client("d", MemberStatus.FAILED)):
+            self.hear(member)
+        self.assertEqual(self.instances(), ["a"])
+        self.assertEqual([*map(self.health, "bcd")], ["passing", "passing", "critical"])
+
+    def test_ownServiceNamedConsul(self) -> None:
+        """A service C{consul} that a user has registered at a client agent stays."""
+        self.lead(client("c"))
+        request = RegisterRequest(node="c", address="10.0.0.9", service=NodeService(id="consul", service="consul"))
+        self.successResultOf(self.served.call("Catalog.Register", request))
+        self.hear(client("c"))
+        self.assertEqual(self.instances(), ["a", "c"])
 
     def test_reapedServer(self) -> None:
         """A failed server that gossip forgets stays in the group only if it responds in Raft."""
