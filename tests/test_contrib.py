@@ -203,6 +203,13 @@ class ServerStartTests(SynchronousTestCase):
         for command_of in (pod_command, compose_command):
             self.assertIn("-ui", self.start(command_of, "txconsul-0", "new-cluster"))
 
+    def test_listeners(self) -> None:
+        """Both files offer HTTPS and gRPC to other containers, and only that of Kubernetes offers DNS."""
+        for command_of, dns in ((pod_command, "0.0.0.0:8600"), (compose_command, "127.0.0.1:8600")):
+            one = load(agent_flags([*self.start(command_of, "txconsul-0", "new-cluster"), "-bind=127.0.0.1"]))
+            addresses = [*map(str, (*one.https_addresses, *one.grpc_tls_addresses, *one.dns_addresses))]
+            self.assertEqual(addresses, ["0.0.0.0:8501", "0.0.0.0:8503", dns])
+
     def test_settings(self) -> None:
         """
         The flags of the three servers in the Kubernetes and Compose files give a secured configuration that joins all
