@@ -54,7 +54,7 @@ class LargePoolTests(SynchronousTestCase):
         """
         for options in ({"compress": False}, {"compress": True}, {"compress": True, "keyring": Keyring([bytes(32)])}):
             large, new, third = self.open(**options), self.open(**options), self.open(**options)
-            large.do(lambda node, now: node.serve(PushPull(False, MEMBERS, b""), now))
+            large.do(lambda node, now: node.serve(PushPull(True, MEMBERS, b""), now))
             self.settle()
             joined = new.join(*large.address).addCallback(lambda _, new=new: len(new.core.members))
             self.settle()
@@ -67,7 +67,7 @@ class LargePoolTests(SynchronousTestCase):
     def test_ignoreOld(self) -> None:
         """A node that joins a large pool receives an earlier user event only if it joins without C{ignore_old}."""
         large = self.open()
-        large.do(lambda node, now: node.serve(PushPull(False, MEMBERS, b""), now))
+        large.do(lambda node, now: node.serve(PushPull(True, MEMBERS, b""), now))
         large.fire("old", b"", coalesce=False)
         self.settle()
         for ignore_old in (False, True):

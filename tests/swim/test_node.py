@@ -482,7 +482,7 @@ class ExchangeTests(NodeCase):
         While C{MERGES_MAX} large states wait to be merged, another state exchange is answered with an error. Once they
         are merged, exchanges are accepted again.
         """
-        request = PushPull(False, [state_of(alive(f"n{number}")) for number in range(STEP_NODES + 1)], b"")
+        request = PushPull(True, [state_of(alive(f"n{number}")) for number in range(STEP_NODES + 1)], b"")
         responses = [type(self.node.serve(request, self.now)) for _ in range(MERGES_MAX + 1)]
         self.assertEqual(responses, [PushPull] * MERGES_MAX + [ErrorMessage])
         self.until(0.5)
@@ -505,10 +505,21 @@ class ExchangeTests(NodeCase):
         A node answers a state exchange with the members that it knew before, and then adds the members of the request.
         """
         self.hear(alive("c", 4, ELSEWHERE))
-        answer = self.node.serve(PushPull(False, [state_of(alive("b"))], b""), self.now)
+        answer = self.node.serve(PushPull(False, [state_of(alive("b")), self.node.me], b""), self.now)
         assert isinstance(answer, PushPull)
         self.assertEqual({one.name for one in answer.nodes}, {"a", "c"})
         self.assertEqual(self.state("b"), (MemberState.ALIVE, 1))
+
+    def test_forEarlierOwner(self) -> None:
+        """A periodic state exchange that does not list this node gets an error, and nothing of it is merged."""
+        nodes = [state_of(alive("b")), state_of(alive("earlier", address=HOME))]
+        self.assertIsInstance(self.node.serve(PushPull(False, nodes, b"above"), self.now), ErrorMessage)
+        self.assertEqual((self.state("b"), self.of(self.out(), UserState)), (None, []))
+
+    def test_joinOrLook(self) -> None:
+        """A join and an empty list get this node's state, although they do not list it."""
+        for request in (PushPull(True, [state_of(alive("b"))], b""), PushPull(False, [], b"")):
+            self.assertIsInstance(self.node.serve(request, self.now), PushPull)
 
     def test_theirDead(self) -> None:
         """
@@ -517,7 +528,7 @@ class ExchangeTests(NodeCase):
         """
         self.hear(alive("b"), alive("c", 1, ELSEWHERE))
         broadcast = [state_of(alive("b"), MemberState.DEAD), state_of(alive("c", 1, ELSEWHERE), MemberState.LEFT)]
-        self.node.serve(PushPull(False, broadcast, b""), self.now)
+        self.node.serve(PushPull(False, [*broadcast, self.node.me], b""), self.now)
         self.assertEqual((self.state("b"), self.state("c")), ((MemberState.SUSPECT, 1), (MemberState.LEFT, 1)))
 
     def test_versionsClash(self) -> None:
@@ -541,7 +552,7 @@ class ExchangeTests(NodeCase):
         self.node = self.make(delegate=Picky())
         self.node.serve(PushPull(True, [state_of(alive())], b""), self.now)
         self.assertIs(self.state("b"), None)
-        self.node.serve(PushPull(False, [state_of(alive())], b""), self.now)
+        self.node.serve(PushPull(False, [state_of(alive()), self.node.me], b""), self.now)
         self.assertEqual(self.state("b"), (MemberState.ALIVE, 1))
 
     def test_periodically(self) -> None:

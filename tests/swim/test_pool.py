@@ -34,6 +34,17 @@ class PoolTests(SynchronousTestCase):
         self.assertTrue(pool.agrees())
         self.assertEqual({len(view) for view in pool.views().values()}, {19})
 
+    def test_forgotten(self) -> None:
+        """A member that all others have forgotten returns by its own periodic push/pull."""
+        pool = SwimPool(4)
+        pool.join_all()
+        node = pool.kill("n3")
+        pool.run(120.0)
+        self.assertEqual({len(view) for view in pool.views().values()}, {3})
+        pool.nodes["n3"] = node
+        pool.do(node, lambda: node.wake(pool.now))
+        self.assertTrue(pool.until(pool.agrees, 10.0))
+
     def test_leave(self) -> None:
         """
         All members mark a member that leaves as left within 3 seconds, and still do so 30 seconds after its process has
