@@ -42,7 +42,7 @@ class ReferenceTests(SynchronousTestCase):
     def test_everyParameter(self) -> None:
         """Each parameter that the source of the routes reads is listed, and each description is used."""
         source = "".join(path.read_text() for path in (ROOT / "txconsul" / "api").rglob("*.py"))
-        read = set(re.findall(r'(?:\b(?:target|query)\.(?:get|has)\(|\(target, )"([\w-]+)"', source))
+        read = set(re.findall(r'(?:\b(?:target|query)\.(?:get|has|is_on)\(|\(target, )"([\w-]+)"', source))
         read |= set(re.findall(r'"([\w-]+)" in (?:target\.)?query', source))
         operations = [operation for verbs in self.document["paths"].values() for operation in verbs.values()]
         listed = [each for operation in operations for each in operation["parameters"] if each["in"] == "query"]

@@ -84,6 +84,10 @@ class Redirected(Misdirected):
 _UNESCAPED = "$&+,/:;=@!'()*[]%"
 
 
+#: The values that turn a switch of a write off.
+_OFF = frozenset({"false", "f", "0", "no", "off"})
+
+
 class RequestTarget(msgspec.Struct, frozen=True, gc=False):
     """
     @ivar path: decoded bytes, which need not be UTF-8.
@@ -104,6 +108,10 @@ class RequestTarget(msgspec.Struct, frozen=True, gc=False):
         """The first value; empty if there is none."""
         values = self.query.get(name)
         return values[0] if values else ""
+
+    def is_on(self, name: str) -> bool:
+        """Whether a switch of a write is present, and its value does not say no. Consul ignores that value."""
+        return name in self.query and self.get(name).lower() not in _OFF
 
 
 _PLAIN_SEGMENT = rb"[!-$&-\-0->@-~][!-$&-.0->@-~]*"  # printable ASCII without %, / and ?, and no dot at the start
@@ -135,7 +143,7 @@ def parse_target(raw: bytes, keep_unprintable: bool = False, keep_segments: bool
 
 
 #: The parameters of txconsul's own paths that are true if they are present.
-_BOOLEANS = frozenset({"cached", "consistent", "leader", "pretty", "reverse", "stale", "values"})
+_BOOLEANS = frozenset({"cached", "consistent", "delete", "dry-run", "leader", "pretty", "reverse", "stale", "values"})
 
 
 def without_false(target: RequestTarget) -> RequestTarget:

@@ -51,7 +51,7 @@ class PoolsTests(SynchronousTestCase):
             ("10.0.0.1:8301", (["10.0.0.1:8301"], False)),
             ("10.0.0.1?wan", (["10.0.0.1"], False)),
             ("10.0.0.1?wan=1", (["10.0.0.1"], True)),
-            ("[::1]:8302?wan=no", (["[::1]:8302"], True)),
+            ("[::1]:8302?wan=yes", (["[::1]:8302"], True)),
             ("a%20b/c", (["a b/c"], False)),
             ("", ([""], False)),
         ):
@@ -59,11 +59,11 @@ class PoolsTests(SynchronousTestCase):
             self.assertEqual(self.pools.asked.pop(), wanted)
 
     def test_forceLeave(self) -> None:
-        """C{force-leave} treats C{?wan} and C{?prune} as true whenever they are present, regardless of their value."""
+        """C{force-leave} treats C{?wan} and C{?prune} as true if they are present, unless their value is false."""
         for path, wanted in (
             ("a", ("a", False, False)),
             ("a?prune", ("a", False, True)),
-            ("a.dc1?wan&prune=false", ("a.dc1", True, True)),
+            ("a.dc1?wan&prune=false", ("a.dc1", True, False)),
             ("", ("", False, False)),
         ):
             self.assertEqual(self.put("/v1/agent/force-leave/" + path), (200, b""))

@@ -33,6 +33,57 @@ class PrettyTests(SynchronousTestCase):
             self.assertEqual(asking.ask("PUT", target, b"y").body, body)
 
 
+class RecursiveDeletionTests(SynchronousTestCase):
+    """Deletions that must not reach more keys than their author meant."""
+
+    KEYS = ("app", "app/live/colour", "apple")
+
+    def setUp(self) -> None:
+        self.asking = Asking()
+
+    def delete(self, target: str) -> tuple[int, tuple[str, ...]]:
+        """Store the keys and send a deletion. Return its status and the keys that are left."""
+        for key in self.KEYS:
+            self.asking.ask("PUT", f"/v1/kv/{key}", b"x")
+        return self.asking.ask("DELETE", target).status, tuple(self.asking.get("/v1/kv/?keys"))
+
+    def test_off(self) -> None:
+        """A deletion whose C{recurse} says no deletes one key."""
+        for value in ("false", "False", "fALSE", "0", "f", "no", "off"):
+            self.assertEqual(self.delete(f"/v1/kv/app?recurse={value}"), (200, self.KEYS[1:]), value)
+
+    def test_on(self) -> None:
+        """Any other value of C{recurse} deletes the prefix."""
+        for query in ("recurse", "recurse=", "recurse=1", "recurse=True", "recurse=yes"):
+            self.assertEqual(self.delete(f"/v1/kv/app?{query}"), (200, ()), query)
+
+    def test_offWithoutKey(self) -> None:
+        """With C{recurse=false}, a deletion needs a key."""
+        self.assertEqual(self.delete("/v1/kv/?recurse=false"), (400, self.KEYS))
+
+    def test_offWithCas(self) -> None:
+        """C{recurse=false} does not conflict with C{cas}, which still counts."""
+        self.assertEqual(self.delete("/v1/kv/app?recurse=false&cas=99"), (200, self.KEYS))
+
+    def test_changedPrefix(self) -> None:
+        """A recursive deletion is refused if the clean path has another prefix."""
+        for prefix in ("app//", "app//live", "/app//", "app/.", "app/./", "app/x/..", "./app", "/", "//", ".", "x/.."):
+            for route in ("/v1/kv/", "//v1//kv/", "/v1/%6Bv/"):
+                self.assertEqual(self.delete(f"{route}{prefix}?recurse"), (400, self.KEYS), route + prefix)
+
+    def test_otherRedirects(self) -> None:
+        """A deletion is redirected if its prefix only loses leading slashes, or if it is not a recursive one of keys."""
+        for target in (
+            *("/v1/kv//app/?recurse", "/v1/kv///app?recurse", "//v1/kv/app/?recurse", "/v1//kv/?recurse"),
+            *("/v1/kv?recurse", "/v1/kv/app//live", "/v1/kv/app//?recurse=false", "/v1/query//a?recurse"),
+        ):
+            self.assertEqual(self.delete(target), (307, self.KEYS), target)
+
+    def test_read(self) -> None:
+        """A recursive read is redirected to the clean path."""
+        self.assertEqual(self.asking.ask("GET", "/v1/kv/app//?recurse").status, 307)
+
+
 class RefusalTests(SynchronousTestCase):
     """Quoted texts in errors."""
 

@@ -19,12 +19,13 @@ from txconsul.records.member import ForceLeaveRequest, JoinRequest
 
 
 def _join_request(api: API, call: RouteCall, request: Request) -> JoinRequest:
-    return JoinRequest(address=decode_path(call.path_suffix), wan=call.target.get("wan") != "")
+    wan = call.target.get("wan") != "" and call.target.is_on("wan")  # as in Consul, it needs a value here
+    return JoinRequest(address=decode_path(call.path_suffix), wan=wan)
 
 
 def _force_leave_request(api: API, call: RouteCall, request: Request) -> ForceLeaveRequest:
     return ForceLeaveRequest(
-        node=decode_path(call.path_suffix), wan=call.target.has("wan"), prune=call.target.has("prune")
+        node=decode_path(call.path_suffix), wan=call.target.is_on("wan"), prune=call.target.is_on("prune")
     )
 
 
