@@ -44,6 +44,16 @@ class ProxyTests(BrowserTestCase):
         self.run_program("nginx", "-p", str(self.directory), "-c", "nginx.conf", "-e", "stderr")
         self.comes(lambda: fetch(host, port, "GET", "/plain/v1/status/leader").status, 200)
 
+    def test_typeOfPosts(self) -> None:
+        """The UI sends a POST as JSON, so that the agent accepts it also if a proxy changes the host's name."""
+        self.run_first(
+            "const send = fetch; window.types = []; window.fetch = (url, options) => {"
+            " if (options.method === 'POST') types.push(options.headers['Content-Type']); return send(url, options); }"
+        )
+        self.browser.get(f"{self.proxy}/consul/")
+        self.log_in()
+        self.assertEqual(set(self.until(lambda page: page.execute_script("return types"))), {"application/json"})
+
     def test_prefixes(self) -> None:
         """
         Behind nginx, redirects, links and reloads keep the path prefix, and each prefix has its own login and unsaved

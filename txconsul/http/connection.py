@@ -208,7 +208,9 @@ class HTTPConnection:
             # there, a slow reader would look like one that does not read at all, and would be aborted.
             limit_kernel_buffer(transport)
         # Of the transports used here, those with TLS provide INegotiated.
+        self._reader.has_tls = self.is_stream  # HTTP/2 is offered only with TLS
         if INegotiated.providedBy(transport):
+            self._reader.has_tls = True
             self._set_deadline(self.factory.handshaking)
 
     def connectionMade(self) -> None:

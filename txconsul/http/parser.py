@@ -302,6 +302,7 @@ class RequestReader:
     @ivar _rules: the limits and caches that all connections of the listener share.
     @ivar _data: the buffer of received bytes. It becomes a C{bytearray} when more must be appended.
     @ivar _at: the offset of the first byte in the buffer that is not parsed yet.
+    @ivar has_tls: whether the connection is encrypted. Each request gets this value.
     @ivar _scanned: the offset up to which an incomplete head has been searched for its end, or 0.
     @ivar _line_seen: whether the request line of an incomplete head has been validated.
     @ivar _request: the request whose body is still arriving, or None.
@@ -321,11 +322,13 @@ class RequestReader:
         "client",
         "empty",
         "expecting",
+        "has_tls",
         "waiting",
     )
 
     def __init__(self, client: str, rules: Rules) -> None:
         self.client = client
+        self.has_tls = False
         self._rules = rules
         self._data: bytes | bytearray = b""
         self._at = 0
@@ -419,7 +422,16 @@ class RequestReader:
         block = head.block
         # The request has no body (b"") and no sink (None) yet.
         request = Request(
-            head.method, head.target, block.headers, self.client, block.version, block.keep_alive, b"", None, head
+            head.method,
+            head.target,
+            block.headers,
+            self.client,
+            block.version,
+            block.keep_alive,
+            b"",
+            None,
+            head,
+            self.has_tls,
         )
         return self._start_body(request, block) if block.has_body else request
 

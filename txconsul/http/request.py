@@ -62,6 +62,7 @@ class Request(Struct, gc=False):
     @ivar body: the whole body, or C{b""} if C{sink} has it.
     @ivar sink: the L{BodySink} that has stored the complete body.
     @ivar head: None if the request was not received on a connection.
+    @ivar has_tls: whether that connection is encrypted.
     """
 
     method: bytes
@@ -73,6 +74,7 @@ class Request(Struct, gc=False):
     body: bytes = b""
     sink: Any = None
     head: Head | None = None
+    has_tls: bool = False
 
     def header(self, name: bytes) -> bytes | None:
         """The value of a header, by its lower-case name."""

@@ -23,7 +23,7 @@ from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from txconsul.api.actions import API, IGNORED, Action, RouteCall
+from txconsul.api.actions import API, IGNORED, Action, RouteCall, Serve
 from txconsul.api.request_resolver import NotAPath
 from txconsul.api.request_target import Redirected
 from txconsul.api.responses import UI_DISABLED, json_value
@@ -69,6 +69,11 @@ class _RedirectToUI(Redirected):
     status = 301
     phrase = "Moved Permanently"
     with_headers = True
+
+
+def _action(serve: Serve) -> Action:
+    """Return the action for a part of the UI, which a browser must get before its user can log in."""
+    return Action(serve, tenancy=IGNORED, is_for_login=True)
 
 
 def _as_not_found(failure: Failure) -> HTTPResponse:
@@ -148,7 +153,7 @@ def _directory_action(root: Path, run_blocking: RunBlocking) -> Action:
         head, path = api.settings.index_head, decode_path(call.path_suffix)
         return run_blocking(lambda: read(head, path)).addErrback(_as_not_found)
 
-    return Action(serve, tenancy=IGNORED)
+    return _action(serve)
 
 
 def _redirect_routes(content_path: bytes) -> list[Route]:
@@ -168,8 +173,8 @@ def _redirect_routes(content_path: bytes) -> list[Route]:
         raise Redirected(relative if is_browser(request) else content_path, request.target.partition(b"?")[2])
 
     return [
-        Route(b"/", {"*": Action(from_root, tenancy=IGNORED)}),
-        Route(content_path[:-1], {"*": Action(add_slash, tenancy=IGNORED)}),
+        Route(b"/", {"*": _action(from_root)}),
+        Route(content_path[:-1], {"*": _action(add_slash)}),
     ]
 
 
@@ -179,7 +184,7 @@ def disabled_routes(content_path: str) -> list[Route]:
     def explain(api: API, call: RouteCall, request: Request) -> HTTPResponse:
         return HTTPResponse(404, api.settings.index_head + b"Content-Type: text/plain; charset=utf-8\r\n", UI_DISABLED)
 
-    return [Route(content_path.encode(), {"*": Action(explain, tenancy=IGNORED)})] if content_path != "/" else []
+    return [Route(content_path.encode(), {"*": _action(explain)})] if content_path != "/" else []
 
 
 def web_routes(
@@ -203,7 +208,7 @@ def web_routes(
         return [Route(path, {"*": _directory_action(Path(os.path.abspath(directory)), run_blocking)}), *redirects]
     ui = _OwnUI({"datacenter": datacenter, "options": json.dumps(options or {})}, run_blocking)
     return [
-        Route(path, {"*": Action(ui.serve, tenancy=IGNORED)}),
-        Route(b"/v1/txconsul/ui/", {"GET": Action(ui.describe, tenancy=IGNORED)}),
+        Route(path, {"*": _action(ui.serve)}),
+        Route(b"/v1/txconsul/ui/", {"GET": _action(ui.describe)}),
         *redirects,
     ]

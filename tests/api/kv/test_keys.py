@@ -72,7 +72,7 @@ class RecursiveDeletionTests(SynchronousTestCase):
                 self.assertEqual(self.delete(f"{route}{prefix}?recurse"), (400, self.KEYS), route + prefix)
 
     def test_otherRedirects(self) -> None:
-        """A deletion is redirected if its prefix only loses leading slashes, or if it is not a recursive one of keys."""
+        """A deletion is redirected if its prefix only loses leading slashes, or if it deletes no prefix."""
         for target in (
             *("/v1/kv//app/?recurse", "/v1/kv///app?recurse", "//v1/kv/app/?recurse", "/v1//kv/?recurse"),
             *("/v1/kv?recurse", "/v1/kv/app//live", "/v1/kv/app//?recurse=false", "/v1/query//a?recurse"),

@@ -45,6 +45,8 @@ def http_settings(configuration: AgentConfiguration) -> HTTPSettings:
         coordinates=not configuration.disable_coordinates,
         is_server=configuration.server,
         domains=[domain for domain in (configuration.domain, configuration.alt_domain) if domain],
+        allowed_hosts=configuration.http.allowed_hosts,
+        has_acls=configuration.acl.enabled,
     )
 
 

@@ -70,9 +70,12 @@ def _serve_logout(api: API, call: RouteCall, request: Request) -> HTTPResponse |
 
 
 ROUTES = [
-    Route(b"/v1/acl/login", {"POST": Action(_serve_login)}),
+    Route(b"/v1/acl/login", {"POST": Action(_serve_login, is_for_login=True)}),
     Route(b"/v1/acl/logout", {"POST": Action(_serve_logout)}),
-    Route(b"/v1/acl/oidc/auth-url", {"POST": Action(_serve_auth_url)}),
-    Route(b"/v1/acl/oidc/callback", {"POST": Action(_serve_callback)}),
-    Route(b"/v1/internal/ui/oidc-auth-methods", {"GET": reads(oidc.list_methods, of_datacenter)}),
+    Route(b"/v1/acl/oidc/auth-url", {"POST": Action(_serve_auth_url, is_for_login=True)}),
+    Route(b"/v1/acl/oidc/callback", {"POST": Action(_serve_callback, is_for_login=True)}),
+    Route(
+        b"/v1/internal/ui/oidc-auth-methods",
+        {"GET": reads(oidc.list_methods, of_datacenter)._replace(is_for_login=True)},
+    ),
 ]

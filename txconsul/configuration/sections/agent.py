@@ -5,6 +5,7 @@ Source: Consul's "Agent configuration file reference".
 """
 
 import math
+import re
 from collections.abc import Mapping
 from typing import Annotated
 
@@ -24,7 +25,7 @@ from txconsul.configuration.setting_declaration import (
     computed_field,
     setting,
 )
-from txconsul.configuration.value_types import STRING, UINT32, BlockKind, BlockList
+from txconsul.configuration.value_types import STRING, STRINGS, UINT32, BlockKind, BlockList
 from txconsul.language.go.quote import quote
 from txconsul.records.txn import DATA_BYTES, TXN_OPS, TXN_OPS_MAX
 
@@ -94,6 +95,16 @@ class LogSection(Section, frozen=True, kw_only=True):
     )
 
 
+def _host_names(values: MergedValues, key: str) -> tuple[str, ...]:
+    """Return a setting's host names. Record as errors those that no C{Host} header can match."""
+    names = tuple(values.strings(key))
+    for name in names:
+        is_valid = re.fullmatch(r"(\*\.)?([\w-]+\.)*[\w-]+\.?", name, re.ASCII)
+        expected = "a name such as consul.example.com or *.example.com, without a scheme or port"
+        values.add_error_if(not is_valid, key, f"{key}: expected {expected}, got {quote(name)}")
+    return names
+
+
 class HTTP(Section, frozen=True, kw_only=True):
     """C{http_config}."""
 
@@ -103,6 +114,9 @@ class HTTP(Section, frozen=True, kw_only=True):
         "AllowWriteHTTPFrom",
         key="http_config.allow_write_http_from",
         flag="allow-write-http-from",
+    )
+    allowed_hosts: Annotated[tuple[str, ...], Type(STRINGS, _host_names)] = setting(
+        "Public names by which a [browser](http.md#browsers) may reach a loopback address, such as `*.example.com`."
     )
     response_headers: Mapping[str, str] = setting("Headers that are added to every response.", "HTTPResponseHeaders")
     use_cache: bool = setting("Serve requests with `?cached` from the agent's cache.", "HTTPUseCache", True)

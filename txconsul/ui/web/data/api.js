@@ -119,6 +119,8 @@ async function exchange(path, { method, body, signal, secret, seconds = LIMIT_SE
   signal?.throwIfAborted();
   const token = secret ?? storedToken()?.SecretID;
   const headers = token ? { "X-Consul-Token": token } : {};
+  // Behind a proxy, the agent may take a POST of any other type for that of another site's page.
+  if (method === "POST") headers["Content-Type"] = "application/json";
   const limit = new TimeLimit(seconds, isStrict);
   const abort = () => limit.abort();
   let sentAt = 0;
