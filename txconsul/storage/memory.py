@@ -325,8 +325,10 @@ class _MemorySnapshotSink:
 class MemorySnapshotStore:
     """The newest two snapshots."""
 
-    def __init__(self, disk: MemoryDisk) -> None:
+    def __init__(self, disk: MemoryDisk, wall: Callable[[], float] | None = None) -> None:
+        """@param wall: returns the seconds since 1970, for the third part of an ID; by default the disk's clock."""
         self._disk = disk
+        self._wall = wall or (lambda: 0.0 if disk.clock is None else disk.clock.seconds())
         self._generation = disk.generation
         self._created = 0
 
@@ -334,9 +336,8 @@ class MemorySnapshotStore:
         self, index: int, term: int, configuration: Configuration, configuration_index: int
     ) -> _MemorySnapshotSink:
         self._created += 1
-        milliseconds = 0 if self._disk.clock is None else int(self._disk.clock.seconds() * 1000)
         meta = SnapshotMeta(
-            id=f"{term}-{index}-{milliseconds + self._created}",
+            id=f"{term}-{index}-{int(self._wall() * 1000) + self._created}",
             index=index,
             term=term,
             configuration=configuration,

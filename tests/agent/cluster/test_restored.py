@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from itertools import count
 from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
@@ -200,3 +201,47 @@ class LostIndexTests(SynchronousTestCase):
 
         self.start(3, raft_trailing_logs=1)
         self.assertTrue(self.waits(self.follower, self.without_follower(write_many)))
+
+
+class IndexTests(SynchronousTestCase):
+    """Indexes after a restore."""
+
+    start, snapshot, restore = RestoredTests.start, RestoredTests.snapshot, RestoredTests.restore
+    values = count()
+
+    def write(self, agent: MemoryAgent) -> int:
+        """Write a key, and return its index."""
+        self.assertEqual(agent.ask("PUT", "/v1/kv/key", str(next(self.values))).status, 200)
+        index: int = agent.ask("GET", "/v1/kv/key").json()[0]["ModifyIndex"]
+        return index
+
+    def move(self) -> tuple[MemoryAgent, int]:
+        """Restore a snapshot of an hour ago on a new server. Return that server, and the lost one's last index."""
+        cluster, server = self.start(configuration={"kv_events": {"enabled": True}})
+        archive = self.snapshot(server)
+        last = max(self.write(server) for _ in range(30))
+        server.kill()
+        server.rebuild(ROOT)
+        server.wall_offset = 3600
+        cluster.start()
+        self.restore(server, archive)
+        return server, last
+
+    def test_newServer(self) -> None:
+        """On a new server, the index jumps by a million and the snapshot's age in milliseconds."""
+        server, _ = self.move()
+        self.assertApproximates(self.write(server), 4_600_000, 60_000)
+
+    def test_events(self) -> None:
+        """A reader of the lost server's events gets status 410, however much the new server has written."""
+        server, last = self.move()
+        for _ in range(60):
+            self.write(server)
+        self.assertEqual(server.ask("GET", f"/v1/txconsul/kv/events?from={last}").status, 410)
+
+    def test_inPlace(self) -> None:
+        """The index does not jump in the cluster that has saved the snapshot."""
+        _, server = self.start()
+        before = self.write(server)
+        self.restore(server, self.snapshot(server))
+        self.assertIn(self.write(server) - before, range(1, 100))
