@@ -399,12 +399,13 @@ class SecuredAdviceTests(CommonAdvice, SecuredFaultTestCase):
 
     def test_deletedOwnToken(self):
         """
-        If a secured agent's own token is deleted, the doctor advises C{remove-agent}. After that and a new invitation,
-        the agent stays healthy through a rotation of the authority.
+        If an earlier release has deleted a secured agent's own token, the doctor advises C{remove-agent}. After that
+        and a new invitation, the agent stays healthy through a rotation of the authority.
         """
         self.start(1)
         own = self.do(self.leader, "GET", "acl/token/self", token=self.client.agent.secured.credentials.agent_token)
-        self.do(self.leader, "DELETE", f"acl/token/{own['AccessorID']}")
+        writer = self.leader.agent.server.context.secure
+        self.cluster.result(writer.exclusively(lambda: writer.delete_tokens([own["AccessorID"]])))
         for agent, problem in ((self.leader, "refused-agent-token"), (self.client, "missing-permission")):
             self.assertIn("remove-agent", self.until_found(agent, problem)["Action"])
         self.command(self.leader, "operator", "remove-agent", "client1")

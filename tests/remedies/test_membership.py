@@ -11,10 +11,6 @@ from tests.remedies.membership_case import Membership
 from txconsul.configuration.own_files import MANAGEMENT_TOKEN_FILE, SECURED_AGENT_FILE
 from txconsul.remedies import gossip_keys, invitations, membership
 
-UNTESTED = {
-    invitations.replace_known_secrets: "tests/agent/secure runs each rotation, and test_recipes that of the mesh's key",
-}
-
 
 @follows(membership.remove_former_server, membership.removal_command)
 class FormerServer(Membership):

@@ -197,8 +197,8 @@ class RenewalTests(InvitedTestCase):
         client.files.is_full = False
         cluster.advance(6)
         self.assertNotIn("Renewal of the agent's", self.findings(client))
-        accessor = self.server.agent.server.context.secure.state.agent("client1").token_accessor
-        self.assertEqual(self.ask(client, "DELETE", f"acl/token/{accessor}").status, 200)
+        writer = self.server.agent.server.context.secure
+        cluster.result(writer.exclusively(lambda: writer.delete_tokens([writer.state.agent("client1").token_accessor])))
         self.step_clocks(11)
         cluster.advance(25)
         self.assertRegex(self.findings(client), "Renewal of the agent's certificate.*was deleted")

@@ -306,6 +306,7 @@ class TokenTests(FoundedTestCase):
 
     def test_noLongerDue(self):
         """A replication token that has come back while the leader waited is not replaced."""
+        self.result(self.writer.exclusively(lambda: write_policies(self.writer)))
         verified = self.consensus.unverified = Deferred()
         self.writer.exclusively(lambda: write_global_tokens(self.writer, self.writer.cluster))
         self.start(ReplicationTokenDuty(self.writer))
