@@ -53,7 +53,7 @@ class Door:
             return self.waiting[-1]
         if method == "Snapshot.Restore":
             self.restored.append(request.archive.read())
-            return None
+            return ("a notice",)
         return RemoteArchive(7, self.stream())
 
     def stream(self) -> Iterator[bytes]:

@@ -170,7 +170,7 @@ class Operations:
         archive = BytesIO(PIECE * 300)
         restored = self.asker.restore(PEER, SnapshotRequest("dc1", archive=archive), "secret", self.sized)
         self.until(lambda: restored.called)
-        self.assertIsNone(self.successResultOf(restored))
+        self.assertEqual(self.successResultOf(restored), ("a notice",))
         self.assertEqual(self.door.restored, [PIECE * 300])
         self.assertEqual([call[0] for call in self.door.asked], ["Agent.AuthorizeLarge", "Snapshot.Restore"])
         self.assertTrue(self.door.asked[1][1].archive.closed)

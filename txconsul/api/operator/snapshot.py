@@ -14,11 +14,12 @@ from twisted.internet.defer import Deferred
 from txconsul.api.actions import API, IGNORED, Action, RouteCall, V
 from txconsul.api.responses import meta_head
 from txconsul.api.route_definition import Route, call_door, datacenter, render_result, respond
+from txconsul.codec import json
 from txconsul.door.read_responses import ReadResponse
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
 from txconsul.methods.operator import snapshot
-from txconsul.records.operator.snapshot_requests import SnapshotRequest
+from txconsul.records.operator.snapshot_requests import Notices, SnapshotRequest
 
 if TYPE_CHECKING:
     from txconsul.door.server_context import SnapshotDownload
@@ -57,7 +58,10 @@ def _close_archive(result: V, archive: BinaryIO) -> V:
     return result
 
 
-def _render_restore(api: API, call: RouteCall, _: object) -> HTTPResponse:
+def _render_restore(api: API, call: RouteCall, notices: Notices) -> HTTPResponse:
+    if notices:
+        body = json.encode({"Notices": notices})
+        return HTTPResponse(200, api.settings.common_head + b"Content-Type: application/json\r\n", body)
     return HTTPResponse(200, api.settings.common_head + b"Content-Type: application/octet-stream\r\n", b"")
 
 

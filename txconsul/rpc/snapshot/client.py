@@ -21,7 +21,7 @@ from txconsul.codec import gomsgpack
 from txconsul.errors import CallLost, CallTimedOut, PeerMisbehaved, RemoteError, TxconsulError
 from txconsul.language.duration import SECOND
 from txconsul.net.interfaces import IStreamTransport
-from txconsul.records.operator.snapshot_requests import SnapshotRequest
+from txconsul.records.operator.snapshot_requests import Notices, SnapshotRequest
 from txconsul.rpc.dialer import Dialer, Peer
 from txconsul.rpc.pieces import Piece, PieceWriter
 from txconsul.rpc.server_port_protocols import FirstByte
@@ -43,12 +43,14 @@ class RemoteArchive(msgspec.Struct, frozen=True):
     @ivar pieces: see L{txconsul.rpc.pieces}. Close it if not all of it is needed.
     @ivar last_contact: seconds since the server's last contact with the leader.
     @ivar known_leader: whether the server has a leader.
+    @ivar notices: for a restore, which gets no archive.
     """
 
     index: int
     pieces: Iterator[Piece]
     last_contact: float = 0.0
     known_leader: bool = True
+    notices: Notices = ()
 
 
 class SnapshotClient:
@@ -71,7 +73,7 @@ class SnapshotClient:
         options = SnapshotOptions(request.datacenter, token, request.allow_stale, Op.SAVE, sized)
         return self._send_request(peer, options, None)
 
-    def restore(self, peer: Peer, request: SnapshotRequest, token: str, sized: bool = False) -> Deferred[None]:
+    def restore(self, peer: Peer, request: SnapshotRequest, token: str, sized: bool = False) -> Deferred[Notices]:
         """
         Replace the state of a server's group.
 
@@ -79,7 +81,7 @@ class SnapshotClient:
         """
         size = _bytes_left(request.archive) if sized and request.archive is not None else 0
         options = SnapshotOptions(request.datacenter, token, request.allow_stale, Op.RESTORE, sized, size)
-        return self._send_request(peer, options, request.archive).addCallback(lambda _: None)
+        return self._send_request(peer, options, request.archive).addCallback(lambda result: result.notices)
 
     def _send_request(self, peer: Peer, options: SnapshotOptions, archive: BinaryIO | None) -> Deferred[RemoteArchive]:
         operation = _Operation(self._clock, options, archive)
@@ -169,7 +171,9 @@ class _Operation(TimeoutMixin, Protocol):
             self._abort()
         if not self.response.called:
             self.response.callback(
-                RemoteArchive(reply.index, incoming, reply.last_contact / SECOND, reply.known_leader)
+                RemoteArchive(
+                    reply.index, incoming, reply.last_contact / SECOND, reply.known_leader, reply.notices or ()
+                )
             )
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:

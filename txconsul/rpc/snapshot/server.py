@@ -31,7 +31,7 @@ from txconsul.net.remote_address import format_address, host_of
 from txconsul.net.stream import limit_kernel_buffer, reset_if_cut
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.acl.requests import LargeRequest
-from txconsul.records.operator.snapshot_requests import SnapshotRequest
+from txconsul.records.operator.snapshot_requests import Notices, SnapshotRequest
 from txconsul.records.query import Context
 from txconsul.rpc.pieces import STUCK_SECONDS, PeerStalled, Piece, PieceWriter
 from txconsul.rpc.server_port_protocols import FirstByte, ServerPort
@@ -94,7 +94,7 @@ class _Operation(TimeoutMixin, Protocol):
         self._archive: ScratchFile | None = None
         self._archive_bytes = 0
         self._pump: PieceWriter | None = None
-        self._pending_response: Deferred[_Saved | None] | None = None
+        self._pending_response: Deferred[_Saved | Notices] | None = None
         self.callLater = server.clock.callLater  # type: ignore[assignment, method-assign]
         self._counted = False
         self._waits_for_disk = False
@@ -226,7 +226,7 @@ class _Operation(TimeoutMixin, Protocol):
     def _call_method(self, method: str, request: SnapshotRequest) -> None:
         """Call the method, close the request's archive when it has ended, and send the response."""
 
-        def close_archive(result: _Saved | Failure | None) -> _Saved | Failure | None:
+        def close_archive(result: _Saved | Notices | Failure) -> _Saved | Notices | Failure:
             if request.archive is not None:
                 request.archive.close()
             return result
@@ -235,15 +235,17 @@ class _Operation(TimeoutMixin, Protocol):
         response = self._pending_response = maybeDeferred(self._server.door.call, method, request, context)
         response.addBoth(close_archive).addCallbacks(self._on_response, self._send_error)
 
-    def _on_response(self, saved: _Saved | None) -> None:
+    def _on_response(self, result: _Saved | Notices) -> None:
         self._pending_response = None
-        if self._lost:
-            if saved is not None:
-                _close(saved.pieces)
-            return
-        if saved is None:
-            self.transport.write(gomsgpack.encode(SnapshotReply()))
+        if not isinstance(result, tuple):
+            self._send_archive(result)
+        elif not self._lost:
+            self.transport.write(gomsgpack.encode(SnapshotReply(notices=result or None)))
             self.transport.loseConnection()
+
+    def _send_archive(self, saved: _Saved) -> None:
+        if self._lost:
+            _close(saved.pieces)
             return
         reset_if_cut(self.transport)
         limit_kernel_buffer(self.transport)
