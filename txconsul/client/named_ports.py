@@ -40,6 +40,12 @@ def ports_of(service: Mapping[str, Any]) -> dict[str, int]:
     return {port["Name"]: port["Port"] for port in service.get("Ports") or ()}
 
 
+def port_of(service: Mapping[str, Any]) -> Any:
+    """The port, or else the default one of the named ports, or else 0. Responses leave out a port that is 0."""
+    defaults = [port["Port"] for port in service.get("Ports") or () if port.get("Default")]
+    return service.get("Port") or next(iter(defaults), 0)
+
+
 def find_port(ports: Mapping[str, int], name: str) -> int:
     """The port with a name, in any case as in DNS; 0 if there is none."""
     return next((number for other, number in ports.items() if other.lower() == name.lower()), 0)

@@ -11,6 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.cli.invoking import FakeAgent, answer, invoke
 from tests.waiting import DEADLINE_SECONDS
+from txconsul.cli.commands import lock as lock_command
 from txconsul.cli.locks import command_lock
 from txconsul.client import locks
 from txconsul.net.http.agent_settings import ClientSettings
@@ -184,6 +185,14 @@ class CommandTests(SynchronousTestCase):
         self.assertEqual((outcome.status, outcome.err), (1, expected))
         outcome = invoke("lock", "-n=2", "/", "x", agent=FakeAgent({"GET /v1/agent/self": answer("{}")}))
         self.assertEqual((outcome.status, outcome.err), (1, "Lock setup failed: missing prefix\n"))
+
+    def test_wordsOfProgram(self) -> None:
+        """The program gets all words behind its name. Dashes before that name are dropped."""
+        programs = []
+        self.patch(lock_command, "_run_locked", lambda call, lock, name, words, _: programs.append(words))
+        for line in ("p dump -h db -- -n", "p -- dump -h db -- -n", "-- p dump -h db -- -n"):
+            invoke("lock", *line.split(), agent=agent_with({}))
+        self.assertEqual(programs, [["dump", "-h", "db", "--", "-n"]] * 3)
 
     def test_verbose(self) -> None:
         """C{lock -verbose} prints the path of the lock or semaphore, and that it tries to acquire it."""

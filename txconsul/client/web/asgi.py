@@ -20,7 +20,6 @@ from types import FrameType
 from typing import Any
 
 from txconsul.client import Client, ClientError, Registration
-from txconsul.client.named_ports import default_port
 
 __all__ = ["RegisteredApp"]
 
@@ -70,9 +69,6 @@ class RegisteredApp:
         @param options: for L{Services.registered<txconsul.client.services.Services.registered>}, such as C{tags}.
         """
         agent_client = Client() if client is None else client
-        if options.get("address") and not options.get("id"):  # containers of one node often have the same port
-            number = default_port(port, options.get("ports"))
-            options["id"] = f"{name}-{options['address']}" + (f"-{number}" if number else "")
         registration = agent_client.services.registered(name, port, drain=0, ttl=ttl, **options)
         self._set_up(app, agent_client, registration, drain, owns_client=client is None)
 
