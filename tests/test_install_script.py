@@ -1,4 +1,4 @@
-"""How C{contrib/install} validates the files of a unit that has C{-config-expand}."""
+"""How C{contrib/install} validates the files of a unit that has C{-config-expand}, and how it allows pings."""
 
 import subprocess
 import sys
@@ -76,3 +76,30 @@ class ValidationTests(SynchronousTestCase):
         """
         for drop_in in ("# ExecStart=txconsul agent -config-expand", "ExecStart=txconsul agent -config-expand=false"):
             self.assertEqual(self.validate(drop_in, program="echo valid"), (0, "valid\n"))
+
+
+class PingTests(SynchronousTestCase):
+    def allow(self, present):
+        """Run only C{allow_pings}, for the group 990 and on temporary files. Return the range, and the stored ones."""
+        folder = Path(self.mktemp()).absolute()
+        folder.mkdir()
+        (folder / "range").write_text(present)
+        functions = SCRIPT.read_text().partition("\nunset extras\n")[0]
+        functions = functions.replace("/proc/sys/net/ipv4/ping_group_range", "range").replace("/etc/sysctl.d", ".")
+        script = f"{functions}\ngetent() {{ echo txconsul:x:990:; }}\nallow_pings"
+        subprocess.run(["bash", "-c", script], cwd=folder, capture_output=True, check=True)
+        stored = {path.name: path.read_text().rpartition(" = ")[2].strip() for path in folder.glob("*.conf")}
+        return (folder / "range").read_text().strip(), stored
+
+    def test_nobody(self):
+        """If no group may ping, only the service's is allowed, by a file that others override."""
+        self.assertEqual(self.allow("1\t0\n"), ("990 990", {"10-txconsul.conf": "990 990"}))
+
+    def test_others(self):
+        """The groups that may ping keep that right."""
+        for present, widened in ("0\t0\n", "0 990"), ("1000\t2000\n", "990 2000"):
+            self.assertEqual(self.allow(present), (widened, {"99-txconsul.conf": widened}))
+
+    def test_allowed(self):
+        """A range that has the service's group stays."""
+        self.assertEqual(self.allow("0\t2147483647\n"), ("0\t2147483647", {}))

@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+from twisted.internet.defer import fail
+
 from tests import slow
 from tests.agent.external_checks.sites import EXTERNAL, ExternalTestCase
 from txconsul.agent.external_checks.external_check import ExternalCheck
+from txconsul.agent.external_checks.ping import CannotPing
 from txconsul.agent.external_checks.result_writer import ResultWriter
+from txconsul.net.memory import MemoryNetwork
 
 PROBED = EXTERNAL | {"external-probe": "true"}
 PROBE = "externalNodeHealth"
@@ -125,3 +129,40 @@ class ResultTests(ExternalTestCase):
         self.cluster.advance(110)
         self.assertEqual((self.ask("GET", "catalog/node/db"), self.checks(node="refused")), (None, {"c": "warning"}))
         self.assertEqual(len(self.lines("critical for too long")), 2)
+
+
+@slow
+class PingErrorTests(ExternalTestCase):
+    """The agent cannot send its pings."""
+
+    def setUp(self):
+        self.error, ping = None, MemoryNetwork.ping
+        self.patch(MemoryNetwork, "ping", lambda *arguments: fail(self.error) if self.error else ping(*arguments))
+        self.launch({"server1": {"allowed_cidrs": ["10.20.0.0/16"]}}, clients=0)
+
+    def probe(self, error, **node):
+        self.error = error
+        self.register({}, meta=PROBED, **node)
+        self.cluster.advance(25)
+        return self.checks().get(PROBE)
+
+    def test_lastStatus(self):
+        """Without a socket for pings, a probe keeps its status, and its output has the reason."""
+        self.assertEqual([self.probe(None), self.probe(CannotPing("no socket"))], ["passing", "passing"])
+        self.assertIn("no socket", self.checks("Output")[PROBE])
+
+    def test_neverPinged(self):
+        """A node that was never pinged stays healthy without a socket for pings, and the doctor gives advice."""
+        self.assertIsNone(self.probe(CannotPing("no socket")))
+        self.assertEqual(len(self.ask("GET", "health/service/sql?passing")), 1)
+        actions = [finding["Action"] for finding in self.ask("GET", "txconsul/diagnosis")["Findings"]]
+        self.assertIn("ping_group_range", " ".join(actions))
+        self.assertEqual(self.probe(None), "passing")
+
+    def test_sending(self):
+        """An error of sending is critical."""
+        self.assertEqual([self.probe(None), self.probe(OSError("unreachable"))], ["passing", "critical"])
+
+    def test_notAllowed(self):
+        """An address outside C{allowed_cidrs} gives a warning, also at an agent without a socket."""
+        self.assertEqual(self.probe(CannotPing("no socket"), address="10.30.0.1"), "warning")

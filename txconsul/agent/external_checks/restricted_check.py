@@ -82,7 +82,12 @@ class RestrictedCheck:
     @property
     def refusal(self) -> str:
         """Why the last run did not take place; empty if it did."""
-        return self._unsupported or self._network.refusal
+        return self._unsupported or self._network.refusal or self.socket_error
+
+    @property
+    def socket_error(self) -> str:
+        """Why the last run had no socket for pings; empty if it had one, or needs none."""
+        return self._check.socket_error if isinstance(self._check, _NodeProbe) else ""
 
     def run(self) -> Deferred[CheckResult]:
         if self._check is None:
@@ -104,8 +109,10 @@ class _NodeProbe:
         self._network = network
         self._host = host
         self._ping = ping
+        self.socket_error = ""
 
     def run(self) -> Deferred[CheckResult]:
+        self.socket_error = ""
         return Deferred.fromCoroutine(self._run())
 
     async def _run(self) -> CheckResult:
@@ -115,7 +122,7 @@ class _NodeProbe:
                 pinging = maybeDeferred(self._ping, addresses[attempt % len(addresses)])
                 await pinging.addTimeout(_PING_SECONDS, CheckClock(self._network.clock))
             except CannotPing as error:
-                self._network.refusal = str(error)
+                self.socket_error = str(error)
                 break
             except (DeferredTimeout, DNSLookupError, OSError):
                 continue
