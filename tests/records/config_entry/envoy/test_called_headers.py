@@ -74,7 +74,11 @@ class VersionTests(SynchronousTestCase):
             ("%DYNAMIC_METADATA(a):3%", "DYNAMIC_METADATA", "1.36.4", "1.37.0"),
             ("%SPAN_ID%", "SPAN_ID", "1.37.9", "1.38.0"),
             ("%UPSTREAM_LOCAL_ADDRESS_WITHOUT_PORT(24)%", "UPSTREAM_LOCAL_ADDRESS_WITHOUT_PORT", "1.37.0", "1.38.2"),
-            ("%LISTENER_NAME%", "LISTENER_NAME", "1.38.3", "1.39.0"),
+            ("%UPSTREAM_SERVER_NAME%", "UPSTREAM_SERVER_NAME", "1.38.3", "1.39.0"),
+            *[
+                (f"%{name}%", name, "1.39.3", "1.40.0")
+                for name in ("DOWNSTREAM_CX_RTT", "LISTENER_NAME", "ROUTE_RESOLUTION_COUNT", "ROUTE_RESOLUTION_TIME_US")
+            ],
         ):
             self.assertEqual(format_for_version(f"a {value}", last), (f"a %{value}%", [name]))
             for version in (first, "2.0.0", ""):
