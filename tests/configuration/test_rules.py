@@ -71,6 +71,14 @@ class ValueTests(ConfigurationTestCase):
             warnings = self.load(*[f"-hcl={source}" for source in sources]).warnings
             self.assertEqual(any("turns off" in text for text in warnings), sources == (on, old), sources)
 
+    def test_sidecarWithoutAlias(self) -> None:
+        """There is a warning if a sidecar has checks, but neither they nor a separate one follow its service."""
+        service = 'service { name = "web" port = 80 connect { sidecar_service { checks = [{ ttl = "1h" }, %s] } } }'
+        separate = 'check { name = "a" service_id = "web-sidecar-proxy" alias_service = "web" }'
+        sources = service % "", service % '{ alias_service = "web" }', f"{service % ''} {separate}"
+        warned = [any('alias_service = "web"' in text for text in self.load(f"-hcl={one}").warnings) for one in sources]
+        self.assertEqual(warned, [True, False, False])
+
     def test_longProbeTimeout(self) -> None:
         """There is a warning only if a probe would end before its timeout."""
         for key, interval in (("gossip_lan", 1000), ("gossip_wan", 5000)):

@@ -9,13 +9,13 @@ Source: Consul's "Services configuration reference" and "Health check configurat
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
 from msgspec.structs import replace
 
 from txconsul.configuration.definitions.conversion import from_configuration
-from txconsul.configuration.definitions.sidecar import as_service
+from txconsul.configuration.definitions.sidecar import SUFFIX, as_service
 from txconsul.configuration.merged_values import MergedValues
 from txconsul.language.duration import BadDuration, parse_duration
 from txconsul.language.go.quote import quote
@@ -23,6 +23,7 @@ from txconsul.methods.mesh.service_validation import service_problem
 from txconsul.records.catalog.enterprise_fields import AI, DESTINATION_PORT, LOCAL_SERVICE_PORTS, EnterpriseField
 from txconsul.records.catalog.metadata_validation import service_metadata_problem
 from txconsul.records.catalog.services import NodeService, ServiceConnect, ServiceDefinition
+from txconsul.records.catalog.sidecar_warning import sidecar_warning
 
 _CHECK_DURATIONS = ("interval", "timeout", "ttl", "deregister_critical_service_after")
 _WEIGHT_MAX = 65535
@@ -36,6 +37,17 @@ def collect_definition_errors(values: MergedValues, services: list[_Definition],
         _validate_check(values, check, "checks")
     for service in services:
         _validate_service(values, service)
+
+
+def definition_warnings(services: Iterable[_Definition], checks: Iterable[_Definition]) -> Iterator[str]:
+    """Yield the warnings about valid definitions. A sidecar's alias check may be among the separate checks."""
+    aliased = {check.get("service_id") for check in checks if check.get("alias_service")}
+    for service in services:
+        sidecar = service.get("connect", {}).get("sidecar_service")
+        if sidecar is not None and any(_checks_of(sidecar)):
+            definition = from_configuration(ServiceDefinition, service)
+            if f"{definition.id or definition.name}{SUFFIX}" not in aliased and (text := sidecar_warning(definition)):
+                yield text
 
 
 def _validate_check(values: MergedValues, check: _Definition, key: str, suffix: str = "") -> None:

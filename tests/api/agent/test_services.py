@@ -324,3 +324,21 @@ class BlockingTests(AgentTestCase):
         self.agent.local.wake_watchers()
         self.assertEqual(found[0].status, 200)
         self.assertEqual(self.agent.clock.getDelayedCalls(), [])
+
+
+class SidecarWarningTests(AgentTestCase):
+    def warns(self, sidecar: Any) -> bool:
+        definition = {"ID": "web1", "Name": "web", "Port": 80, "Connect": {"SidecarService": {"Port": 81, **sidecar}}}
+        response = self.asking.ask("PUT", "/v1/agent/service/register", json.dumps(definition).encode())
+        self.assertEqual((response.status, response.body), (200, b""))
+        return b"X-Consul-Warning: A sidecar's own checks" in response.head
+
+    def test_ownChecks(self) -> None:
+        """A registration warns if the sidecar has checks, and none is an alias of the service's ID."""
+        for sidecar in {"Check": {"TTL": "1h"}}, {"Checks": [{"TTL": "1h"}, {"AliasService": "web"}]}:
+            self.assertTrue(self.warns(sidecar), sidecar)
+
+    def test_alias(self) -> None:
+        """A sidecar with the default checks or with an alias of its service gets no warning."""
+        for sidecar in {}, {"Checks": []}, {"Checks": [{"TTL": "1h"}, {"AliasService": "web1"}]}:
+            self.assertFalse(self.warns(sidecar), sidecar)

@@ -93,6 +93,14 @@ class HeaderTests(SynchronousTestCase):
         """The line has escapes for control characters and for those beyond ASCII."""
         self.assertEqual(warning_line(["a\r\nb\x7f", "\ud800\xe9"]), r"a\r\nb\x7f \ud800\xe9")
 
+    def test_randomPolicy(self):
+        """The write of a resolver warns only of the policy that ignores weights. The stored entry has no warning."""
+        for policy in "random", "round_robin", "least_request":
+            entry = {"Kind": "service-resolver", "Name": "web", "LoadBalancer": {"Policy": policy}}
+            response = Asking().ask("PUT", "/v1/config", json.dumps(entry).encode())
+            self.assertEqual((response.status, b"ignores the Weights" in response.head), (200, policy == "random"))
+            self.assertEqual(warnings_of(entry), [])
+
     def test_onlyIfWritten(self):
         """A response has the header if an entry with a warning was written, and not if C{?cas} prevented that."""
         asking, wrong = Asking(), gateway({"Name": "db", "SNI": "d"})

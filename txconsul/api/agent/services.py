@@ -38,6 +38,7 @@ from txconsul.methods.agent import control, services
 from txconsul.methods.agent.services import LocalServiceHealth
 from txconsul.records import agent as records
 from txconsul.records.catalog.services import ServiceDefinition
+from txconsul.records.catalog.sidecar_warning import sidecar_warning
 from txconsul.records.health import CRITICAL, PASSING, WARNING, HealthCheck
 from txconsul.records.query import QueryOptions
 
@@ -50,6 +51,14 @@ def _register_service(api: API, call: RouteCall, request: Request) -> records.Re
     return records.RegisterServiceRequest(
         definition=definition, replace_existing_checks=replace[0] in ("", "true"), token=own_token(request)
     )
+
+
+def _serve_registration(api: API, call: RouteCall, request: Request) -> object:
+    """Register a service, and respond with the warning about its sidecar if there is one."""
+    record = _register_service(api, call, request)
+    if warning := sidecar_warning(record.definition):
+        return respond(api, call, services.register_service, record, lambda *_: _render_warnings(api, call, [warning]))
+    return api.door.call(services.register_service.name, record, call.context)
 
 
 def _register_check(api: API, call: RouteCall, request: Request) -> records.RegisterCheckRequest:
@@ -273,7 +282,10 @@ ROUTES = [
     Route(b"/v1/agent/service/", _gets(services.service, _service_request, _render_service)),
     Route(b"/v1/agent/health/service/id/", _health_action(services.service_health, "Missing serviceID", True)),
     Route(b"/v1/agent/health/service/name/", _health_action(services.services_health, "Missing service Name", False)),
-    Route(b"/v1/agent/service/register", _puts(services.register_service, _register_service)),
+    Route(
+        b"/v1/agent/service/register",
+        {"PUT": Action(_serve_registration, _check_expected_agent, render=render_nothing)},
+    ),
     Route(b"/v1/agent/service/deregister/", _puts(services.deregister_service, _request_by_id)),
     Route(b"/v1/agent/service/maintenance/", _puts(services.maintenance, _service_maintenance_request)),
     Route(b"/v1/agent/maintenance", _puts(services.maintenance, _maintenance_request)),

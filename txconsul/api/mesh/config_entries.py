@@ -37,7 +37,7 @@ from txconsul.http.response import HTTPResponse
 from txconsul.language.go.quote import quote
 from txconsul.language.go.strconv import parse_decimal_uint
 from txconsul.methods.mesh import config_entries
-from txconsul.methods.mesh.entry_warnings import entry_warnings, needs_default_protocol
+from txconsul.methods.mesh.entry_warnings import entry_warnings, needs_default_protocol, write_warnings
 from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.config_entry.kinds import KINDS, record_of
 from txconsul.records.config_entry.proxy_defaults import GLOBAL_NAME, ProxyConfigEntry
@@ -112,7 +112,7 @@ def _written_entry_warnings(entry: ConfigEntry, default_protocol: str | None) ->
     with suppress(InvalidRequest):  # servers of another release may accept more
         entry = entry.normalize()
     yield
-    return (yield from entry_warnings(entry, default_protocol))
+    return (yield from entry_warnings(entry, default_protocol)) + write_warnings(entry)
 
 
 def _all_as_floats(parsed: object) -> Steps[object]:

@@ -241,6 +241,7 @@ def _definitions_of_files(call: Call) -> list[ServiceDefinition]:
     from txconsul.configuration.definitions.conversion import from_configuration
     from txconsul.configuration.flags import AgentFlags
     from txconsul.records.catalog.services import ServiceDefinition
+    from txconsul.records.catalog.sidecar_warning import NO_ALIAS
 
     try:
         configuration = load(
@@ -250,5 +251,6 @@ def _definitions_of_files(call: Call) -> list[ServiceDefinition]:
         hint = "\nA service is defined as: service { name = ... }" if error.key.lower() in _SERVICE_KEYS else ""
         raise Failed(f"Error: {str(error).rstrip()}{hint}") from None
     for warning in configuration.warnings:
-        call.print_error(warning)
+        if not warning.startswith(NO_ALIAS):  # the agent's response has it too
+            call.print_error(warning)
     return [from_configuration(ServiceDefinition, service) for service in configuration.services]

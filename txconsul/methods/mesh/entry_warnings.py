@@ -19,6 +19,7 @@ from txconsul.records.config_entry.base import HTTP_LIKE, ConfigEntry
 from txconsul.records.config_entry.ingress_gateway import GatewayTLSConfig, IngressGatewayConfigEntry
 from txconsul.records.config_entry.intentions import ServiceIntentionsConfigEntry
 from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry
+from txconsul.records.config_entry.resolver import ServiceResolverConfigEntry
 from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
 from txconsul.records.config_entry.terminating_gateway import TerminatingGatewayConfigEntry
 from txconsul.steps import Steps
@@ -28,6 +29,7 @@ WARNINGS_MAX = 10
 #: The most characters of a user's name in a warning.
 _NAME_CHARACTERS_MAX = 128
 _PLAIN_TEXT = "TLS has versions or cipher suites but is not Enabled, so clients use plain text. Add Enabled = true."
+_NO_WEIGHTS = 'With the Policy "random", Envoy ignores the Weights of instances. To use them, choose "round_robin".'
 
 
 def entry_warnings(entry: ConfigEntry, default_protocol: str | None = None) -> Steps[list[str]]:
@@ -45,6 +47,12 @@ def entry_warnings(entry: ConfigEntry, default_protocol: str | None = None) -> S
             break
         yield
     return warnings
+
+
+def write_warnings(entry: ConfigEntry) -> list[str]:
+    """Return the warnings that only the author gets. The entry may be as it was meant, so the doctor stays silent."""
+    balancer = entry.load_balancer if isinstance(entry, ServiceResolverConfigEntry) else None
+    return [_NO_WEIGHTS] if balancer is not None and balancer.policy == "random" else []
 
 
 def needs_default_protocol(entry: ConfigEntry) -> bool:
