@@ -87,7 +87,7 @@ class TLSTests(WireCase):
         self.assertEqual(archive, b"".join(door.pieces))
         restoring = asker.restore(PEER, SnapshotRequest("dc1", archive=BytesIO(archive)), "")
         self.until(lambda: restoring.called)
-        self.assertIsNone(self.successResultOf(restoring))
+        self.assertEqual(self.successResultOf(restoring), ("a notice",))
         self.assertEqual(door.restored, [archive])
         self.until(lambda: not self.connections)
 

@@ -199,7 +199,7 @@ class Operations:
         self.failureResultOf(restored, CancelledError)
         self.settle()
         self.assertEqual(self.door.cancelled, [])
-        self.door.waiting[0].callback(None)
+        self.door.waiting[0].callback(())
 
     def test_silence(self) -> None:
         """A connection without data is closed."""
