@@ -85,7 +85,7 @@ def _warn_repeated(items: list[Item], warn: Callable[[str], object]) -> None:
                 _warn_repeated(body.items, warn)
 
 
-class _Blocks(list[object]):
+class Blocks(list[object]):
     """A list of repeated blocks. Only more blocks can be added to it."""
 
 
@@ -111,7 +111,7 @@ def _as_dict(into: dict[str, object], items: list[Item], where: str) -> dict[str
         blocks = into.get(key, [])
         if not isinstance(blocks, list):
             raise error_at(item, f"{name}: unknown type *ast.ObjectList")
-        blocks = _Blocks(blocks)
+        blocks = Blocks(blocks)
         if not items_by_key:
             for other in items:
                 if other.keys:
@@ -131,14 +131,14 @@ def _merge(old: object, node: Node, name: str) -> object:
             return value
         return _convert_like(old, node, value, name)
     if isinstance(node, Body):
-        added: list[object] = _Blocks([_as_dict({}, node.items, f"{name}[0]")])
+        added: list[object] = Blocks([_as_dict({}, node.items, f"{name}[0]")])
     else:
         added = _list_values(node, name)
     if old is None:
         return added
     if not isinstance(old, list):
         raise error_at(node, f"{name}: unknown type {'*ast.ObjectType' if isinstance(node, Body) else '*ast.ListType'}")
-    if isinstance(old, _Blocks):
+    if isinstance(old, Blocks):
         for index, element in enumerate(node.elements if isinstance(node, Elements) else []):
             if not isinstance(element, Body):
                 kind = "ListType" if isinstance(element, Elements) else "LiteralType"
