@@ -440,6 +440,12 @@ class RestoreTests(FileTestCase):
         self.assertEqual(agent.requests[0].headers["Content-Length"], "300000")
         self.assertEqual(agent.bodies, [b"\x00" * 300_000])
 
+    def test_notices(self) -> None:
+        """What a secured cluster has left out or kept is printed."""
+        response = answer('{"Notices": ["Left out a", "Kept b"]}', Content_Type="application/json")
+        outcome = invoke("snapshot", "restore", self.file(b"x"), agent=FakeAgent({"PUT /v1/snapshot": response}))
+        self.assertEqual((outcome.status, outcome.err.splitlines()[:2]), (0, ["Left out a", "Kept b"]))
+
     def test_errors(self) -> None:
         """Wrong arguments, missing files, and errors of the agent are reported."""
         agent = FakeAgent({"PUT /v1/snapshot": answer("failed to decompress snapshot: gzip: invalid header", 500)})

@@ -8,7 +8,7 @@ import sys
 from collections.abc import Iterator
 from typing import BinaryIO
 
-from txconsul.cli.api_client import APIClient
+from txconsul.cli.api_client import APIClient, APIResponse
 from txconsul.cli.command_call import Call, Failed, command
 from txconsul.cli.commands.snapshot.file import datacenter_of, file_argument
 from txconsul.cli.commands.snapshot.object_problems import warnings_after_restore
@@ -32,6 +32,9 @@ def run(call: Call) -> None:
       Where ACLs are enabled the token needs management rights. Afterwards it warns
       of restored objects that do not work: see 'txconsul migrate check'.
 
+      A secured cluster does not go back to a deleted management token or a replaced
+      key of the mesh. The output names what it has left out or kept.
+
           $ txconsul snapshot restore monday.snap
     """
     name = file_argument(call)
@@ -51,12 +54,21 @@ def run(call: Call) -> None:
                     is_primary = settings.get("PrimaryDatacenter") == target
                     warnings = warnings_after_restore(call, name, target if is_primary else "")
             error_prefix = "Error restoring snapshot"
-            client.call("PUT", "/v1/snapshot", body=_chunks(file), headers=headers, error_prefix=error_prefix).read()
+            sent = client.call("PUT", "/v1/snapshot", body=_chunks(file), headers=headers, error_prefix=error_prefix)
+            warnings[:0] = _notices(sent)
     except OSError as error:
         raise Failed(f"Error opening snapshot file: {file_error(error, name)}") from None
     call.print("Restored snapshot")
     for warning in warnings:
         call.print_error(warning)
+
+
+def _notices(response: APIResponse) -> list[str]:
+    """Return what a secured cluster has left out or kept. Otherwise the response is empty."""
+    if response.headers.get("content-type") == "application/json":
+        return [*map(str, response.fields().get("Notices") or ())]
+    response.read()
+    return []
 
 
 def _agent_settings(client: APIClient) -> dict[str, object]:
