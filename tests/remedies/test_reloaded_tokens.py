@@ -137,8 +137,9 @@ class CommandTests(OneAgentTestCase):
         self.begin(acl=self.acl(True))
         for kind, (name, attribute) in KINDS.items():
             self.host.agent.tokens.set(name, OLD)
-            self.configure(acl=self.acl(True, **{"agent": NEW, kind: NEW}))
+            new = f"{NEW}-recovery" if kind == "agent_recovery" else NEW
+            self.configure(acl=self.acl(True, **{"agent": NEW, kind: new}))
             words = re.search(r"set it with txconsul (.*) SECRET_ID", self.command("reload"))[1].split()
-            self.assertEqual(self.command(*words, NEW) + self.command("reload"), "")
-            self.assertEqual(getattr(self.host.agent.tokens, attribute), NEW)
+            self.assertEqual(self.command(*words, new) + self.command("reload"), "")
+            self.assertEqual(getattr(self.host.agent.tokens, attribute), new)
         self.assertEqual(self.lines("secret-"), [])

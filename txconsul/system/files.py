@@ -1,5 +1,5 @@
 """
-Durable writes, reserved space, and the cache of files.
+Durable writes, bounded reads, reserved space, and the cache of files.
 
 Source: fsync(2) and fcntl(2) of Linux and of macOS.
 """
@@ -18,6 +18,20 @@ if sys.platform != "win32":
 
 #: The file system lacks a function. Other errors mean that the function has failed.
 _UNSUPPORTED = frozenset({errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOSYS, errno.EINVAL, errno.ENOTTY})
+#: The largest text file that a command reads, as for an agent's configuration. Agents accept at most half of it.
+TEXT_BYTES_MAX = 16 << 20
+
+
+def read_whole(file: IO[bytes], bytes_max: int = TEXT_BYTES_MAX) -> bytes:
+    """
+    Read a file or a pipe to its end.
+
+    @raise OSError: that fails, or it has more than C{bytes_max} bytes. The rest is then not read.
+    """
+    data = file.read(bytes_max + 1)
+    if len(data) > bytes_max:
+        raise OSError(f"it has more than {bytes_max} bytes")
+    return data
 
 
 def sync(descriptor: int) -> None:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from txconsul.acl.recovery_token import shared_secret_warning
+from txconsul.cli.api_client import ApiError
 from txconsul.cli.arguments import Arguments
 from txconsul.cli.command_call import FORMAT_FLAG, Call, Failed, command
 from txconsul.cli.commands.acl.format import show, token_lines
@@ -11,12 +13,13 @@ from txconsul.cli.http_flags import AGENT_ONLY_FLAGS, CLIENT_FLAGS, HTTP_WRITE_F
 from txconsul.cli.input_data import load_text, read_text, text_from
 from txconsul.codec.apipath import api_path
 from txconsul.net.os_errors import file_error, system_error
+from txconsul.system.files import read_whole
 
 
 def _read_secret(call: Call, name: str) -> str:
     error_prefix = "Error reading provided token"
     try:
-        text = text_from(call.stdin.read(), "standard input") if name == "-" else read_text(name)
+        text = text_from(read_whole(call.stdin), "standard input") if name == "-" else read_text(name)
         return text.strip()
     except OSError as error:
         reason = f"Failed to read stdin: {system_error(error)}" if name == "-" else file_error(error, name)
@@ -72,5 +75,17 @@ def set_agent_token(call: Call) -> None:
         raise Failed("Unknown token type")
     error_prefix = f"Failed to set ACL token {go_quoted(kind)}"
     path = api_path("/v1/agent/token", "agent_recovery" if kind == "recovery" else kind)
+    is_shared = kind == "recovery" and secret and _is_token_of_cluster(call, secret)  # afterwards, the agent hides it
     client.call("PUT", path, body={"Token": secret}, error_prefix=error_prefix).read()
+    if is_shared:
+        call.print_error("Warning: " + shared_secret_warning("a token of the cluster"))
     call.print(f"ACL token {go_quoted(kind)} set successfully")
+
+
+def _is_token_of_cluster(call: Call, secret: str) -> bool:
+    """Return whether a server confirms that a token has this secret."""
+    try:
+        client = call.connect(call.settings()._replace(token=secret, token_file="", params=()))
+        return bool(client.call("GET", "/v1/acl/token/self", {"stale": ""}).fields().get("AccessorID"))
+    except ApiError:
+        return False
