@@ -17,6 +17,7 @@ from txconsul.cli.command_call import Failed
 from txconsul.cli.go_error_messages import to_bytes
 from txconsul.language.text_file_decoding import BadText, decode_text
 from txconsul.net.os_errors import file_error, system_error
+from txconsul.system.files import TEXT_BYTES_MAX, read_whole
 
 #: Bytes to read at once.
 _PIECE_BYTES = 1 << 16
@@ -53,14 +54,17 @@ def source_pieces(argument: str, file: BinaryIO) -> Iterator[bytes]:
         raise _read_error(argument, error) from None
 
 
-def load_source(argument: str, stdin: BinaryIO) -> bytes:
+def load_source(argument: str, stdin: BinaryIO, bytes_max: int = TEXT_BYTES_MAX) -> bytes:
     """
     Read the bytes that an argument stands for: itself, C{@FILE}, or C{-} for standard input.
 
-    @raise Failed: the file or standard input cannot be read.
+    @raise Failed: the file or standard input cannot be read, or has more than C{bytes_max} bytes.
     """
     with open_source(argument, stdin) as file:
-        return b"".join(source_pieces(argument, file))
+        try:
+            return read_whole(file, bytes_max)
+        except OSError as error:
+            raise _read_error(argument, error) from None
 
 
 def source_name(argument: str) -> str:
@@ -90,11 +94,11 @@ def read_text(name: str) -> str:
     """
     The text of a file.
 
-    @raise OSError: it cannot be read.
+    @raise OSError: it cannot be read, or is too large.
     @raise Failed: it is not text.
     """
     with open(os.fsencode(name), "rb") as file:
-        return text_from(file.read(), name)
+        return text_from(read_whole(file), name)
 
 
 def text_from(data: bytes, name: str) -> str:

@@ -13,9 +13,9 @@ class SinkTests(SynchronousTestCase):
     """The file for the token."""
 
     def test_missingFolders(self) -> None:
-        """The missing folders of the token file are created, as by Consul's command."""
+        """The missing folders of the token file are created, as by Consul's command. Only its owner may read it."""
         bearer, sink = Path(self.mktemp()), Path(self.mktemp(), "new", "token")
         bearer.write_text("jwt")
         agent = FakeAgent({"POST /v1/acl/login": answer('{"SecretID": "secret"}')})
         invoke("login", "-method=m", f"-bearer-token-file={bearer}", f"-token-sink-file={sink}", agent=agent)
-        self.assertEqual(sink.read_text(), "secret")
+        self.assertEqual((sink.read_text(), sink.stat().st_mode & 0o777), ("secret", 0o600))

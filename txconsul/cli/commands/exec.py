@@ -14,6 +14,7 @@ from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.command_table import SHOW_HELP
 from txconsul.cli.commands.event import FILTER_FLAGS, agent_filters
 from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_WRITE_FLAGS
+from txconsul.cli.input_data import load_source
 from txconsul.cli.interrupts import Interrupted, interruptible
 from txconsul.cli.sessions import TTL_SECONDS, ExecSession, exec_folder
 from txconsul.client.errors import ClientError
@@ -107,7 +108,7 @@ def _command_spec(call: Call) -> CommandSpec | None:
     if line == "-":
         if not call.flags["shell"]:
             raise Failed("Cannot configure -shell=false when reading from stdin")
-        script = call.stdin.read()
+        script = load_source("-", call.stdin)
         return CommandSpec(script=script, wait=wait) if script else None
     if not line:
         return None

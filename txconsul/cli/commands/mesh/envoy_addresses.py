@@ -14,6 +14,7 @@ from txconsul.language.host_port import PORT_MAX, split_address
 from txconsul.language.ip_addresses import LOOPBACK_IPV6
 from txconsul.language.pem import certificate_blocks
 from txconsul.net.os_errors import system_error
+from txconsul.system.files import read_whole
 from txconsul.xds.bootstrap.admin_pages import PAGES
 from txconsul.xds.bootstrap.metrics import SINKS
 from txconsul.xds.bootstrap.options import Prometheus, SocketAddress
@@ -115,7 +116,7 @@ def _read_authority(flag: str, file: str, folder: str) -> str:
     for path in paths:
         try:
             with open(path, "rb") as opened:
-                certificates += certificate_blocks(opened.read())  # the file may also have keys
+                certificates += certificate_blocks(read_whole(opened))  # the file may also have keys
         except OSError as error:
             raise Failed(f"{what}: {system_error(error)}") from None
     if not certificates:

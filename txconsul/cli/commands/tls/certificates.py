@@ -29,6 +29,7 @@ from OpenSSL import crypto
 from txconsul.cli.command_call import Failed, failing
 from txconsul.language.pem import plain_pem
 from txconsul.net.os_errors import file_error
+from txconsul.system.files import read_whole
 
 CLIENT_AUTH, SERVER_AUTH = ExtendedKeyUsageOID.CLIENT_AUTH, ExtendedKeyUsageOID.SERVER_AUTH
 
@@ -186,7 +187,7 @@ def read_authority(ca: str, key: str) -> SigningAuthority:
 def _read_file(name: str, error_prefix: str) -> bytes:
     try:
         with open(os.fsencode(name), "rb") as file:
-            return plain_pem(file.read())
+            return plain_pem(read_whole(file))
     except OSError as error:
         raise Failed(f"{error_prefix}: {file_error(error, name)}") from None
 
