@@ -24,8 +24,8 @@ from zope.interface import implementer
 from txconsul.agent.aws_session import AwsSession
 from txconsul.agent.joining.provider_plugins import in_thread
 from txconsul.interfaces import IAddressProvider, INetwork
+from txconsul.language.credentials import without_password
 from txconsul.language.go.strconv import parse_bool
-from txconsul.net.http.proxy_settings import without_password
 
 if TYPE_CHECKING:
     from botocore.client import BaseClient

@@ -12,6 +12,7 @@ from txconsul.api.settings import HTTPSettings
 from txconsul.configuration.addresses import is_wildcard
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.interfaces import INetwork
+from txconsul.language.credentials import without_password
 from txconsul.language.duration import SECOND
 from txconsul.language.host_port import join_address
 from txconsul.storage.disk_thread import Worker
@@ -72,7 +73,8 @@ def http_routes(configuration: AgentConfiguration, network: INetwork, worker: Wo
         metrics = metrics_route(ui.metrics_url, ui.metrics_paths, metrics_fetcher(network, headers))
     options = {
         "metrics": ui.metrics_provider if ui.metrics_url else "",
-        "dashboard": ui.dashboard_url_templates.get("service", ""),
+        # The page needs no token. Without the password in the link, a browser asks for it.
+        "dashboard": without_password(ui.dashboard_url_templates.get("service", "")).replace(":***@", "@"),
         "accessControl": configuration.acl.enabled,
         "secured": configuration.is_secured,
         "primaryDatacenter": configuration.primary_datacenter,

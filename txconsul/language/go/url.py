@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 
+from txconsul.language.credentials import without_password
 from txconsul.language.go.quote import quote
 
 _CONTROL = re.compile(r"[\x00-\x1f\x7f]")
@@ -28,8 +29,10 @@ def address_problem(text: str) -> str:
     >>> address_problem("https://a.example/b"), address_problem("a b")
     ('', 'parse "a b": invalid URI for request')
     """
-    problem = _url_problem(text)
-    return f"parse {quote(text)}: {problem}" if problem else ""
+    problem, shown = _url_problem(text), without_password(text)
+    if problem and shown != text:  # the problem may quote a part of the password
+        problem = _url_problem(shown) or "net/url: invalid userinfo"
+    return f"parse {quote(shown)}: {problem}" if problem else ""
 
 
 def _url_problem(text: str) -> str:

@@ -14,6 +14,7 @@ from collections.abc import Mapping
 from ipaddress import ip_network
 from urllib.parse import SplitResult, unquote, urlsplit
 
+from txconsul.language.credentials import without_password
 from txconsul.language.host_port import split_address
 from txconsul.language.ip_addresses import parse_ip
 
@@ -84,19 +85,6 @@ def _is_excepted(host: str, port: str, exceptions: str) -> bool:
         if host.endswith(name if name.startswith(".") else f".{name}") or host == name:
             return True
     return False
-
-
-def without_password(url: str) -> str:
-    """
-    Return a URL for an error. All up to the last C{@} counts as the password, since users forget to escape it.
-
-    >>> without_password("https://me:a/b@web/keys"), without_password("me:a@proxy:80"), without_password("http://web:80")
-    ('https://me:***@web/keys', 'me:***@proxy:80', 'http://web:80')
-    """
-    credentials, _, rest = url.rpartition("@")
-    scheme, slashes, _ = credentials.partition("://")
-    colon = credentials.find(":", len(scheme + slashes) if slashes else 0)
-    return url if colon < 0 else f"{url[:colon]}:***@{rest}"
 
 
 def authorization(url: SplitResult) -> str:

@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Any, NamedTuple
 
 from txconsul.errors import several
+from txconsul.language.credentials import without_password
 from txconsul.language.duration import BadDuration, parse_duration
 from txconsul.language.go.quote import quote
 from txconsul.language.host_port import PORT_MAX
@@ -95,10 +96,11 @@ def _target_problems(target: Target) -> Iterable[str]:
         yield "exactly one of Target.Service or Target.URI must be set"
     if target.uri:
         host, colon, port = target.uri.rpartition("://")[2].rpartition(":")
+        shown = quote(without_password(target.uri))
         if not colon or not port.isdecimal() or int(port) > PORT_MAX:
-            yield f"invalid format for Target.URI {quote(target.uri)}: expected host:port"
+            yield f"invalid format for Target.URI {shown}: expected host:port"
         elif host not in ("", "localhost", "127.0.0.1", "::1"):
-            yield f'invalid host for Target.URI {quote(target.uri)}: expected "localhost", "127.0.0.1", or "::1"'
+            yield f'invalid host for Target.URI {shown}: expected "localhost", "127.0.0.1", or "::1"'
     yield from _duration_problems("Target.Timeout", target.timeout)
 
 
