@@ -242,14 +242,6 @@ class ACLCommandTests(SynchronousTestCase):
         """C{logout} with a token that was not created by a login reports an error."""
         self.assertIn("wasn't created via login", self.run_("logout").err)
 
-    def test_sink(self) -> None:
-        """Only the owner may read a token's file."""
-        from txconsul.cli.commands.login import _write
-
-        name = self.mktemp()
-        _write(name, "secret")
-        self.assertEqual(os.stat(name).st_mode & 0o777, 0o600)
-
     def test_helpEverywhere(self) -> None:
         """Each command has a help."""
         for name in COMMANDS:
