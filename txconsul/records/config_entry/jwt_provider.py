@@ -12,6 +12,7 @@ import msgspec
 from msgspec.structs import replace
 
 from txconsul.errors import InvalidRequest, several
+from txconsul.language.credentials import without_password
 from txconsul.language.go.base64 import BadBase64, decode_base64
 from txconsul.language.go.quote import quote
 from txconsul.language.go.url import address_problem
@@ -228,7 +229,7 @@ def _check_remote(keys: RemoteJWKS) -> None:
         raise InvalidRequest("Remote JWKS URI is required")
     problem = address_problem(keys.uri)
     if problem:
-        raise InvalidRequest(f"Remote JWKS URI is invalid: {problem}, uri: {keys.uri}")
+        raise InvalidRequest(f"Remote JWKS URI is invalid: {problem}, uri: {without_password(keys.uri)}")
     back_off = keys.retry_policy and keys.retry_policy.retry_policy_back_off
     if back_off and back_off.max_interval and back_off.base_interval > back_off.max_interval:
         raise InvalidRequest("retry policy backoff's MaxInterval should be greater or equal to BaseInterval")
