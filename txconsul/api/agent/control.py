@@ -6,16 +6,16 @@ Source: Consul's documentation of the agent HTTP API.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-
 from twisted.internet.defer import Deferred
 
 from txconsul.api.actions import API, IGNORED, PARTITION, Action, Prepare, RouteCall, Tenancy
 from txconsul.api.agent import prometheus
+from txconsul.api.request_dispatch import own_token
 from txconsul.api.request_target import RequestTarget
 from txconsul.api.responses import JSON, UI_DISABLED
 from txconsul.api.route_definition import R, Route, of_nothing, reads, render_value, respond
 from txconsul.door.method_registry import Method
+from txconsul.door.permitted_stream import PermittedStream
 from txconsul.errors import BadRequest, InvalidRequest
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
@@ -42,9 +42,20 @@ def _monitor_request(api: API, target: RequestTarget, rest: bytes) -> MonitorReq
     return MonitorRequest(level=target.get("loglevel") or "INFO", json=target.has("logjson"))
 
 
-def _stream_response(api: API, call: RouteCall, pieces: Iterator[object]) -> HTTPResponse:
-    """A response that ends when the client closes it. Like Consul's, it has no content type."""
-    return HTTPResponse(200, api.settings.common_head, pieces)
+def _streams(method: Method[R, PermittedStream], prepare: Prepare[R]) -> dict[str, Action]:
+    """Return the actions of a route whose response goes on. Like Consul's, it has no content type."""
+
+    def serve(api: API, call: RouteCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
+        token, feed = own_token(request), api.stream_tokens
+
+        def render(api: API, call: RouteCall, stream: PermittedStream) -> HTTPResponse:
+            if feed is not None:
+                stream.token = lambda: token or feed.default
+            return HTTPResponse(200, api.settings.common_head, stream)
+
+        return respond(api, call, method, call.prepared, render)
+
+    return {"GET": Action(serve, prepare, IGNORED)}
 
 
 def _gets(method: Method[R, object], prepare: Prepare[R], tenancy: Tenancy = IGNORED) -> dict[str, Action]:
@@ -97,13 +108,7 @@ ROUTES = [
     Route(b"/v1/agent/self", _gets(control.self_, of_nothing)),
     Route(b"/v1/agent/version", _gets(control.version, of_nothing)),
     Route(b"/v1/agent/host", _gets(control.host, of_nothing)),
-    Route(
-        b"/v1/agent/monitor",
-        {"GET": reads(control.monitor, _monitor_request, _stream_response, IGNORED, uses_cache_control=False)},
-    ),
-    Route(
-        b"/v1/agent/metrics/stream",
-        {"GET": reads(control.metrics_stream, of_nothing, _stream_response, IGNORED, False, False)},
-    ),
+    Route(b"/v1/agent/monitor", _streams(control.monitor, _monitor_request)),
+    Route(b"/v1/agent/metrics/stream", _streams(control.metrics_stream, of_nothing)),
     Route(b"/v1/agent/metrics", {"GET": Action(_serve_metrics, tenancy=IGNORED)}),
 ]
