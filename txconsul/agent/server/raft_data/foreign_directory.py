@@ -35,7 +35,7 @@ class ForeignDirectory:
         """Note which directories are the agent's own. Nothing counts as foreign before L{start}."""
         self._directory = directory
         self._own = self._inodes()
-        self._node_id = self._group_id = ""
+        self._node_id = self._stored_id = self._group_id = ""
         #: What was last proved to be foreign, and why. It stays so when the server later learns the same group ID.
         self._proved: tuple[object, str] = (None, "")
         self._lock = Lock()
@@ -47,8 +47,13 @@ class ForeignDirectory:
                 f"data directory {self._directory.path}: it was replaced or mounted during the start. Start again"
             )
 
-    def start(self, node_id: str) -> None:
-        """Note the agent's IDs, after its start has checked and repaired the files."""
+    def start(self, node_id: str, stored_id: str | None = None) -> None:
+        """
+        Note the agent's IDs, after its start has checked and repaired the files.
+
+        @param stored_id: the one in C{node-id}, which a copy of the directory has even if another one is configured.
+        """
+        self._stored_id = stored_id or node_id
         self._node_id, self._group_id = node_id, read_group_id(self._directory.raft)
 
     def set_group_id(self, id: str) -> None:
@@ -75,7 +80,7 @@ class ForeignDirectory:
             return self._proved[1]
 
     def _difference(self, node_id: str, group_id: str) -> str:
-        if node_id != self._node_id:
+        if node_id not in (self._node_id, self._stored_id):
             return f"its node ID is {node_id}, not {self._node_id}"
         if group_id not in ("", self._group_id):
             return f"its Raft group is {group_id}, and this server's is {self._group_id or 'not known yet'}"

@@ -38,11 +38,15 @@ class ProgressRecorder(PeriodicService, Observer):
         clock: IReactorTime,
         worker: Worker,
         files: Files | None = None,
+        awaited_address: str = "",
     ) -> None:
         """
         Begin to observe the server's Raft. Nothing is written before the start.
 
         @param worker: runs what blocks. It is not closed.
+        @param awaited_address: the server's address, if its configured ID is not the one in C{node-id}. The data stays
+            that of the stored ID until the Raft group has the new one at this address. At another address, it may be
+            the ID of another server.
         """
         super().__init__(clock, WRITE_SECONDS, "Updating raft-progress has stopped")
         self._directory = data_directory
@@ -51,6 +55,7 @@ class ProgressRecorder(PeriodicService, Observer):
         self._warnings = warnings
         self._worker = worker
         self._files = files
+        self._awaited_address = awaited_address
         self._written: RaftProgress | None = None
         self._has_copies = True  # until the directory was read; only a start makes a copy
         self._errors = ThrottledLog(clock, "txconsul.storage")
@@ -58,8 +63,17 @@ class ProgressRecorder(PeriodicService, Observer):
         self.jobs = [self._job]
         consensus.observe(self)
 
+    @property
+    def has_written(self) -> bool:
+        """Whether the file has this server's present ID, or gets it before any later task of the worker."""
+        return self._written is not None
+
     def caught_up(self) -> None:
         if self.running:
+            self._write()
+
+    def configuration_changed(self) -> None:
+        if self.running and self._awaited_address:
             self._write()
 
     def stopService(self) -> None:
@@ -100,10 +114,17 @@ class ProgressRecorder(PeriodicService, Observer):
         index, term = consensus.applied_entry()
         if not index:
             return None
+        servers = consensus.core.configuration_at(index)[1].servers
+        if self._awaited_address:
+            # A group's only server may have moved.
+            own = [one.id for one in servers if one.address == self._awaited_address or len(servers) == 1]
+            if consensus.id not in own:
+                return None
+            self._awaited_address = ""
         stored_term, vote = consensus.stored_vote
         return RaftProgress(
             node_id=consensus.id,
-            group=tuple(server.id for server in consensus.core.configuration_at(index)[1].servers),
+            group=tuple(server.id for server in servers),
             group_id=consensus.group_id,
             term=stored_term,
             vote=vote,
