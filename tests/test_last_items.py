@@ -9,7 +9,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.agent.checks.output_limits import OutputTail
 from txconsul.agent.logs.file import LogFile
-from txconsul.agent.snapshots.schedule import ArchiveNames, Archiving
+from txconsul.agent.snapshots.archive_names import ArchiveNames
+from txconsul.agent.snapshots.schedule import Archiving
 from txconsul.agent.snapshots.storage import Directory
 from txconsul.agent.timeline.merging import merge
 from txconsul.language.go.time import pack_time, unpack_time

@@ -54,7 +54,8 @@ class SnapshotCommandTestCase(SynchronousTestCase):
     def exchange(self, request):
         self.requests.append(f"{request.method} {request.target}")
         body = request.body if isinstance(request.body, bytes) else b"".join(request.body or ())
-        response = self.cluster["server1"].ask(request.method, request.target, body, request.headers)
+        headers = {name: value for name, value in request.headers.items() if name != "Content-Length"}
+        response = self.cluster["server1"].ask(request.method, request.target, body, headers)
         return APIResponse(response.status, response.headers, BytesIO(response.body))
 
     def connect(self, settings):

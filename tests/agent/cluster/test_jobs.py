@@ -10,7 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow
 from tests.agent.cluster.job_statuses import statuses
-from txconsul.agent.snapshots.schedule import ArchiveNames
+from txconsul.agent.snapshots.archive_names import ArchiveNames
 from txconsul.errors import ConfigurationError
 from txconsul.leader import replication
 from txconsul.leader.kv import tombstones

@@ -6,6 +6,7 @@ import math
 import os
 from collections.abc import Iterable
 from typing import Any
+from unittest.mock import Mock
 
 from twisted.internet import reactor
 from twisted.logger import capturedLogs
@@ -13,9 +14,10 @@ from twisted.trial.unittest import SynchronousTestCase, TestCase
 
 from tests.waiting import DEADLINE_SECONDS, eventually
 from txconsul.agent.server import stores
+from txconsul.agent.snapshots.archive_names import ArchiveNames
 from txconsul.agent.snapshots.archive_verification import Restored, Trial, VerificationFailed
-from txconsul.agent.snapshots.schedule import RETRY, ArchiveNames
-from txconsul.agent.snapshots.storage import Directory
+from txconsul.agent.snapshots.schedule import RETRY
+from txconsul.agent.snapshots.storage import Directory, StorageFailed
 from txconsul.testing import MemoryAgent, MemoryCluster, TestServer
 from txconsul.testing.memory_agent import BEGAN_UTC
 
@@ -178,6 +180,31 @@ class ScheduleTests(SynchronousTestCase):
         os.rename(f"{self.path}-away", self.path)
         self.cluster.advance(INTERVAL / 2)
         self.assertEqual(len(self.times()), 2)
+
+    def fail_renames(self) -> None:
+        """Start with a storage that copies, and whose copies fail."""
+        self.patch(Directory, "renames_by_copy", True)
+        self.renaming = self.patch(Directory, "rename", Mock(side_effect=StorageFailed("not completed")))
+        self.begin()
+
+    def test_failedCopies(self) -> None:
+        """While the copies to the final name fail, no success is reported, and only the newest unproven file stays."""
+        self.fail_renames()
+        (first,) = os.listdir(self.path)
+        self.cluster.advance(INTERVAL)
+        (newest,) = os.listdir(self.path)
+        self.assertEqual((newest > first, newest.endswith(".unproven"), self.metric("last_success")), (True, True, 0))
+        self.renaming.restore()
+        self.cluster.advance(INTERVAL / 2)
+        self.assertEqual((len(self.times()), len(os.listdir(self.path))), (1, 1))
+
+    def test_failedUploadAfterFailedCopy(self) -> None:
+        """The file whose copy has failed stays while no newer one can be stored."""
+        self.fail_renames()
+        before = os.listdir(self.path)
+        self.fill_disk(0)
+        self.cluster.advance(INTERVAL)
+        self.assertEqual((os.listdir(self.path), len(before)), (before, 1))
 
     def touch(self, taken: int, ending: str = ".snap") -> str:
         """Make a file with the name of an archive, and return that name."""

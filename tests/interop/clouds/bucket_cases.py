@@ -19,8 +19,9 @@ from twisted.trial.unittest import TestCase
 from tests.agent.snapshots.configuring import settings
 from tests.real.isolation import require_isolation
 from tests.waiting import eventually
+from txconsul.agent.snapshots.archive_names import ArchiveNames
 from txconsul.agent.snapshots.bucket import Bucket
-from txconsul.agent.snapshots.schedule import ArchiveNames, Archiving
+from txconsul.agent.snapshots.schedule import Archiving
 from txconsul.agent.snapshots.storage import StorageFailed
 from txconsul.testing import TestServer
 
@@ -90,6 +91,16 @@ class BucketTests(TestCase):
         self.assertIn("consul-snapshot/b", self.stored())
         bucket.delete("b")
         self.assertEqual(self.stored(), ["consul-snapshot/below/it", "other"])
+
+    def test_abortedCopy(self) -> None:
+        """A copy that reports no error, but leaves no object or a short one, fails. Only the original stays."""
+        bucket = self.bucket()
+        bucket.put("a", iter([b"archive"]))
+        for copy in (Mock(), lambda **fields: self.s3.put_object(Bucket="backups", Key=fields["Key"], Body=b"arch")):
+            with bucket._use_client() as client:
+                client.copy_object = copy
+            self.assertIn("was not completed", str(self.assertRaises(StorageFailed, bucket.rename, "a", "b")))
+            self.assertEqual(bucket.sizes(), {"a": 7})
 
     def test_options(self) -> None:
         """The prefix may be empty or have slashes, and objects can be encrypted."""

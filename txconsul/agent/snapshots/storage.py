@@ -25,10 +25,12 @@ class Storage(typing.Protocol):
 
     @ivar location: its path or URL, for operators.
     @ivar scratch: the directory for the temporary files of a trial restore; None for the system's.
+    @ivar renames_by_copy: whether L{rename} copies the file, and so may fail although the file is good.
     """
 
     location: str
     scratch: str | None
+    renames_by_copy: bool
 
     def check(self) -> None:
         """Raise L{StorageFailed} if a local directory that this storage needs cannot be written."""
@@ -62,6 +64,8 @@ def check_directory(path: str) -> None:
 
 class Directory:
     """A directory. Files in it are readable only by their owner, since a snapshot has all tokens."""
+
+    renames_by_copy = False
 
     def __init__(self, path: str, files: Files | None = None) -> None:
         """Name the directory without accessing it, since its disk may hang."""

@@ -5,9 +5,10 @@ from __future__ import annotations
 import textwrap
 import time
 from collections.abc import Iterator, Sequence
+from typing import BinaryIO
 
 from txconsul.cli.command_call import Call
-from txconsul.cli.commands.snapshot.file import open_snapshot
+from txconsul.cli.commands.snapshot.file import open_archive
 from txconsul.records.operator.object_problems import FAILS, ObjectProblem
 
 #: The most names that the text shows for one cause.
@@ -16,7 +17,7 @@ _NAMES_MAX = 5
 _PROGRESS_SECONDS = 2.0
 
 
-def warnings_after_restore(call: Call, name: str, own_primary: str) -> list[str]:
+def warnings_after_restore(call: Call, file: BinaryIO, own_primary: str) -> list[str]:
     """
     Return the warnings for after the restore of a snapshot file; none if all its objects work.
 
@@ -27,7 +28,8 @@ def warnings_after_restore(call: Call, name: str, own_primary: str) -> list[str]
 
     show = ProgressLines(call).show if call.shows_progress else lambda kind, done, total: None
     try:
-        with open_snapshot(name) as (_, state):
+        file.seek(0)
+        with open_archive(file) as (_, state):
             problems = problems_of_state(store := load_state(state, show), None, show)
     except Exception as error:  # nothing here may prevent a restore; the servers may be of a later release
         return [f"Warning: the restored objects were not checked: {error}"]
