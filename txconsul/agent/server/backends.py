@@ -198,7 +198,7 @@ class OpenBackend:
         if raft_data.group_id != read_group_id(raft):
             with suppress(DiskFull):  # the leader sends the ID again
                 FilesInDirectory(str(raft)).write(GROUP_ID_NAME, encode_group_id(raft_data.group_id))
-        if progress.node_id not in ("", node_id):
+        if progress.node_id not in ("", node_id, stored_id):  # peers.json has allowed it
             progress_file.write(replace(progress, node_id=node_id))
 
     def publish_metrics(self, metrics: IMetricSink) -> None:

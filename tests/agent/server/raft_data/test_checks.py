@@ -253,14 +253,14 @@ class ReplacedServersTests(GroupTestCase):
 class IntendedChangesTests(GroupTestCase):
     def test_configuredID(self) -> None:
         """
-        A server accepts a configured node ID that differs from its stored one. The next start has all data, but the
-        server is not a member of its Raft group.
+        A server accepts a configured node ID that differs from its stored one. The next start without it has all data,
+        and the server is a member of its Raft group.
         """
         group = self.group(size=3)
         group.run(1)
         with accepted(group.paths[0], ONE_SEGMENT, NEW_ID):
-            (group.paths[0] / "node-id").write_text(NEW_ID)
-        self.assertEqual(start(group.paths[0], ONE_SEGMENT), (group.words, False))
+            pass
+        self.assertEqual(start(group.paths[0], ONE_SEGMENT), (group.words, True))
 
     def test_formerReleaseInBetween(self) -> None:
         """
