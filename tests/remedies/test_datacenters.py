@@ -14,7 +14,6 @@ UNTESTED = {
     datacenters.follow_primary: "it sets what name_the_primary sets, and needs a rotation during a split",
     datacenters.replicate_tokens: "it only adds copies; tests/agent/cluster/test_check_promotion checks the finding",
     datacenters.get_management_token: "it only adds a token",
-    datacenters.end_circular_copying: "it only stops copying",
 }
 CONFIRM = r"operator datacenter confirm-primary(?: -source=\w+)?"
 COPIED = [{"prefix": "g/", "source_datacenter": "dc1"}]
@@ -241,6 +240,21 @@ class PlainTests(CommonTests, FederationTestCase):
         self.confirm(self.two, text)
         self.cluster.until(lambda: self.ask(self.two, "GET", "config/service-defaults/late").status == 200, 60)
         self.do(self.cluster["dc2-client1"], "GET", KEPT)
+
+    @follows(datacenters.end_circular_copying)
+    def test_circleOfCopies(self):
+        """The datacenter that stops copying keeps its keys, and the other one's return from the advised export."""
+        self.federate(clients=())
+        self.restart(self.one, kv_replication=[{"prefix": "g/", "source_datacenter": "dc2"}])
+        self.restart(self.two, kv_replication=COPIED)
+        self.cluster.until(lambda: all("circle" in str(self.findings(one)) for one in (self.one, self.two)), 120)
+        self.do(self.one, "PUT", "kv/g/one", "1")
+        self.do(self.two, "PUT", "kv/g/two", "2")
+        exported = self.command(self.two, *command_in(str(self.findings(self.two)), r"kv export \S+"))
+        self.restart(self.one, kv_replication=None)
+        self.cluster.until(lambda: self.ask(self.two, "GET", "kv/g/?keys").text == '["g/one"]', 120)
+        self.command(self.one, "kv", "import", exported)
+        self.cluster.until(lambda: self.ask(self.two, "GET", "kv/g/?keys").json() == ["g/one", "g/two"], 120)
 
 
 @slow

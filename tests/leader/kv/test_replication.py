@@ -370,7 +370,7 @@ class KeyReplicatorTests(SynchronousTestCase):
         ]
         self.others["dc9"] = [KeyReplicationStatus(prefix="g/", source_datacenter="dc1", destination="")]
         duty = self.follow()
-        words = "these keys are copied in a circle, dc1 from dc0 from dc9 from dc1. Remove one kv_replication of"
+        words = "these keys are copied in a circle, dc1 from dc0 from dc9 from dc1. Only the datacenter that"
         self.assertIn(words, duty.status.error)
         self.assertEqual({*self.keys()}, {"g/b"})
         del self.others["dc9"]  # it runs Consul, or is down
