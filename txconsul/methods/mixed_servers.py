@@ -15,6 +15,7 @@ from txconsul.errors import InvalidRequest, Unavailable
 from txconsul.records.catalog.nodes import RegisterRequest
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.txn import TxnRequest, TxnServiceOp
+from txconsul.serf.server_members import ALL_FIELDS
 from txconsul.state.catalog.comparisons import same_apart_from_ports
 
 if TYPE_CHECKING:
@@ -38,6 +39,11 @@ def check_deleted_prefix(leader: LeaderContext, prefix: bytes) -> None:
             "A prefix that ends with a zero byte cannot be deleted while servers run Consul, which would delete another"
             f" key too. Delete the keys one by one. These run Consul: {', '.join(sorted(names))}"
         )
+
+
+def may_compare_all_fields(leader: LeaderContext) -> bool:
+    """Return whether a write may have the mark C{compares_all_fields}: all servers of this datacenter know it."""
+    return not any(name.endswith(f".{leader.datacenter}") for name in leader.servers_without(ALL_FIELDS))
 
 
 class NamedPorts:

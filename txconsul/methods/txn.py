@@ -28,7 +28,7 @@ from txconsul.methods.catalog.registration import (
 )
 from txconsul.methods.kv.keys import STORING_VERBS, WRITE_VERBS, check_verb
 from txconsul.methods.mesh import envoy_customizations
-from txconsul.methods.mixed_servers import NamedPorts
+from txconsul.methods.mixed_servers import NamedPorts, may_compare_all_fields
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.command import Command
 from txconsul.records.txn import (
@@ -89,8 +89,8 @@ def _prepare(store: Store, op: TxnOp, authorizer: Authorizer, write_context: _Wr
         return TxnOp(kv=op.kv)
     if op.node is not None:
         if _is_write_verb("node", op.node.verb):
-            _authorize_node(store, op.node, _for_write(write_context).permissions)
-        elif write_context is not None:
+            return TxnOp(node=_prepare_node(store, op.node, _for_write(write_context)))
+        if write_context is not None:
             validate_node_id(store, op.node.node.id)
         return TxnOp(node=op.node)
     if op.service is not None:
@@ -136,13 +136,17 @@ def _validate_key_operation(store: Store, op: TxnKVOp, authorizer: Authorizer, l
         )
 
 
-def _authorize_node(store: Store, op: TxnNodeOp, permissions: WritePermissions) -> None:
+def _prepare_node(store: Store, op: TxnNodeOp, write_context: _WriteContext) -> TxnNodeOp:
+    leader, permissions, _ = write_context
     refuse_peer("apply", op.node.peer_name)
     prepare_node(store, op.node.node, op.node.id)
     if op.verb in _DELETIONS:
         permissions.require_node(op.node.node)
     else:
         permissions.require_node_update(op.node)
+    stored = store.tables.nodes.rows.get(op.node.node.lower())
+    has_locality = op.node.locality is not None or (stored is not None and stored.locality is not None)
+    return msgspec.structs.replace(op, compares_all_fields=has_locality and may_compare_all_fields(leader))
 
 
 def _prepare_service_read(op: TxnServiceOp) -> TxnServiceOp:
@@ -164,7 +168,11 @@ def _prepare_service(
         permissions.require_service(op.node, service)
         envoy_customizations.require_in_catalog(store, leader, authorizer, op.node, service)
         service = named_ports.service_to_propose(op.node, service)
-    return msgspec.structs.replace(op, service=service)
+    versions = (service, store.catalog.service(op.node, service.id) or service)
+    needs_mark = any(one.socket_path or one.locality is not None for one in versions)
+    return msgspec.structs.replace(
+        op, service=service, compares_all_fields=needs_mark and may_compare_all_fields(leader)
+    )
 
 
 def _prepare_check(op: TxnCheckOp, permissions: WritePermissions) -> TxnCheckOp:

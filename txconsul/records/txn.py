@@ -35,19 +35,23 @@ class TxnKVOp(Record, frozen=True):
 
 class TxnNodeOp(Record, frozen=True):
     """
+    @ivar compares_all_fields: as in L{RegisterRequest<txconsul.records.catalog.nodes.RegisterRequest>}.
     @ivar verb: C{get}, C{set}, C{cas}, C{delete} or C{delete-cas}.
     """
 
+    compares_all_fields: Annotated[bool, OMIT_JSON, OMIT_WIRE] = False
     node: Node = Node()
     verb: str = ""
 
 
 class TxnServiceOp(Record, frozen=True):
     """
+    @ivar compares_all_fields: as in L{TxnNodeOp}.
     @ivar node: the name of the service's node.
     @ivar verb: C{get}, C{set}, C{cas}, C{delete} or C{delete-cas}.
     """
 
+    compares_all_fields: Annotated[bool, OMIT_JSON, OMIT_WIRE] = False
     node: str = ""
     service: NodeService = NodeService()
     verb: str = ""

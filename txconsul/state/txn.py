@@ -9,6 +9,7 @@ Source: Consul's documentation of the transaction HTTP API.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
+from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from msgspec.structs import replace
@@ -200,7 +201,9 @@ def _run_node(store: Store, index: int, operation: TxnNodeOp) -> Found:
         store.registrations.delete_node(index, node.node)
         return []
     if verb != "get":
-        _write(verb, store.registrations.ensure_node, index, node)
+        _write(
+            verb, partial(store.registrations.ensure_node, updates_locality=operation.compares_all_fields), index, node
+        )
     stored = tables.node_by_id(node.id) if node.id else tables.nodes.rows.get(node.node.lower())
     return _on_missing_row(verb, what) if stored is None else [TxnResult(node=stored)]
 
@@ -214,7 +217,7 @@ def _run_service(store: Store, index: int, operation: TxnServiceOp) -> Found:
         store.registrations.delete_service(index, node, service.id)
         return []
     if verb != "get":
-        store.registrations.ensure_service(index, node, service)
+        store.registrations.ensure_service(index, node, service, compares_all_fields=operation.compares_all_fields)
     stored = store.catalog.service(node, service.id)
     return _on_missing_row(verb, what) if stored is None else [TxnResult(service=stored)]
 

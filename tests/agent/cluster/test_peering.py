@@ -178,6 +178,16 @@ class PeeringTests(TwoClusters):
         self.cluster.advance(2)
         self.assertEqual(self.ask("dc2-client1", "GET", "health/connect/web?peer=one&stale"), [])
 
+    def test_newSocketPath(self) -> None:
+        """An imported instance gets its new socket path."""
+        self.share()
+        for path in ("/run/1.sock", "/run/2.sock"):
+            self.ask("server1", "PUT", "agent/service/register", {"Name": "web", "SocketPath": path})
+            self.cluster.advance(2)
+            self.assertEqual(
+                self.ask("dc2-server1", "GET", "health/service/web?peer=one")[0]["Service"]["SocketPath"], path
+            )
+
     def test_invalidText(self) -> None:
         """A service with text that is not UTF-8, which RPC can carry, does not hold up the others."""
         self.share()

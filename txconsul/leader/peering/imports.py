@@ -53,7 +53,8 @@ def of_service(store: Store, peer: str, name: str, instances: Iterable[CheckServ
     for key, instance in received.items():
         present = existing.get(key)
         if present is None or _comparable(present, peer) != _comparable(instance, peer):
-            changes.append((Command.REGISTER, _register_request(instance, peer)))
+            request = replace(_register_request(instance, peer), compares_all_fields=_has_moved(present, instance))
+            changes.append((Command.REGISTER, request))
         if present is not None:
             checks = {check.check_id.lower() for check in instance.checks or ()}
             changes += [
@@ -63,6 +64,17 @@ def of_service(store: Store, peer: str, name: str, instances: Iterable[CheckServ
             ]
     gone = [key for key in existing if key not in received]
     return changes + _removals(catalog, peer, gone, {node for node, _ in received})
+
+
+def _has_moved(present: CheckServiceNode | None, received: CheckServiceNode) -> bool:
+    """Return whether an imported instance gets another socket path or locality, which need C{compares_all_fields}."""
+    return present is not None and _place(present) != _place(received)
+
+
+def _place(instance: CheckServiceNode) -> tuple[object, ...]:
+    assert instance.node is not None
+    assert instance.service is not None
+    return instance.node.locality, instance.service.locality, instance.service.socket_path
 
 
 def _critical_in_maintenance(instance: CheckServiceNode) -> CheckServiceNode:

@@ -105,11 +105,13 @@ class RegisterRequest(Record, frozen=True):
     @ivar create_index: in a snapshot, the node's.
     @ivar updates_locality: another locality alone is a change. Consul's servers and older releases ignore it, so only
         the leader sets this, when all servers know it.
+    @ivar compares_all_fields: the same for a socket path, and also for localities. Servers know it from 0.15.0 on.
     """
 
     address: str = ""
     check: HealthCheck | None = None
     checks: tuple[HealthCheck, ...] | None = None
+    compares_all_fields: Annotated[bool, OMIT_JSON, OMIT_WIRE] = False
     create_index: Uint = 0
     datacenter: str = ""
     id: str = ""
@@ -144,7 +146,12 @@ _NO_WEIGHTS = Weights()
 
 #: Returns the node that a registration describes.
 node_of = copier(
-    Node, FieldsOf(RegisterRequest, "node_", without="check checks service skip_node_update token updates_locality")
+    Node,
+    FieldsOf(
+        RegisterRequest,
+        "node_",
+        without="check checks compares_all_fields service skip_node_update token updates_locality",
+    ),
 )
 #: Returns the registration of a node.
 registration_of = copier(RegisterRequest, FieldsOf(Node, "node_", without="partition"), given="service check")
