@@ -268,6 +268,66 @@ class PeeringTests(TwoClusters):
         self.assertEqual(self.seen(), [])
 
 
+@slow
+class MissedDeletionTests(TwoClusters):
+    """The importer dials, and is down while the exporter deletes the peering."""
+
+    PASSING = [("server1", "passing")]
+
+    def setUp(self) -> None:
+        self.cluster = MemoryCluster(1, datacenters=("dc1", "dc2")).start()
+        self.addCleanup(self.cluster.stop)
+        self.cluster.advance(5)
+        token = self.ask("server1", "POST", "peering/token", {"PeerName": "two"})["PeeringToken"]
+        self.ask("dc2-server1", "POST", "peering/establish", {"PeerName": "one", "PeeringToken": token})
+        self.share()
+        self.snapshot = self.cluster["server1"].ask("GET", "/v1/snapshot").body
+
+    def miss_deletion(self, *, restarts_exporter: bool = False) -> None:
+        """Return five seconds after the importer has a leader again."""
+        self.cluster["dc2-server1"].kill(silent=True)
+        self.ask("server1", "DELETE", "peering/two")
+        self.cluster.advance(30)
+        if restarts_exporter:
+            self.cluster["server1"].kill()
+            self.cluster["server1"].start()
+            self.cluster.advance(30)
+        self.cluster["dc2-server1"].start()
+        while self.cluster.leader("dc2") is None:
+            self.cluster.advance(0.5)
+        self.cluster.advance(5)
+
+    def test_importsRemoved(self) -> None:
+        """The instances go after ten seconds of refusals, even if the exporter has restarted. The peering stays."""
+        self.miss_deletion(restarts_exporter=True)
+        self.assertEqual(self.seen(), self.PASSING)
+        self.cluster.advance(7)
+        self.assertEqual((self.seen(), self.state("dc2-server1", "one")[0]), ([], "FAILING"))
+
+    def test_restoredPeer(self) -> None:
+        """The instances return when the exporter is restored from a snapshot that has the peering."""
+        self.miss_deletion()
+        self.cluster.advance(10)
+        self.assertEqual(self.seen(), [])
+        self.ask("server1", "PUT", "snapshot", self.snapshot)
+        self.cluster.advance(90)
+        self.assertEqual(self.seen(), self.PASSING)
+
+    def test_shortRefusal(self) -> None:
+        """The instances never go if the exporter is restored within ten seconds."""
+        self.miss_deletion()
+        self.ask("server1", "PUT", "snapshot", self.snapshot)
+        for _ in range(60):
+            self.cluster.advance(0.5)
+            self.assertEqual(self.seen(), self.PASSING)
+
+    def test_unreachablePeer(self) -> None:
+        """The instances stay while the exporter is only down."""
+        self.cluster["server1"].kill()
+        self.cluster.advance(120)
+        self.assertEqual(self.seen(), self.PASSING)
+
+
 class _Pipe(Protocol):
     """One of the two connections of a relay."""
 

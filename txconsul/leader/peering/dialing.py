@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Coroutine
 from enum import Enum, auto
+from math import inf
 from typing import Any
 
 from twisted.internet.defer import CancelledError, Deferred
@@ -33,6 +34,10 @@ FOLLOWER_RETRY = Backoff(0.01, 8.0)
 FOLLOWER_ROUNDS = 5
 #: Seconds between two attempts to move a direct stream to a gateway.
 PROBE_SECONDS = 5.0
+#: Seconds for which a peer must say that it lacks the peering before its instances are removed. It may be restored.
+DELETED_SECONDS = 10.0
+#: The words with which a peer says that, also if it runs Consul.
+UNKNOWN_PEERING, DELETED_PEERING = "initial subscription for unknown PeerID", "peering is marked as deleted"
 #: The doctor's advice when no address responds.
 _NEW_TOKEN_ADVICE = (
     "None of the peer's addresses responds. Check that it runs, and that its gRPC port or mesh gateway can be reached."
@@ -54,6 +59,9 @@ class PeerDialer:
 
     As in Consul, the peer is called directly if no gateway reaches it. That starts in the second round, since a gateway
     needs a moment to learn of a peering. The stream moves to a gateway as soon as one reaches the peer.
+
+    If the peer has deleted the peering while there was no stream, it refuses each call. The imports are then removed,
+    but the calls go on: a peer that is restored from a snapshot knows the peering again, and sends all its instances.
     """
 
     _log = Logger("txconsul.leader")
@@ -64,16 +72,19 @@ class PeerDialer:
         link: PeerStatus,
         stream: Callable[[str], Awaitable[None]],
         probe: Callable[[str], Awaitable[None]],
+        remove_imports: Callable[[], Awaitable[None]],
         clock: IReactorTime,
     ) -> None:
         """
         @param stream: calls an address, and exchanges resources until the stream ends.
         @param probe: only connects to an address, and verifies that the peer is there.
+        @param remove_imports: removes the peer's instances from the catalog.
         """
         self._name = name
         self._link = link
         self._stream = stream
         self._probe = probe
+        self._remove_imports = remove_imports
         self._clock = clock
         self._addresses = DialAddresses()
         self._secret = ""
@@ -82,6 +93,8 @@ class PeerDialer:
         self._is_direct = True
         #: The errors that were logged since the last stream, by address.
         self._errors: dict[str, str] = {}
+        #: When the peer began to say that it lacks the peering; infinite if its leader has last said something else.
+        self._deleted_since = inf
         self._calling: Deferred[None] | None = None
         self._moving: Deferred[None] | None = None
 
@@ -156,8 +169,9 @@ class PeerDialer:
                 failures += 1
                 pause = RETRY.pause(failures)
                 may_bypass = _Outcome.STREAMED not in outcomes
+            until_removal = self._deleted_since + DELETED_SECONDS - self._clock.seconds()
             if self._addresses.direct:
-                await deferLater(self._clock, pause)
+                await deferLater(self._clock, until_removal if 0 < until_removal < pause else pause)
 
     async def _call_each(self, addresses: tuple[str, ...], *, is_direct: bool) -> set[_Outcome]:
         """Call the addresses in order, until one has given a stream."""
@@ -190,7 +204,20 @@ class PeerDialer:
         if problem:
             link.job.failed(problem, lasting=True)
             self._warn(f" at {address}" if self._is_direct else f" through the mesh gateway at {address}", problem)
+        if outcome is _Outcome.REFUSED and problem.startswith((UNKNOWN_PEERING, DELETED_PEERING)):
+            await self._on_deleted()
+        elif outcome in (_Outcome.REFUSED, _Outcome.STREAMED):
+            self._deleted_since = inf
         return outcome
+
+    async def _on_deleted(self) -> None:
+        """Remove the imports if the peer has lacked the peering for long enough. Its next refusal repeats a failure."""
+        self._deleted_since = min(self._deleted_since, self._clock.seconds())
+        if self._clock.seconds() >= self._deleted_since + DELETED_SECONDS:
+            try:
+                await self._remove_imports()
+            except TxconsulError as error:
+                self._warn(" keeps its instances for now", str(error))
 
     def _warn(self, where: str, problem: str) -> None:
         if self._errors.get(where) != problem:
