@@ -71,11 +71,16 @@ class InterruptionTests(SynchronousTestCase):
             self.one.ask("PUT", "/v1/catalog/deregister", {"Node": f"n{number}"})
         self.cluster.until(lambda: not self.imported(), 10)
 
+    def leave_addresses(self):
+        """Stop the peer's correction of virtual addresses."""
+        self.two.agent.server.duties.getServiceNamed("virtual-addresses").stopService()
+
     def virtual_address(self):
         return self.two.agent.context.store.virtual_ips.of_service("web", "one")
 
     def test_addressAfterReturn(self):
-        """The peer releases a virtual address with the last instance, and assigns one when an instance returns."""
+        """A peer whose leader does not correct addresses, as in Consul, assigns one when an instance returns."""
+        self.leave_addresses()
         self.remove_instances()
         self.cluster.advance(3)
         self.assertEqual(self.virtual_address(), "")
@@ -84,6 +89,7 @@ class InterruptionTests(SynchronousTestCase):
 
     def test_addressOfResolver(self):
         """A service with a resolver has a virtual address at the peer also after its last instance has gone."""
+        self.leave_addresses()
         self.one.ask("PUT", "/v1/config", {"Kind": "service-resolver", "Name": "web"})
         self.remove_instances()
         self.cluster.until(self.virtual_address, 10)
