@@ -569,13 +569,13 @@ class AliasTests(SynchronousTestCase):
         self.assertEqual(self.agent.clock.getDelayedCalls(), [])
 
     def test_aliasesInCatalog(self) -> None:
-        """
-        An alias check of another node ignores that node's own alias checks, since they may point back to this node.
-        """
-        alias = HealthCheck(node="rack", check_id="back", name="back", status=CRITICAL, type="alias")
-        self.change("Catalog.Register", address="10.0.0.1", check=alias)
+        """An alias check of another node follows that node's aliases, unless a failure has passed eight of them."""
         self.own.register_check(CheckDefinition(name="far", alias_node="rack"), "")
-        self.assertEqual(self.said("far")[0], PASSING)
+        quotation = 'Aliased check "a" failing: '
+        for output, expected in (quotation * 7, CRITICAL), (quotation * 8, PASSING), (f"A: {quotation * 8}", CRITICAL):
+            alias = HealthCheck(node="rack", check_id="back", name="back", status=CRITICAL, type="alias", output=output)
+            self.change("Catalog.Register", address="10.0.0.1", check=alias)
+            self.assertEqual(self.said("far")[0], expected, output)
 
     def test_anotherNode(self) -> None:
         """An alias of another node follows the catalog."""

@@ -16,6 +16,7 @@ from typing import TypeVar
 
 import msgspec
 
+from txconsul.records.alias_output import alias_depth, alias_path
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.health import CRITICAL, PASSING, HealthCheck
 
@@ -163,7 +164,7 @@ class LocalState:
     """
     @param output_interval: maximum seconds before a check's new output is sent (Consul's C{check_update_interval}); 0
         for immediately.
-    @ivar discard_output: store no output of checks.
+    @ivar discard_output: store no output of checks. A failing alias keeps the names of those that it follows.
     @ivar services: by id, including those that still have to be removed from the catalog; likewise C{checks}.
     @ivar node_in_sync: the catalog has the node's own addresses and metadata.
     @ivar on_service_added: called after the registration of a service; C{on_service_removed}: after its removal.
@@ -307,7 +308,8 @@ class LocalState:
     def update_check(self, id: str, status: str, output: str, now: float, counts: bool = True) -> None:
         """
         Set the state of a check. If only the output has changed, it is sent to the catalog later, which saves writes.
-        The first explanation of a failure does not wait.
+        The first explanation of a failure does not wait. Neither does a change of L{alias_depth}, by which a cycle of
+        aliases recovers.
 
         @param counts: whether a critical status counts towards deregistration.
         """
@@ -315,7 +317,7 @@ class LocalState:
         if entry is None or entry.deleted:
             return
         if self.discard_output:
-            output = ""
+            output = alias_path(output) if entry.check.type == "alias" else ""
         has_failed = counts and status == CRITICAL
         if has_failed != (entry.critical_since is not None):
             entry.critical_since = now if has_failed else None
@@ -336,7 +338,11 @@ class LocalState:
             return
         entry.check = msgspec.structs.replace(check, status=status, output=output)
         is_unexplained = entry.deferred_until is None and check.output in ("", entry.inherited_output)
-        if check.status == status and self._output_interval > 0 and (status == PASSING or not is_unexplained):
+        if (
+            check.status == status
+            and self._output_interval > 0
+            and (status == PASSING or (not is_unexplained and alias_depth(output) == alias_depth(check.output)))
+        ):
             if entry.deferred_until is None and entry.in_sync:
                 interval = self._output_interval
                 entry.deferred_until = now + interval / 2 + self._rng.random() * interval
