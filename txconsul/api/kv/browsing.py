@@ -38,6 +38,7 @@ from txconsul.door.read_responses import ReadResponse
 from txconsul.errors import NotFound
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
+from txconsul.language import page_cursors
 from txconsul.methods.kv import browsing, history
 from txconsul.records.kv.browsing import KeyFolderRequest, KeyHistory, KeyHistoryRequest, KeyListing, KeySearchRequest
 
@@ -51,7 +52,7 @@ def _of_folder(api: API, target: RequestTarget, rest: bytes) -> KeyFolderRequest
         datacenter=datacenter(api, target),
         options=options_of(api, target),
         prefix=_bytes_of(target, "prefix"),
-        after=_bytes_of(target, "after"),
+        after=page_cursors.key_of(target.get("after")),
         limit=page_limit(target),
     )
 
@@ -61,7 +62,7 @@ def _of_search(api: API, target: RequestTarget, rest: bytes) -> KeySearchRequest
         datacenter=datacenter(api, target),
         options=options_of(api, target),
         prefix=_bytes_of(target, "prefix"),
-        after=_bytes_of(target, "after"),
+        after=page_cursors.key_of(target.get("after")),
         name=_bytes_of(target, "name"),
         value=_bytes_of(target, "value"),
     )
@@ -80,7 +81,7 @@ def _of_history(api: API, target: RequestTarget, rest: bytes) -> KeyHistoryReque
 
 def _render_listing(api: API, call: RouteCall, result: ReadResponse[KeyListing]) -> HTTPResponse:
     listing = result.value
-    body = {"After": listing.after.decode("utf-8", "replace"), "Keys": listing.keys or (), "Limit": listing.limit}
+    body = {"After": page_cursors.cursor_of(listing.after), "Keys": listing.keys or (), "Limit": listing.limit}
     return json_value(api.settings, body, call.pretty, meta_head(result))
 
 
