@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from itertools import product
 from pathlib import Path
 from threading import Event, current_thread, main_thread
 from typing import Any
@@ -11,6 +12,7 @@ from unittest.mock import Mock
 import msgspec
 from twisted.internet.protocol import Factory
 from twisted.internet.testing import AccumulatingProtocol
+from twisted.logger import capturedLogs, formatEvent
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.agent.lifecycle.reloading import prepare_all
@@ -178,6 +180,26 @@ class AuditTests(SynchronousTestCase):
         self.assertIn('"description":"shop"', text)
         self.assertNotIn(OTHER, text)
         self.assertNotIn(ROOT, text)
+
+    def test_secretAsAccessor(self) -> None:
+        """A secret in place of an accessor ID is neither in the audit log nor in the agents' own logs."""
+        cluster = self.start(clients=1, log_level="debug", ui_config={"enabled": True})
+        root = {"X-Consul-Token": ROOT}
+        cluster["server1"].ask("PUT", "/v1/acl/token", {"SecretID": OTHER}, root)
+        paths = ("/v1/acl/token/ID", "/v1/acl/token/ID/clone", "//v1/acl/token//ID", "/ui/dc1/acls/tokens/ID")
+        with capturedLogs() as logged:
+            for agent, method, path in product(cluster.agents.values(), ("GET", "PUT", "DELETE", "OPTIONS"), paths):
+                agent.ask(method, path.replace("ID", OTHER), {"AccessorID": OTHER}, root)
+        for text in ("\n".join(map(formatEvent, logged)), json.dumps(self.events(cluster))):
+            self.assertIn(f"/v1/acl/token/{OTHER[:8]}...", text)
+            self.assertEqual([line for line in text.splitlines() if OTHER[9:] in line], [])
+
+    def test_accessor(self) -> None:
+        """The event of a successful request about a token has that token's whole accessor ID."""
+        cluster, root = self.start(), {"X-Consul-Token": ROOT}
+        cluster["server1"].ask("PUT", "/v1/acl/token", {"AccessorID": OTHER}, root)
+        cluster["server1"].ask("DELETE", f"/v1/acl/token/{OTHER}", b"", root)
+        self.assertEqual(self.events(cluster)[-1]["request"]["endpoint"], f"/v1/acl/token/{OTHER}")
 
     def test_later(self) -> None:
         """A blocking query and a stream have their second event when they end, also if the client disconnects."""
