@@ -53,6 +53,13 @@ class ScanTests(ClientTestCase):
         for key in ("o", *self.names, "q"):
             self.result(self.client.kv.put(key, key))
 
+    def test_cursors(self) -> None:
+        """A scan has each key once, also if its name is not UTF-8 or looks like an encoded one."""
+        for number, key in enumerate(("~hex~61", "~hex~62", "~%FE", "~%FF")):
+            self.cluster["server1"].ask("PUT", f"/v1/kv/{key}", str(number))
+        self.assertEqual(self.scan("~", page_size=1), ["0", "1", "2", "3"])
+        self.assertEqual(self.scan("~", after="~hex~61"), ["1", "2", "3"])
+
     def scan(self, prefix: str, **options: Any) -> list[str]:
         return [entry.text for entry in self.result(collect(self.client.kv.scan(prefix, **options), []))]
 

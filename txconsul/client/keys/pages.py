@@ -11,6 +11,7 @@ from txconsul.client.iterators import Values
 from txconsul.client.keys.entries import Entry, entry_of
 from txconsul.client.keys.extensions import KV_PATH, needs_txconsul
 from txconsul.client.reads import ReadOptions, age_of, with_age
+from txconsul.language import page_cursors
 
 #: The most keys that an agent puts into a page.
 PAGE_SIZE_MAX = 1000
@@ -32,7 +33,7 @@ class Scan(Values[Entry]):
         super().__init__(connection)
         self._options = options
         self._params = {"prefix": prefix, "limit": str(page_size), "values": "", **({"reverse": ""} if reverse else {})}
-        self._after: str | None = after  # None after the last page
+        self._after: str | None = page_cursors.escaped(after)  # None after the last page
         self._entries: deque[Entry] = deque()
 
     def _closed(self) -> Exception:
@@ -54,7 +55,7 @@ class Scan(Values[Entry]):
             page = response.json()
             age = age_of(response)
             entries = [with_age(entry_of(fields), age) for fields in page["Keys"] or ()]
-            # Unlike the body, the header has the exact name of a key that is not UTF-8.
+            # At agents of 0.14.0, only the header has the exact name of a key that is not UTF-8.
             query = response.headers.get("link", "").partition("?")[2].partition(">")[0]
             self._after = parse_qs(query, errors="surrogateescape").get("after", [page["After"]])[0] or None
         except (ValueError, TypeError, KeyError, AttributeError) as error:

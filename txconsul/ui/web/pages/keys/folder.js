@@ -11,6 +11,7 @@ import { CopyAndRename } from "./copy_keys.js";
 import { deleteFolder } from "./delete_folder.js";
 import { KeyList, choicesOf } from "./key_list.js";
 import { EXPIRY_POLL_SECONDS, trailOf } from "./key_parts.js";
+import { keyOfCursor } from "./key_requests.js";
 import { KeySearch } from "./key_search.js";
 
 const ROWS = 1000; // on one page
@@ -38,7 +39,7 @@ function useFolder(dc, folder, after) {
 function Pages({ after, next }) {
   if (!after && !next) return null;
   return html`<div class="key-pages"><span class="soft">This folder is shown in pages of ${ROWS.toLocaleString("en")}${
-    after && `; this one starts after ${after}`
+    after && `; this one starts after ${keyOfCursor(after)}`
   }. Kind and order apply to one page, the search to all.</span>
     <button disabled=${!after} onClick=${() => setQuery({ after: "" })}>First page</button>
     <button disabled=${!next} onClick=${() => setQuery({ after: next })}>Next page</button></div>`;

@@ -6,7 +6,7 @@ import { readEvenIfStale } from "../../data/live.js";
 import { Empty, Loaded, plural } from "../../parts.js";
 import { setQuery } from "../../router.js";
 import { KeyList } from "./key_list.js";
-import { namesBelow } from "./key_requests.js";
+import { keyOfCursor, namesBelow } from "./key_requests.js";
 import { useParts } from "./use_parts.js";
 
 const WAIT_MS = 200; // while the search is typed
@@ -42,7 +42,7 @@ export function KeySearch(search) {
     return html`${
       Limit &&
       html`<div class="note warning"><span>The search has stopped at its limit of ${Limit}. It has not looked at the keys
-        after <code>${After}</code>.</span>
+        after <code>${keyOfCursor(After)}</code>.</span>
         <button aria-disabled=${result.busy} onClick=${result.more}>Search further</button></div>`
     }
       <p class="soft key-count" role="status">${plural(rows.length, "key")} found${Limit && " so far"}</p>
