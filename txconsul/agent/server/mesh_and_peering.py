@@ -63,6 +63,7 @@ def make_mesh(
     agreement: PrimaryAgreement,
     term: CurrentTerm,
     source: Callable[[], ReplicationSource],
+    may_compare_all_fields: Callable[[], bool],
 ) -> Mesh:
     """
     Create the certificate authority and the parts for cluster peering, as far as they are enabled.
@@ -104,7 +105,17 @@ def make_mesh(
     if settings.peering:
         service = settings.registration.service
         remote = RemoteInfo(datacenter=settings.datacenter, locality=settings.registration.locality)
-        peers = Peers(store, propose, term, clock, metrics, remote, lambda: pack_time(environment.wall_ns()), dial_peer)
+        peers = Peers(
+            store,
+            propose,
+            term,
+            clock,
+            metrics,
+            remote,
+            lambda: pack_time(environment.wall_ns()),
+            dial_peer,
+            may_compare_all_fields,
+        )
         tokens = PeeringTokens(
             store,
             ask,
