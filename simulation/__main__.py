@@ -19,6 +19,7 @@ from simulation.ordinary.world import OrdinaryWorld
 from simulation.outages.world import OutagesWorld
 from simulation.raft_cluster import RaftWorld
 from simulation.restarts.world import RestartsWorld
+from simulation.restores import RestoresWorld
 from simulation.secured.world import SecuredWorld
 from simulation.seeds import discard_log, simulate, simulate_all
 from simulation.single_faults.world import DoctorWorld
@@ -40,12 +41,28 @@ def _parser() -> argparse.ArgumentParser:
     federation = kinds.add_parser(DatacentersWorld.kind, help="three datacenters whose links fail, and their promises")
     outages = kinds.add_parser(OutagesWorld.kind, help="a client agent that restarts while its servers do not work")
     secured = kinds.add_parser(SecuredWorld.kind, help="two years of a secured cluster, with long pauses")
+    restores = kinds.add_parser(RestoresWorld.kind, help="snapshots that are restored after credentials were replaced")
     doctor = kinds.add_parser(DoctorWorld.kind, help="one long fault at a time, and what the doctor says about it")
     zones = kinds.add_parser(ZonesWorld.kind, help="redundancy zones that lose servers, are lost, and return")
     years = kinds.add_parser(YearsWorld.kind, help="25 years of a secured federation with the mesh")
     links = kinds.add_parser(LinksWorld.kind, help="thin links, forgotten connections, and servers that are cut off")
     ordinary = kinds.add_parser(OrdinaryWorld.kind, help="no fault at all: the manual's procedures, and slow days")
-    for kind in (raft, agents, restarts, nodes, federation, outages, secured, doctor, zones, years, links, ordinary):
+    worlds = (
+        raft,
+        agents,
+        restarts,
+        nodes,
+        federation,
+        outages,
+        secured,
+        restores,
+        doctor,
+        zones,
+        years,
+        links,
+        ordinary,
+    )
+    for kind in worlds:
         _add_world_options(kind)
     gossip = kinds.add_parser("gossip", help="pools of gossip nodes: what they do, measured in virtual time")
     gossip.add_argument("experiments", nargs="*", metavar="EXPERIMENT", help=f"{', '.join(EXPERIMENTS)}; else all")
