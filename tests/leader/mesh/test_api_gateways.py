@@ -6,6 +6,7 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.counting import at_most_lines
 from tests.methods.serving import Served
 from txconsul.codec.config_entry import entry_from
 from txconsul.errors import DiskFull
@@ -60,6 +61,30 @@ class APIGatewayTests(SynchronousTestCase):
         self.write(GATEWAY, "delete")
         self.clock.pump([0] * 5)
         self.assertIsNone(self.bound())
+
+    def test_protocol(self) -> None:
+        """A route is bound anew when its service's protocol changes, by its own defaults or by the global ones."""
+        self.write(GATEWAY)
+        self.write(ROUTE)
+        for entry in (
+            {"Kind": "service-defaults", "Name": "db", "Protocol": "http"},
+            {"Kind": "proxy-defaults", "Name": "global", "Config": {"protocol": "http"}},
+        ):
+            for op, routes in (None, ["r"]), ("upsert", []), ("delete", ["r"]):
+                if op:
+                    self.write(entry, op)
+                self.clock.pump([0] * 5)
+                self.assertEqual(self.bound(), routes, (entry, op))
+
+    def test_unrelatedEntries(self) -> None:
+        """An intention, or the defaults of a service without a route, cause no work for the gateways."""
+        self.write(GATEWAY)
+        self.write(ROUTE)
+        self.clock.pump([0] * 5)
+        self.write({"Kind": "service-intentions", "Name": "db", "Sources": [{"Name": "a", "Action": "allow"}]})
+        self.write({"Kind": "service-defaults", "Name": "other", "Protocol": "http"})
+        with at_most_lines(100):
+            self.clock.pump([0] * 5)
 
     def test_fullDisk(self) -> None:
         """A failed write is retried."""
