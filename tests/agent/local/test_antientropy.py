@@ -23,7 +23,7 @@ from txconsul.agent.local.antientropy import (
     scale,
 )
 from txconsul.agent.local.catalog_diff import REPAIRS_AT_ONCE, compare, describe, repairs, same_check, same_service
-from txconsul.agent.local.local_state import LocalState
+from txconsul.agent.local.local_state import LocalEntries, LocalState
 from txconsul.agent.tokens.agent_tokens import AgentTokens
 from txconsul.door.long_reads import STEP_ROWS
 from txconsul.errors import InvalidRequest, NoLeader
@@ -167,7 +167,7 @@ class RepairTests(SynchronousTestCase):
         """
         walks = []
 
-        class Checks(dict[str, Any]):
+        class Checks(LocalEntries[Any]):
             """Counts the searches through all checks."""
 
             def items(self) -> Any:
@@ -181,7 +181,7 @@ class RepairTests(SynchronousTestCase):
         counts = []
         for number in (1, 3 * REPAIRS_AT_ONCE):
             local = LocalState(0.0, False, Random(1))
-            local.node_in_sync, local.checks = True, Checks()
+            local.node_in_sync, local.checks = True, Checks(lambda entry: entry.check.service_id)
             for at in range(number):
                 local.add_service(NodeService(id=f"s{at}", service="s"))
                 local.add_check(HealthCheck(check_id=f"c{at}", service_id=f"s{at}"))
@@ -194,7 +194,7 @@ class RepairTests(SynchronousTestCase):
                     local.remove_service(f"s{at}")
                     local.remove_check(f"c{at}")
             self.assertEqual((local.services, local.checks), ({}, {}))
-        self.assertEqual(counts[:2], counts[2:])
+        self.assertEqual(counts, [0] * 4)
 
     def test_comesBack(self) -> None:
         """A service that is registered again before its removal was sent is not removed in the catalog."""

@@ -11,6 +11,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, ItemsView, Iterable, Iterator, MutableMapping, ValuesView
 from contextlib import contextmanager
+from functools import partial
+from heapq import heappop, heappush
+from itertools import count
 from random import Random
 from typing import TypeVar
 
@@ -26,12 +29,29 @@ EVERYTHING = "*\0"
 SERVERS_ADDRESSES = "consul-"
 
 
-class LocalService(msgspec.Struct, eq=False):
+class _Entry(msgspec.Struct, eq=False, kw_only=True):
+    """A service or a check. It tells its L{LocalEntries} when it is out of sync, so that these need not search."""
+
+    _in_sync: bool = False
+    _on_out_of_sync: Callable[[], object] | None = None
+
+    @property
+    def in_sync(self) -> bool:
+        """Whether the catalog has it in this form, as far as is known."""
+        return self._in_sync
+
+    @in_sync.setter
+    def in_sync(self, value: bool) -> None:
+        self._in_sync = value
+        if not value and self._on_out_of_sync is not None:
+            self._on_out_of_sync()
+
+
+class LocalService(_Entry):
     """
     A service of this agent.
 
     @ivar configured: it is from a file, not from the HTTP API.
-    @ivar in_sync: the catalog has it in this form, as far as is known.
     @ivar deleted: it was removed here, but not yet from the catalog.
     @ivar only_in_catalog: it is deleted because a comparison found it in the catalog, and not here.
     @ivar withdrawn: it was removed from the catalog, because it fails and its token may not report that.
@@ -43,16 +63,15 @@ class LocalService(msgspec.Struct, eq=False):
     token: str = ""
     configured: bool = False
     deleted: bool = False
-    in_sync: bool = False
     only_in_catalog: bool = False
     withdrawn: bool = False
     has_new_tags: bool = False
     stored_token: str = ""
 
 
-class LocalCheck(msgspec.Struct, eq=False):
+class LocalCheck(_Entry):
     """
-    A check of this agent; C{configured}, C{in_sync}, C{deleted} and C{only_in_catalog} are as for a service.
+    A check of this agent; C{configured}, C{deleted} and C{only_in_catalog} are as for a service.
 
     @ivar critical_since: when its time to deregistration started; None unless a result has shown a failure.
     @ivar deferred_until: the time when a new output is sent to the catalog, if only the output has changed; None if the
@@ -70,7 +89,6 @@ class LocalCheck(msgspec.Struct, eq=False):
     token: str = ""
     configured: bool = False
     deleted: bool = False
-    in_sync: bool = False
     critical_since: float | None = None
     deferred_until: float | None = None
     registered: HealthCheck | None = None
@@ -105,6 +123,11 @@ class LocalEntries(MutableMapping[str, E]):
         self._entries: dict[str, E] = {}
         self._by_lower_id: dict[str, dict[str, E]] = {}
         self._by_owner: dict[str, dict[str, E]] = {}
+        #: The IDs of all entries that are out of sync or deleted, and of some that no longer are.
+        self._changed_ids: set[str] = set()
+        #: Numbers that rise in the order of the entries.
+        self._positions: dict[str, int] = {}
+        self._counter = count()
 
     def __getitem__(self, id: str) -> E:
         return self._entries[id]
@@ -122,12 +145,17 @@ class LocalEntries(MutableMapping[str, E]):
         self._entries[id] = entry
         self._by_lower_id.setdefault(id.lower(), {})[id] = entry
         self._by_owner.setdefault(self._owner_of(entry), {})[id] = entry
+        self._positions.setdefault(id, next(self._counter))
+        self._changed_ids.add(id)
+        entry._on_out_of_sync = partial(self._changed_ids.add, id)
 
     def __delitem__(self, id: str) -> None:
         _discard(self._by_owner, self._owner_of(self._entries.pop(id)), id)
         _discard(self._by_lower_id, id.lower(), id)
+        del self._positions[id]
+        self._changed_ids.discard(id)
 
-    # These are much faster than the inherited ones, and anti-entropy calls them for every entry.
+    # These are much faster than the inherited ones, and a full comparison calls them for every entry.
 
     def get(self, id: str) -> E | None:  # type: ignore[override]
         """Return an entry, or None."""
@@ -141,9 +169,14 @@ class LocalEntries(MutableMapping[str, E]):
         """Return the entries."""
         return self._entries.values()
 
-    def copy(self) -> dict[str, E]:
-        """Return the entries by their ID, without the indexes."""
-        return self._entries.copy()
+    def unsynced(self, also: Iterable[str] = ()) -> dict[str, E]:
+        """Return the entries that are out of sync or deleted, and those with the given IDs, in their order."""
+        entries = self._entries
+        ids = {id for id in self._changed_ids if id in entries and (entries[id].deleted or not entries[id].in_sync)}
+        self._changed_ids.clear()
+        self._changed_ids |= ids
+        ids.update([id for id in also if id in entries])
+        return {id: entries[id] for id in sorted(ids, key=self._positions.__getitem__)}
 
     def in_any_case(self, id: str) -> Iterable[E]:
         """Return the entries whose ID is this one in any letter case."""
@@ -187,6 +220,8 @@ class LocalState:
         self.service_changed: Callable[[str], object] = lambda id: None
         self.on_service_removed: Callable[[NodeService], object] = lambda service: None
         self._sends_at_once = False
+        #: A heap of each check's C{deferred_until} with its ID. Some no longer apply.
+        self._output_times: list[tuple[float, str]] = []
         self.initial_statuses: dict[str, str] = {}
         self._on_status_kept: Callable[[str], object] = lambda id: None
 
@@ -345,7 +380,7 @@ class LocalState:
         ):
             if entry.deferred_until is None and entry.in_sync:
                 interval = self._output_interval
-                entry.deferred_until = now + interval / 2 + self._rng.random() * interval
+                self._defer_output(entry, now + interval / 2 + self._rng.random() * interval)
             self._notify(check.service_id)
             return
         entry.in_sync, entry.deferred_until = False, None
@@ -403,17 +438,28 @@ class LocalState:
 
     # ---- time ----
 
+    def _defer_output(self, entry: LocalCheck, until: float) -> None:
+        entry.deferred_until = until
+        heappush(self._output_times, (until, entry.check.check_id))
+        if len(self._output_times) > 2 * len(self.checks):
+            self._output_times = sorted({item for item in self._output_times if self._is_deferred(*item)})
+
+    def _is_deferred(self, until: float, id: str) -> bool:
+        entry = self.checks.get(id)
+        return entry is not None and entry.deferred_until == until
+
     def next_deadline(self) -> float | None:
         """Return the time when the next delayed output must be sent, or None."""
-        return min(
-            (entry.deferred_until for entry in self.checks.values() if entry.deferred_until is not None), default=None
-        )
+        times = self._output_times
+        while times and not self._is_deferred(*times[0]):
+            heappop(times)
+        return times[0][0] if times else None
 
     def wake(self, now: float) -> None:
         """Mark the checks whose delayed output is due as out of sync."""
-        for entry in self.checks.values():
-            if entry.deferred_until is not None and entry.deferred_until <= now:
-                entry.deferred_until, entry.in_sync = None, False
+        while (due := self.next_deadline()) is not None and due <= now:
+            entry = self.checks[heappop(self._output_times)[1]]
+            entry.deferred_until, entry.in_sync = None, False
 
     # ---- watching ----
 
