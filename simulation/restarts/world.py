@@ -1,7 +1,7 @@
 """
 Simulates whole agents as L{simulation.agents} does, and also stops their servers by signals, so that these hand their
 client agents over under all the other faults. It is a world of its own, so that the seeds of that one keep their
-histories.
+histories. When the faults have ended, it stops a follower and the leader close together.
 """
 
 from __future__ import annotations
@@ -23,6 +23,8 @@ CLIENT_AGENTS = 3
 STOP_SECONDS, HAND_OVER_SECONDS = 30.0, 15.0
 #: How long a hand-over may go on after a second signal.
 HURRIED_SECONDS = 2 * CHECK_SECONDS
+#: Without faults, a stopping leader has a successor after so many seconds. An election timeout takes longer.
+SUCCESSOR_SECONDS = 0.5
 
 
 class RestartsWorld(AgentsWorld):
@@ -37,6 +39,30 @@ class RestartsWorld(AgentsWorld):
         self._stop_rng = Random(f"stops {seed}")
         self._stopping: dict[str, object] = {}
         self.clock.callLater(self._stop_rng.uniform(0.0, PAUSE_SECONDS), self._stop_server)
+
+    def run(self, until: float | None = None) -> None:
+        super().run(until)
+        if until is None or self.clock.now < until:
+            self._stop_follower_and_leader()
+
+    def _stop_follower_and_leader(self) -> None:
+        """Check that the leadership goes to a server that stays, whether the follower still stops or has ended."""
+        leader, rng = self.cluster.leader(), self._stop_rng
+        assert leader.agent is not None
+        voters = leader.agent.server.consensus.core.members.voters
+        followers = [one for one in self.cluster.servers if one is not leader and one.is_up and one.node_id in voters]
+        if len(followers) < 2:
+            return
+        follower = followers.pop(rng.randrange(len(followers)))
+        _Stop(self, follower)
+        self.clock.run_until(self.clock.now + rng.choice((0.01, 0.1, 1.0)) * rng.random())
+        _Stop(self, leader)
+        deadline = self.clock.now + SUCCESSOR_SECONDS
+        while not any(one.agent is not None and one.agent.server.consensus.is_leader for one in followers):
+            if self.clock.now >= deadline:
+                text = f"{leader.name} stops just after {follower.name}, and has no successor in {SUCCESSOR_SECONDS} s"
+                raise InvariantViolated("stopping_leader_has_successor", text, (leader.name,))
+            self.clock.run_until(self.clock.now + SUCCESSOR_SECONDS / 50)
 
     def _stop_server(self) -> None:
         """Send a server a signal, and sometimes a second one or a kill. It is restarted like any stopped agent."""

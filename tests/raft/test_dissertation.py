@@ -23,6 +23,8 @@ from txconsul.raft.messages import (
     Role,
     Send,
     TimeoutNow,
+    TimeoutNowRefusal,
+    TransferFailed,
     VoteReply,
 )
 from txconsul.records.raft.log import Entry, EntryType
@@ -256,6 +258,53 @@ class TransferTests(SynchronousTestCase):
         core.receive(AppendEntries(1), "b", 10.0)
         core.take_output()
         self.assertTrue(ask(core, RequestVote(2, "", 1, 1, True), "c").granted)
+
+    def offered(self, to: str | None = None) -> RaftCore:
+        """Return a leader that has asked b to take over. Server c is as up to date, and d is behind."""
+        core = leader(ids="abcd")
+        acknowledge(core, "b", 2)
+        acknowledge(core, "c", 2)
+        core.transfer_leadership(to, 10.0)
+        self.assertEqual(self.asked(core), ["b"])
+        return core
+
+    def asked(self, core: RaftCore) -> list[str]:
+        """Return the servers that get TimeoutNow."""
+        return [one.to for one in core.take_output() if isinstance(one, Send) and type(one.message) is TimeoutNow]
+
+    def test_nextAfterRefusal(self) -> None:
+        """When the chosen voter refuses, the next best one is asked at once."""
+        core = self.offered()
+        core.receive(TimeoutNowRefusal(2), "b", 10.0)
+        self.assertEqual(self.asked(core), ["c"])
+
+    def test_nextAfterLostConnection(self) -> None:
+        """When the chosen voter cannot be reached, the next best one is asked at once."""
+        core = self.offered()
+        core.unreachable("b", 10.0)
+        self.assertEqual(self.asked(core), ["c"])
+
+    def test_slowSuccessor(self) -> None:
+        """Neither silence nor an unrelated refusal makes the leader ask a second voter, which could split the votes."""
+        core = self.offered()
+        core.receive(TimeoutNowRefusal(1), "b", 10.0)
+        core.receive(TimeoutNowRefusal(2), "d", 10.0)
+        core.wake(10.9)
+        self.assertEqual(self.asked(core), [])
+
+    def test_namedSuccessorRefuses(self) -> None:
+        """When the named voter refuses, the transfer fails at once, and proposals are accepted again."""
+        core = self.offered("b")
+        core.receive(TimeoutNowRefusal(2), "b", 10.0)
+        self.assertIn(TransferFailed("b", has_refused=True), core.take_output())
+        core.propose(b"x", 10.0)
+
+    def test_unreachableIsNotChosen(self) -> None:
+        """A voter whose connection has failed since its last reply is chosen last, even with the longest log."""
+        core = leader()
+        acknowledge(core, "b", 2)
+        core.unreachable("b", 10.0)
+        self.assertEqual(core.transfer_leadership(None, 10.0), "c")
 
     def test_nearestIsChosen(self) -> None:
         """

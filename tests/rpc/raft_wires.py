@@ -106,7 +106,7 @@ class Heard:
     """Replaces the consensus module, and records its calls."""
 
     def __init__(self) -> None:
-        self.is_running = True
+        self.is_running, self.is_stopping = True, False
         self.term = 7
         self.messages: list[tuple[str, Message]] = []
         self.snapshots: list[tuple[str, InstallSnapshot]] = []

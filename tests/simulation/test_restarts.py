@@ -11,6 +11,7 @@ from tests import planted_error, slow
 from tests.simulation.planted_errors import PlantedErrorCase
 from txconsul.agent.server.delegate import ServerDelegate
 from txconsul.agent.server.stopping.client_hand_over import ClientHandOver
+from txconsul.raft.replication import Leadership
 
 
 @slow
@@ -29,9 +30,9 @@ class RestartsTests(SynchronousTestCase):
 
 @slow
 class MistakeTests(PlantedErrorCase):
-    def assertFound(self, text):
+    def assertFound(self, text, rule="stops_end_in_time"):
         reports = (simulate(seed, kind="restarts") or "" for seed in range(20))
-        self.assertRegex(next(filter(None, reports), ""), f"{text} .*stops_end_in_time")
+        self.assertRegex(next(filter(None, reports), ""), f"{text} .*{rule}")
 
     @planted_error
     def test_endlessStop(self):
@@ -44,3 +45,9 @@ class MistakeTests(PlantedErrorCase):
         """The simulation reports a hand-over that goes on after a second signal."""
         self.patch(ClientHandOver, "cancel", lambda clients: None)
         self.assertFound("still hands its client agents over")
+
+    @planted_error
+    def test_onlyOneSuccessor(self):
+        """The simulation reports a leader that offers its leadership only to a follower that stops."""
+        self.patch(Leadership, "choose_next_successor", lambda leadership, transfer: False)
+        self.assertFound("has no successor", "stopping_leader_has_successor")

@@ -49,7 +49,10 @@ class LeadershipTransfer:
 
     def failed(self, output: TransferFailed) -> None:
         """The transfer failed; this server continues to lead."""
-        self._fail(Unavailable(f"server {output.to} did not take over leadership in time"))
+        problem = "did not take over leadership in time"
+        if output.has_refused:
+            problem = "has refused the leadership; it may be stopping"
+        self._fail(Unavailable(f"server {output.to} {problem}"))
 
     def hand_over(self) -> None:
         """

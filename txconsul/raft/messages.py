@@ -181,6 +181,16 @@ class TimeoutNow(msgspec.Struct, frozen=True):
     term: int = 0
 
 
+class TimeoutNowRefusal(msgspec.Struct, frozen=True):
+    """
+    The successor starts no election, usually because it is stopping. On the wire it is an error.
+
+    @ivar term: not on the wire: that of the request.
+    """
+
+    term: int
+
+
 class OtherClusterReply(msgspec.Struct, frozen=True):
     """The reply to a leader of another cluster. On the wire it is an error, which has no term and confirms nothing."""
 
@@ -197,6 +207,7 @@ Message = (
     | InstallSnapshot
     | InstallSnapshotReply
     | TimeoutNow
+    | TimeoutNowRefusal
     | OtherClusterReply
 )
 
@@ -311,9 +322,10 @@ class ReadFailed(msgspec.Struct, frozen=True):
 
 
 class TransferFailed(msgspec.Struct, frozen=True):
-    """The server C{to} did not take over in time; this one continues to lead."""
+    """The server C{to} has refused to take over, or did not do so in time; this one continues to lead."""
 
     to: str
+    has_refused: bool = False
 
 
 class DiskStalled(msgspec.Struct, frozen=True):

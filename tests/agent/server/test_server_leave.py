@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
 from typing import Any
 
 from twisted.internet.defer import Deferred, fail, succeed
@@ -20,6 +21,7 @@ class Group:
     def __init__(self, *ids: str, leads: bool = False) -> None:
         self.configuration = Configuration(servers=tuple(Server(id=one) for one in ids))
         self.is_leader = leads
+        self.core = SimpleNamespace(is_stopping=False)
         self.asked: list[str] = []
         self.refused: set[str] = set()
 
@@ -48,6 +50,13 @@ class DepartingTests(SynchronousTestCase):
     def hand_over(self, departing: ServerLeave) -> None:
         """Transfer the leadership, which succeeds immediately."""
         self.successResultOf(Deferred.fromCoroutine(departing.hand_over()))
+
+    def test_startsNoElection(self) -> None:
+        """A follower that stops or leaves refuses the leadership from then on."""
+        for step in (ServerLeave.before_stop, ServerLeave.hand_over):
+            group = Group("a", "b")
+            self.successResultOf(Deferred.fromCoroutine(step(self.departing(group)[0])))
+            self.assertTrue(group.core.is_stopping)
 
     def test_leader(self) -> None:
         """

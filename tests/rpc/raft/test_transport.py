@@ -25,6 +25,7 @@ from txconsul.raft.messages import (
     RequestPreVote,
     RequestVote,
     TimeoutNow,
+    TimeoutNowRefusal,
     VoteReply,
 )
 from txconsul.records.raft.log import Entry
@@ -145,6 +146,12 @@ class AskingTests(TransportTestCase):
         wire.give(encode_reply(PreVoteReply(8, True), B) + encode_reply(TimeoutNow(), NOBODY))
         wire.give(encode_reply(VoteReply(9, False), B))
         self.assertEqual(self.heard.messages, [(B.id, PreVoteReply(8, True, 3)), (B.id, VoteReply(9, False, 4))])
+
+    def test_refusedTimeoutNow(self) -> None:
+        """An error in response to C{TimeoutNow} reaches the core as a refusal, with the term of the request."""
+        self.send(TimeoutNow(7))
+        self.dialled.connect().give(encode_error("the server is stopping"))
+        self.assertEqual(self.heard.messages, [(B.id, TimeoutNowRefusal(7))])
 
     def test_newestHeartbeatWaits(self) -> None:
         """Of the heartbeats that closely follow a pending one, only the newest is sent next."""
@@ -400,6 +407,12 @@ class ServingTests(TransportTestCase):
         self.ask(TimeoutNow())
         self.assertEqual(self.wire.take(), encode_reply(TimeoutNow(), NOBODY))
         self.assertEqual(self.heard.messages, [(B.id, TimeoutNow())])
+
+    def test_timeoutNowWhileStopping(self) -> None:
+        """A stopping server responds to C{TimeoutNow} with an error."""
+        self.heard.is_stopping = True
+        self.ask(TimeoutNow())
+        self.assertEqual((self.wire.take(), self.heard.messages), (encode_error("the server is stopping"), []))
 
     def test_otherProtocols(self) -> None:
         """An unsupported protocol version is refused with hashicorp/raft's text."""

@@ -221,7 +221,7 @@ class RaftResponder(TimeoutMixin, Protocol):
 
         A request gets an error at once if its protocol version or snapshot format is not supported, or if it comes from
         another cluster. C{TimeoutNow}, by which a leader asks this server to start an election, is acknowledged at
-        once.
+        once. A stopping server refuses it, so that the leader can ask another.
 
         @raise BadRaft: the request names no sender, or names this server.
         """
@@ -244,6 +244,8 @@ class RaftResponder(TimeoutMixin, Protocol):
             raise BadRaft("a request from this server itself")
         elif not self._raft.accepts(header):
             self._set_response(slot, encode_error(OTHER_CLUSTER))
+        elif isinstance(message, TimeoutNow) and consensus.is_stopping:
+            self._set_response(slot, encode_error("the server is stopping"))
         elif isinstance(message, TimeoutNow):
             # NOBODY is the empty header that Consul's Raft library puts in this response and in that to a snapshot.
             self._set_response(slot, encode_reply(message, NOBODY))

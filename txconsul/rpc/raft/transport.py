@@ -34,7 +34,16 @@ from txconsul.metrics.metrics import Metrics
 from txconsul.net.dialing import factory_for
 from txconsul.net.fair_quota import FairQuota
 from txconsul.net.throttled_log import ThrottledLog
-from txconsul.raft.messages import AppendEntries, InstallSnapshot, Message, PreVoteReply, RequestPreVote, RequestVote
+from txconsul.raft.messages import (
+    AppendEntries,
+    InstallSnapshot,
+    Message,
+    PreVoteReply,
+    RequestPreVote,
+    RequestVote,
+    TimeoutNow,
+    TimeoutNowRefusal,
+)
 from txconsul.raft.timing import Timing
 from txconsul.rpc.raft.append_pipeline import Dial
 from txconsul.rpc.raft.decoding import REQUEST_BYTES_MAX, RaftHeader, RaftResponse
@@ -59,6 +68,10 @@ class RaftReceiver(typing.Protocol):
     @property
     def is_running(self) -> bool:
         """Whether it accepts messages."""
+
+    @property
+    def is_stopping(self) -> bool:
+        """Whether it starts no more elections."""
 
     @property
     def term(self) -> int:
@@ -217,6 +230,8 @@ class RaftTransport:
         self.warnings.warn(id, "{id} refused a message message={name}: {error}", name=name, id=id, error=error)
         if isinstance(request, AppendEntries):
             consensus.unreachable(id)
+        elif isinstance(request, TimeoutNow):
+            consensus.receive(id, TimeoutNowRefusal(request.term))
 
     def _on_lost(self, id: str) -> None:
         if self.consensus is not None and not self._closed:

@@ -48,6 +48,7 @@ class ServerLeave:
         A leader transfers leadership, so that the others need not notice its absence and wait for an election. This
         never fails.
         """
+        self._consensus.core.is_stopping = True
         if self._consensus.is_leader and self._has_other_voters():
             self._log.info("Transferring leadership before this server stops")
             with suppress(TxconsulError, TimeoutError):  # the others will elect a leader without its help
@@ -67,8 +68,8 @@ class ServerLeave:
         A leader transfers leadership; if no other server can take it, it removes itself from the group. This never
         fails: the server leaves in any case.
         """
-        self.has_started = True
         consensus = self._consensus
+        self.has_started = consensus.core.is_stopping = True
         self._leads = consensus.is_leader
         if not self._leads or not self._has_other_voters():
             return
