@@ -174,6 +174,19 @@ class PlainTests(CommonTests, FaultTestCase):
         self.stop()
         self.assertRegex(self.logged("Waiting for the other servers")[0], r"agents=[1-3]$")
 
+    def test_logsOverload(self):
+        """The log says how many agents had to go while the others were busy: all but the first group."""
+        self.prepare()
+        self.keep_others_busy()
+        self.stop()
+        self.assertEqual(self.logged("Sent the client"), ["Sent the client agents: agents=4 while_busy=3"])
+
+    def test_logsNoOverload(self):
+        """With idle servers, the log counts no agent as sent while they were busy."""
+        self.prepare()
+        self.stop()
+        self.assertEqual(self.logged("Sent the client"), ["Sent the client agents: agents=4 while_busy=0"])
+
     def test_idleServers(self):
         """With idle servers, the hand-over adds little more than the time for the last calls."""
         self.prepare()

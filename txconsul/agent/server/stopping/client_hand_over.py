@@ -88,7 +88,6 @@ class ClientHandOver:
         """Send the client agents away if that helps them, and return whether that has begun and was not cancelled."""
         if self._is_cancelled or len(self._port.port.connections) <= self.agents_at_once or not self._is_current():
             return False
-        self._consensus.core.is_stopping = True
         self._running = Deferred.fromCoroutine(self._hand_over())
         with suppress(CancelledError):
             return await self._running
@@ -113,12 +112,13 @@ class ClientHandOver:
             return False
         self._log.info("Sending the client agents to the other servers before the stop: agents={count}", count=count)
         self._port.port.admits = self._admits
-        is_idle, logged_at = True, started
+        is_idle, logged_at, sent_early = True, started, 0
         while (waiting or self._finishing) and self._others and self._is_current() and not self._is_cancelled:
             now = clock.seconds()
             may_remain = int(count * max(0.0, 1 - (now - started) / SENDING_SECONDS))
             for _ in range(min(len(waiting), max(GROUP_SIZE * is_idle, len(waiting) - may_remain))):
                 self._send_away(waiting.pop())
+                sent_early += not is_idle
             while self._finishing and self._finishing[0][0] <= now:
                 self._close(self._finishing.popleft()[1])
             if waiting and now >= logged_at + LOG_SECONDS:
@@ -128,6 +128,8 @@ class ClientHandOver:
             is_idle = bool(waiting) and await self._others_are_idle()
         if waiting and not self._is_cancelled:
             self._log.warn("No leader or other server responds, so the stop goes on: agents={left}", left=len(waiting))
+        elif not waiting:
+            self._log.info("Sent the client agents: agents={count} while_busy={early}", count=count, early=sent_early)
         return not self._is_cancelled
 
     async def _others_are_idle(self) -> bool:
