@@ -110,11 +110,11 @@ class JWTMethod:
         if not token:
             raise InvalidRequest("missing jwt")
         try:
-            jwt.get_unverified_header(token)
+            header = jwt.get_unverified_header(token)
         except (jwt.PyJWTError, UnicodeError) as error:
             raise InvalidRequest(f"error parsing token: {error}") from None
         config = self._config
-        claims = await self._verified_claims(token)
+        claims = await self._verified_claims(token, header)
         now = self._now()
         if self._issuer:
             check_issuer(claims, self._issuer)
@@ -131,9 +131,9 @@ class JWTMethod:
         check_audience(claims, config.bound_audiences, strict=not config.oidc_discovery_url)
         return self._mapper.values(claims)
 
-    async def _verified_claims(self, token: str) -> dict[str, object]:
+    async def _verified_claims(self, token: str, header: dict[str, object]) -> dict[str, object]:
         if self._keys:
-            claims = verify_signature(token, self._keys)
+            claims = verify_signature(token, header, self._keys)
             if claims is None:
                 raise InvalidRequest("no known key successfully validated the token signature")
             return claims
