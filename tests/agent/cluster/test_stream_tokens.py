@@ -237,6 +237,32 @@ class DeniedQueryTests(TokenTestCase):
         self.assertEqual(calls[0], calls[1])
 
 
+class RepeatedQueryTests(TokenTestCase):
+    """Queries without a token wait at a client agent."""
+
+    def test_cached(self):
+        """Each query that the cache serves succeeds if the default token is replaced, and the former one is deleted."""
+        self.ask("PUT", "config", {"Kind": "service-defaults", "Name": "web"})
+        paths = [
+            *(f"{route}/web?" for route in ("catalog/service", "catalog/connect", "health/service", "health/connect")),
+            *("catalog/services?", "discovery-chain/web?", "config/service-defaults/web?", "health/ingress/web?"),
+            *("connect/intentions/match?by=destination&name=web&", "agent/connect/ca/leaf/web?"),
+        ]
+        waiting = {}
+        for path in paths:
+            index = self.agent.ask("GET", f"/v1/{path}cached").headers["x-consul-index"]
+            waiting[path] = self.agent.request("GET", f"/v1/{path}cached&index={index}&wait=40s")
+        self.cluster.advance(1)
+        self.set_default(self.new["SecretID"])
+        self.delete_old()
+        statuses = {path: self.cluster.result(response).status for path, response in waiting.items()}
+        self.assertEqual(statuses, dict.fromkeys(paths, 200))
+
+
+class RepeatedQueryAtServerTests(RepeatedQueryTests):
+    name = "server1"
+
+
 class AsyncCacheOutageTests(OutageTests):
     down_policy = "async-cache"
 
