@@ -145,11 +145,12 @@ class UsualTokensTests(SynchronousTestCase):
     @slow
     def test_oversizedNeighbor(self) -> None:
         """
-        A check's failure reaches the catalog within a second while another service is too large to be registered. That
-        service is large because each of its 90 checks repeats its long tag.
+        A check's failure reaches the catalog within a second while a configured service is too large to be registered.
+        That service is large because each of its 90 checks repeats its long ID.
         """
-        self.start("a", {"name": "web", "check": {"ttl": "1h", "status": "passing"}})
-        self.change("service/register", {"Name": "large", "Tags": ["x" * 400_000], "Checks": [{"TTL": "1h"}] * 90})
+        large = {"name": "large", "id": "x" * 200_000, "checks": [{"ttl": "1h"}] * 90}
+        self.start("a", {"name": "web", "check": {"ttl": "1h", "status": "passing"}}, large)
+        self.assertEqual([*self.services("a")], ["web"])
         self.change("check/fail/service:web")
         self.cluster.advance(1)
         self.assertEqual(self.ask("GET", "health/checks/web")[0]["Status"], "critical")

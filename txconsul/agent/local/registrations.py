@@ -20,6 +20,7 @@ from txconsul.agent.local.local_state import LocalState
 from txconsul.agent.local.maintenance import maintenance_check, maintenance_id
 from txconsul.agent.local.permissions import Permissions
 from txconsul.agent.local.persistence import DefinitionFiles
+from txconsul.agent.local.registration_limits import refuse_long_id, refuse_oversized
 from txconsul.agent.local.registration_rules import STATUSES, validate_service
 from txconsul.agent.local.registration_table import RegisteredCheck, RegistrationTable
 from txconsul.agent.local.running_checks import RunningChecks
@@ -148,6 +149,8 @@ class Registrations(PeriodicService):
         """
         registration = plan_registration(definition)
         validate_service(registration, self._table.dual_stack)
+        for plan in (registration,) if registration.sidecar is None else (registration, registration.sidecar):
+            refuse_oversized(plan, self._local)
         return self._changes.make_or_undo(
             lambda: self._table.register(registration, token, replace_checks, configured=False)
         )
@@ -191,6 +194,8 @@ class Registrations(PeriodicService):
         problem = check_problem(to_configuration(definition))
         if problem:
             raise BadRequest(f"Invalid check: {problem}")
+        if self._local.check(id := definition.id or definition.name) is None:
+            refuse_long_id("check", id)
         return self._changes.make_or_undo(
             lambda: self._table.register_check(definition, token, configured=False, type=kind_of(definition))
         )
