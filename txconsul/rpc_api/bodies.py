@@ -110,7 +110,8 @@ class RequestForm:
         fields = {field.wire: (field.shape, f"r.{field.attribute}") for field in fields_of(self.record)}
         if self.has_options:
             del fields["Options"]
-            fields |= {field.wire: (field.shape, f"r.options.{field.attribute}") for field in fields_of(QueryOptions)}
+            options = [field for field in fields_of(QueryOptions) if not field.omit_wire]
+            fields |= {field.wire: (field.shape, f"r.options.{field.attribute}") for field in options}
         if self.has_options or "Token" in fields:
             fields["Token"] = (_STRING, "t")
         encode = compile_map_encoder(fields, "r, t")
@@ -133,8 +134,11 @@ class RequestForm:
 
     def encode(self, request: Record, token: str) -> bytes:
         """@param token: the token's secret id, which replaces one in the request."""
-        body = request if self._to_wire is None else self._to_wire(request)
-        return pack(self._encode_fields(body, token or getattr(body, "token", "")))
+        body: Any = request if self._to_wire is None else self._to_wire(request)
+        fields = self._encode_fields(body, token or getattr(body, "token", ""))
+        if self.has_options and body.options.fails_unchecked:  # Consul lacks this option, so it is sent only if set
+            fields["FailsUnchecked"] = True
+        return pack(fields)
 
     def decode(self, body: bytes) -> tuple[Record, str]:
         """

@@ -116,7 +116,9 @@ class EntryStorage:
     async def _store(self, response: ReadResponse[object], entry: CacheEntry, key: ResponseKey) -> ReadResponse[object]:
         method, request, context = entry.request
         if self.responses.is_behind(key, response.index, is_first=entry.value is None):
-            leader_request = replace(request, options=QueryOptions(filter=request.options.filter))
+            fails_unchecked = entry.is_for_proxy and entry.kind.by_token
+            options = QueryOptions(filter=request.options.filter, fails_unchecked=fails_unchecked)
+            leader_request = replace(request, options=options)
             response = as_response(await maybeDeferred(self._ask, method, leader_request, context))
         cancel(self._loading.get(entry))
         previous = None if entry.is_stored else entry.value
