@@ -77,8 +77,8 @@ def permission(state, **fields):
     return state.entry("service-defaults", "web", **HTTP).entry("service-intentions", "web", Sources=sources)
 
 
-def inverted(state, action):
-    return permission(state, Action=action, HTTP={"Header": [{"Name": "a", "Exact": "b", "Invert": True}]})
+def inverted(state, action, *more):
+    return permission(state, Action=action, HTTP={"Header": [{"Name": "a", "Exact": "b", "Invert": True}, *more]})
 
 
 def wildcards(state, for_web, for_all, *more):
@@ -117,6 +117,13 @@ def published(state, *services):
 
 def timed(state, service="b"):
     return state.entry("service-resolver", service, RequestTimeout="3s")
+
+
+def timed_routes(state, **last):
+    """Give db a resolver with a timeout, and a router whose routes have their own."""
+    first = {"Match": {"HTTP": {"PathPrefix": "/a"}}}
+    routes = [{**route, "Destination": {"RequestTimeout": "1s"}} for route in (first, last)]
+    return timed(routed(state), "db").entry("service-router", "db", Routes=routes)
 
 
 def provider(state, **fields):
@@ -181,6 +188,12 @@ CASES = {
     "timeout": (lambda s: timed(routed(s), "c"),),
     "timeoutOfRoute": (lambda s: timed(routed(s, RequestTimeout="1s")),),
     "timeoutBehindRouter": (lambda s: timed(routed(s)), "differs discovery chain db: The RequestTimeout"),
+    "timeoutOfAllRoutes": (timed_routes,),
+    "timeoutOfAllPaths": (lambda s: timed_routes(s, Match={"HTTP": {"PathPrefix": "/"}}),),
+    "timeoutOfDefaultRoute": (
+        lambda s: timed_routes(s, Match={"HTTP": {"PathPrefix": "/", "Methods": ["GET"]}}),
+        "differs discovery chain db: The RequestTimeout",
+    ),
     "idleHTTP": (lambda s: s.sidecar(config={"protocol": "http", **IDLE}),),
     "idleTCP": (
         lambda s: s.entry("proxy-defaults", "global", Config=IDLE).sidecar(),
@@ -213,6 +226,11 @@ CASES = {
     ),
     "invertedAllow": (lambda s: inverted(s, "allow"),),
     "invertedDeny": (lambda s: inverted(s, "deny"), "differs config entry service-intentions/web: Its 'deny'"),
+    "invertedDenyOfPresent": (lambda s: inverted(s, "deny", {"Name": "A", "Present": True}),),
+    "invertedDenyOfOther": (
+        lambda s: inverted(s, "deny", {"Name": "c", "Present": True}),
+        "differs config entry service-intentions/web: Its 'deny'",
+    ),
     "overriddenAllow": (lambda s: wildcards(s, "deny", "allow"), OVERRIDES),
     "overriddenDeny": (lambda s: wildcards(s, "allow", "deny"), OVERRIDES),
     "equalWildcards": (lambda s: wildcards(s, "allow", "allow"),),

@@ -9,7 +9,7 @@ from txconsul.records.catalog.services import NodeService
 from txconsul.records.config_entry.api_gateway_routes import HTTPFilters, HTTPRouteConfigEntry
 from txconsul.records.config_entry.base import HTTP_LIKE
 from txconsul.records.config_entry.jwt_provider import JWTProviderConfigEntry
-from txconsul.records.config_entry.router import ServiceRouterConfigEntry
+from txconsul.records.config_entry.router import ServiceRouteMatch, ServiceRouterConfigEntry
 from txconsul.records.mesh.discovery_chain import CompiledDiscoveryChain
 from txconsul.records.operator.object_problems import ObjectProblem
 from txconsul.state.store import Store
@@ -31,7 +31,8 @@ def of_route(entry: HTTPRouteConfigEntry, store: Store) -> Iterator[ObjectProble
         published = f" So it publishes {', '.join(sorted(others))}, which this route does not name." * bool(others)
         yield differs(
             f"The gateway follows the service-router of {name}, which Consul ignores there.{published}",
-            "Deny the gateway by an intention where it must not go, or give those paths a rule of their own.",
+            "Deny the gateway by an intention where it must not go, or give those paths a rule of their own. This"
+            " finding then stays.",
         )
     if any(
         len(rule.services or ()) > 1 and one.filters != HTTPFilters() for rule in rules for one in rule.services or ()
@@ -51,20 +52,31 @@ def of_chain(chain: CompiledDiscoveryChain) -> Iterator[ObjectProblem]:
         destination = route.definition and route.definition.destination
         if not (destination and destination.request_timeout):
             first_nodes.append(nodes[route.next_node])
+        if _matches_all(route.definition and route.definition.match):
+            break  # no request reaches the later routes, such as the default one
     ends = [end for node in first_nodes for end in [nodes[split.next_node] for split in node.splits or ()] or [node]]
     targets = {end.resolver.target for end in ends if end.resolver and end.resolver.request_timeout}
     for name in sorted({(chain.targets or {})[target].service for target in targets}):
         yield differs(
             f"The RequestTimeout of the service-resolver {name} also applies behind a router or splitter.",
-            "Remove it, or give the router's routes a RequestTimeout of their own.",
+            "Remove it. Or give this service a router whose routes all have a RequestTimeout, and whose last route has"
+            " no Match.",
         )
+
+
+def _matches_all(match: ServiceRouteMatch | None) -> bool:
+    http = match and match.http
+    return not http or (
+        http.path_prefix in ("", "/")
+        and not (http.path_exact or http.path_regex or http.header or http.methods or http.query_param)
+    )
 
 
 def of_sidecar(merged: NodeService) -> Iterator[ObjectProblem]:
     """Yield the differences in the timeouts of a proxy, which has the values of its config entries."""
     if merged.kind != "connect-proxy":
         return
-    settings, action = proxy_settings(merged.proxy.config), "Remove it there, or make it long enough."
+    settings, action = proxy_settings(merged.proxy.config), "Make sure that it is long enough, or remove it there."
     if settings.local_idle_timeout and settings.protocol not in HTTP_LIKE:
         yield differs("local_idle_timeout_ms closes its idle TCP connections. Consul applies it only to HTTP.", action)
     if (settings.local_idle_timeout or settings.local_request_timeout) and (

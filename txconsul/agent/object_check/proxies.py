@@ -23,7 +23,7 @@ from txconsul.agent.mesh.proxy_sources import ProxySources
 from txconsul.agent.mesh.proxy_state import KINDS, ProxyState
 from txconsul.agent.mesh.queries import Queries, SharedWatches
 from txconsul.agent.object_check import applied_settings
-from txconsul.agent.object_check.config_entries import needs_mesh_write
+from txconsul.agent.object_check.config_entries import mesh_write_advice, needs_mesh_write
 from txconsul.agent.object_check.kinds import CheckContext, ObjectKind, Problems, differs, fails, own_fault
 from txconsul.door.authorizer import ALLOW_ALL
 from txconsul.door.method_registry import METHODS, Read
@@ -207,7 +207,7 @@ def _differences(context: CheckContext, service: NodeService) -> Problems:
     problems += applied_settings.of_sidecar(merge_service(service, context.store.config_entries.get))
     if context.uses_acls and service.kind == "mesh-gateway" and service.service != "mesh-gateway":
         cause = "A token needs mesh:write to register a new mesh gateway that is not named mesh-gateway."
-        problems.append(differs(cause, 'Add mesh = "write" to its token.'))
+        problems.append(differs(cause, mesh_write_advice("its token")))
     return problems
 
 
