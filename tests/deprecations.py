@@ -22,6 +22,9 @@ _UNAVOIDABLE = (
     "The parsed certificate ",
     "Invalid ASN.1 ",
     r".*\b(DSA|FFDH)\b",
+    # Python's, about a version of TLS or an escape that a user has written.
+    r"ssl\.TLSVersion\.",
+    r".*invalid (octal )?escape",
     # txconsul's own, for a plugin or program with former names.
     r"txconsul\.",
     r"\S+ is now called ",
