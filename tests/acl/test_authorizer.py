@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import weakref
+from unittest.mock import patch
 
 from hypothesis import given
 from hypothesis import strategies as st
@@ -12,7 +13,7 @@ from tests.acl.strategies import NAMES, QUESTIONS, valid_rules
 from txconsul.acl import authorizer_cache
 from txconsul.acl.authorizer import PolicyAuthorizer, authorizer
 from txconsul.acl.authorizer_cache import AuthorizerCache
-from txconsul.acl.resource_types import Policy
+from txconsul.acl.resource_types import NAMED, Policy
 from txconsul.acl.rules import read_rules, read_stored
 from txconsul.basics.sized_cache import Budget, SizedCache
 from txconsul.errors import BadRequest, PermissionDenied
@@ -188,6 +189,59 @@ class KeptTests(SynchronousTestCase):
         self.assertIs(kept.of((large, small), default=False), first)
         self.assertTrue(kept.of((large, other), default=False).may("read", "key", "other"))
         self.assertEqual(read, [large.rules, small.rules, other.rules])
+
+    @given(st.lists(valid_rules, min_size=1, max_size=4), st.booleans())
+    def test_withBase(self, texts: list[str], default: bool) -> None:
+        """An authorizer that shares its larger policies decides like one that has merged them all."""
+        with patch.multiple(authorizer_cache, _BASE_CHARACTERS_MIN=0, _OWN_SHARE_MAX=0.5):
+            cache = AuthorizerCache(SizedCache("tokens", Budget()))
+            layered = cache.of(tuple(ACLPolicy(rules=text) for text in texts), default=default)
+
+        def decisions(one: PolicyAuthorizer) -> list[object]:
+            named = [(verb, resource, name) for resource, name, verb in QUESTIONS if verb in ("read", "write")]
+            named = [question for question in named if question[1] in (*NAMED, "intention")]
+            return [
+                [one.may(verb, resource, name) for resource, name, verb in QUESTIONS],
+                [(one.may_every(*question), one.may_some(*question)) for question in named],
+                [(len(names), sorted(names)) for resource in NAMED for names in one.names_with_rules(resource)],
+                (one.readable_types, one.reads_all, one.writes_service),
+            ]
+
+        self.assertEqual(decisions(layered), decisions(of(*texts, default=default)))
+
+    def test_sharedPolicy(self) -> None:
+        """Tokens with the same large policy and a small one of their own need little more memory than the first."""
+        tokens = SizedCache("tokens", Budget())
+        cache = AuthorizerCache(tokens)
+        large = ACLPolicy(rules="".join(f'service "team{n}" {{ policy = "read" }}\n' for n in range(500)))
+        small = [ACLPolicy(rules=f'service "app{n}" {{ policy = "write" }}') for n in range(10)]
+        used = [cache.of((large, small[0]), default=False)]
+        first = tokens.size
+        used += [cache.of((large, policy), default=False) for policy in small[1:]]
+        self.assertLess(tokens.size, 1.5 * first)
+        used.clear()
+        self.assertEqual(tokens.size, 0)
+
+    def test_ownRuleWins(self) -> None:
+        """A shared rule does not count below a prefix if the token has a stronger one for the same name."""
+        for kind in ("key", "key_prefix"):
+            large = ACLPolicy(rules=f'{kind} "a" {{ policy = "write" }}' + " " * 5000)
+            small = ACLPolicy(rules=f'{kind} "a" {{ policy = "deny" }}')
+            layered = AuthorizerCache(SizedCache("tokens", Budget())).of((large, small), default=False)
+            self.assertEqual((layered.may("read", "key", "a"), layered.may_some("read", "key")), (False, False))
+
+    def test_sharedDenial(self) -> None:
+        """A shared denial counts for its name and for its prefixes, beside the token's own rules."""
+        for kind in ("key", "key_prefix"):
+            large = ACLPolicy(rules=f'{kind} "a" {{ policy = "deny" }}' + " " * 5000)
+            small = ACLPolicy(rules='key_prefix "" { policy = "write" }')
+            layered = AuthorizerCache(SizedCache("tokens", Budget())).of((large, small), default=False)
+            decisions = [
+                layered.may("read", "key", "a"),
+                layered.may("write-prefix", "key"),
+                layered.may("read", "key"),
+            ]
+            self.assertEqual(decisions, [False, False, True])
 
     def test_bounded(self) -> None:
         """

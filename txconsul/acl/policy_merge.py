@@ -8,7 +8,7 @@ Source: Consul's documentation of ACL policies, "Rule precedence".
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 
 from txconsul.acl.resource_types import DENY, LIST, READ, WRITE, ACLRule, Policy
 
@@ -31,6 +31,14 @@ def merge_policies(policies: Iterable[Policy]) -> Policy:
                 old = rules_by_name.get(rule.name)
                 rules_by_name[rule.name] = rule if old is None else _merge_rules(old, rule)
     return Policy(cluster, {kind: tuple(rules_by_name.values()) for kind, rules_by_name in rules.items()})
+
+
+def with_names_of(selected: Iterable[Policy], policies: Iterable[Policy]) -> Iterator[Policy]:
+    """Yield each policy with only those named rules whose name or prefix also has a rule in a C{selected} policy."""
+    names = {kind: {rule.name for rule in rules} for kind, rules in merge_policies(selected).rules.items()}
+    for policy in policies:
+        rules = {kind: [rule for rule in policy.rules.get(kind, ()) if rule.name in names[kind]] for kind in names}
+        yield Policy(policy.cluster, {kind: tuple(rules_of_kind) for kind, rules_of_kind in rules.items()})
 
 
 def _merge_rules(old: ACLRule, new: ACLRule) -> ACLRule:
