@@ -149,6 +149,7 @@ SWITCHES = {
     "acl_tokens": Switch([_edit(f"{_TOKENS}.authorizer", *_NO_GET), _edit(f"{_TOKENS}._resolve", *_NO_PUT)]),
     "acl_policies": Switch([_empty("acl_policies")]),
     "acl_roles": Switch([_empty("acl_roles")]),
+    "acl_selectors": Switch([_empty("acl_selectors")]),
     "acl_rules": Switch([_body(".acl.authorizer_cache:AuthorizerCache._parse", "return read_stored(rules)")]),
     "state/catalog/instance_cache.py": Switch([
         _edit(f"{_INSTANCES}.__getitem__", "(?s)of_node =.*instance is None", "if True", r"of_node\[key] =", ""),

@@ -66,6 +66,6 @@ async def callback(server: ServerContext, request: ACLOIDCCallbackRequest, autho
     login = flow.read_state(key, request.auth)
     refuse_if_used(server, login)
     identity, logout_url = await flow.redeem(key, login, request.auth.code, request.source)
-    token = token_for(server, method, identity, "token created via OIDC login", login.meta)
+    token = await token_for(server, method, identity, "token created via OIDC login", login.meta)
     await mark_as_used(server, login)
     return ACLOIDCToken(**asdict(await store_token(server, token)), idp_logout_url=logout_url)
