@@ -146,9 +146,9 @@ class UsualTokensTests(SynchronousTestCase):
     def test_oversizedNeighbor(self) -> None:
         """
         A check's failure reaches the catalog within a second while a configured service is too large to be registered.
-        That service is large because each of its 90 checks repeats its long ID.
+        That service is large because each of its 90 checks has long notes.
         """
-        large = {"name": "large", "id": "x" * 200_000, "checks": [{"ttl": "1h"}] * 90}
+        large = {"name": "large", "checks": [{"ttl": "1h", "notes": "x" * 400_000}] * 90}
         self.start("a", {"name": "web", "check": {"ttl": "1h", "status": "passing"}}, large)
         self.assertEqual([*self.services("a")], ["web"])
         self.change("check/fail/service:web")

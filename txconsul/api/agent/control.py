@@ -15,11 +15,11 @@ from txconsul.api.request_target import RequestTarget
 from txconsul.api.responses import JSON, UI_DISABLED
 from txconsul.api.route_definition import R, Route, of_nothing, reads, render_value, respond
 from txconsul.door.method_registry import Method
-from txconsul.door.permitted_stream import PermittedStream
 from txconsul.errors import BadRequest, InvalidRequest
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
 from txconsul.methods.agent import control
+from txconsul.methods.agent.permitted_stream import PermittedStream
 from txconsul.metrics.metrics import Exposed
 from txconsul.records.catalog.requests import DCSpecificRequest, MembersRequest, MonitorRequest, ProfileRequest
 from txconsul.records.query import QueryOptions

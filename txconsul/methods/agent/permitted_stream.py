@@ -71,15 +71,16 @@ class PermittedStream(Iterator["bytes | Deferred[bytes]"]):
                 self._require(authorizer)
         except TokenUnresolved as unresolved:
             # If the lookup succeeds, the next check has its result.
-            unresolved.known.addErrback(lambda reason: self._on_error(reason.value, token))
-        except TxconsulError as error:
-            self._on_error(error, token)
+            unresolved.known.addErrback(self._on_failure, token)
+        except TxconsulError:
+            self._on_failure(Failure(), token)
 
-    def _on_error(self, error: BaseException, token: str) -> None:
-        drop_frames(error)
-        if isinstance(error, PermissionDenied) and self._pieces is not None and token == self.token():
+    def _on_failure(self, reason: Failure, token: str) -> None:
+        """End the stream if the token that still counts is denied."""
+        drop_frames(reason)
+        if reason.check(PermissionDenied) and self._pieces is not None and token == self.token():
             # A client that follows the log gets this as its last line.
-            self._context.log.warn(None, "A stream ends, since its token is denied: error={error}", error=str(error))
+            self._context.log.warn(None, "A stream ends, since its token is denied: error={error}", error=reason.value)
             self.close()
 
     def close(self) -> None:
