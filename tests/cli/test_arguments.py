@@ -17,7 +17,7 @@ FUNCTIONS = {" ".join(name): command_function(row) for name, row in COMMANDS.ite
 UNLIMITED = {
     *("connect envoy", "connect uvicorn", "demo kill", "demo logs", "demo start", "exec", "intention create", "join"),
     *("lock", "operator feature get", "operator feature set", "services deregister", "services register", "validate"),
-    "watch",
+    *("config write", "watch"),
 }
 #: The commands that only warn of a surplus word, by the start of their names. Scripts may rely on that.
 TOLERANT = (

@@ -27,7 +27,7 @@ EXCEPTIONS = {
     "always prints JSON": ["config read", "connect ca get-config", "kv export", "snapshot decode", "watch"],
     "prints a log; monitor has -log-json": ["monitor", "demo logs"],
     "prints code for a shell": ["env", "demo env"],
-    "writes its result to a file": ["debug", "snapshot save"],
+    "writes its result to a file": ["debug", "export", "snapshot save"],
     "has its exit status as its result": ["validate"],
     "prints one random word": ["keygen"],
     "is a guide for people, and reads no API": ["demo status", "demo tour"],

@@ -179,18 +179,21 @@ def _identity(service: NodeService) -> tuple[str, str]:
 
 def require_for_changes(authorizer: Authorizer, new: Customizations, earlier: Sequence[Customizations]) -> None:
     """@raise PermissionDenied: something is in none of the earlier versions, and the token lacks C{mesh:write}."""
-    if authorizer.may("write", "mesh"):
-        return
+    if not authorizer.may("write", "mesh") and (changed := first_change(new, earlier)):
+        try:
+            authorizer.require("write", "mesh")
+        except PermissionDenied as error:
+            raise PermissionDenied(f"{error}. It is needed to set or change {changed:.100}") from None
+
+
+def first_change(new: Customizations, earlier: Sequence[Customizations]) -> str:
+    """Return the name of a customization that is in none of the earlier versions; empty if there is none."""
     # As text, so that the search does not grow with the square of their number.
     known = {repr(setting) for old in earlier for setting in old.settings}
     changed = [setting[0] for setting in new.settings if repr(setting) not in known]
     if new.extensions and not any(_are_among(new.extensions, old.extensions) for old in earlier):
         changed.append("EnvoyExtensions")
-    if changed:
-        try:
-            authorizer.require("write", "mesh")
-        except PermissionDenied as error:
-            raise PermissionDenied(f"{error}. It is needed to set or change {changed[0]:.100}") from None
+    return changed[0] if changed else ""
 
 
 def _are_among(extensions: Sequence[EnvoyExtension], earlier: Sequence[EnvoyExtension]) -> bool:

@@ -1,0 +1,3 @@
+key_prefix "shop/" {
+  policy = "read"
+}

@@ -1,0 +1,2 @@
+Policies          = ["shop-read"]
+ServiceIdentities = [{ ServiceName = "web" }]

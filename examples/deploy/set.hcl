@@ -1,0 +1,2 @@
+Name      = "shop"
+KeyPrefix = "shop/"

@@ -1,0 +1,85 @@
+"""C{txconsul export} with a server in memory."""
+
+import stat
+from pathlib import Path
+
+from tests import slow
+from tests.cli.commands.sets.set_case import ACL, CERTIFICATE, ROOT, SetTestCase, defaults, method, reads, rule
+from txconsul.codec.apipath import key_path
+
+
+@slow
+class ExportTests(SetTestCase):
+    def setUp(self):
+        self.start(configuration={"acl": ACL, "disable_kv_key_validation": True})
+
+    def export(self, token=ROOT):
+        """Export the cluster, and return the names of the objects' files, and the messages."""
+        self.parent = Path(self.mktemp())
+        self.directory = self.parent / "set"
+        outcome = self.command("export", "-set=shop", "-key-prefix=shop/", str(self.directory), token=token)
+        self.assertEqual(outcome.status, 0, outcome.err)
+        paths = [path for path in self.parent.rglob("*") if path.is_file() and path.name != "set.hcl"]
+        return {str(path.relative_to(self.directory)) for path in paths}, outcome.err
+
+    def fill(self):
+        self.put("config", defaults("../.web"))
+        self.ask(
+            "POST",
+            "connect/intentions",
+            {"SourceName": "a", "DestinationName": "*", "Action": "deny", "Meta": {"a": "b"}},
+        )
+        self.put("acl/policy", {"Name": "team/app", "Rules": reads("a/").replace("\n", "\r\n")})
+        self.put("acl/role", {"Name": "ci", "Policies": [{"Name": "team/app"}], "Description": "José"})
+        self.put("acl/auth-method", {"Name": "ci", "Type": "jwt", "Config": method()["Config"]})
+        self.put("acl/binding-rule", rule("ci") | {"AuthMethod": "ci"})
+        self.put("kv/shop/a/%C3%A9", b"\xff\r\n")
+
+    def test_adopted(self):
+        """The exported files take over the cluster without changing more than the marks."""
+        self.fill()
+        files, messages = self.export()
+        self.assertEqual((len(files), messages), (6, ""))
+        output = self.command("apply", "-adopt", "-prune", str(self.directory)).out.decode()
+        self.assertEqual(output.count("only its mark changes"), 6)
+        self.assertIn(b"0 changes, 6 unchanged", self.command("apply", "-prune", str(self.directory)).out)
+
+    def test_private(self):
+        """Only their owner may read the files and folders."""
+        self.fill()
+        self.export()
+        self.assertEqual({stat.S_IMODE(path.stat().st_mode) for path in self.parent.rglob("*")}, {0o600, 0o700})
+
+    def test_names(self):
+        """Keys whose names cannot be files are named, and none leads out of the directory."""
+        names = ["../../out", "/tmp/out", "a//b", "folder/", ".dot", "", "both", "x" * 300]
+        for name in [*names, "both/file"]:
+            self.put(key_path(f"shop/{name}").removeprefix("/v1/"), b"")
+        files, messages = self.export()
+        self.assertEqual(files, {"keys/both/file"})
+        self.assertEqual({line.split()[3] for line in messages.splitlines()}, {f"shop/{name}:" for name in names})
+
+    def test_leftOut(self):
+        """Objects with secrets, those that a file cannot describe, and those of other sets are named."""
+        self.apply({"roles/theirs.json": {}, "keys/theirs": ""}, name="pay")
+        self.put("config", CERTIFICATE)
+        config = {"Host": "https://a", "CACert": CERTIFICATE["Certificate"], "serviceaccountjwt": "e30.e30.c2VjcmV0"}
+        self.put("acl/auth-method", {"Name": "k8s", "Type": "kubernetes", "Config": config})
+        self.put("acl/policy", {"Name": "limited", "Datacenters": ["dc1"]})
+        self.put("acl/policy", {"Name": "unknown", "Rules": 'colour "a" { policy = "write" }'})
+        self.put("kv/shop/flags?flags=1", b"")
+        self.put("txconsul/kv/shop/expires?ttl=1h", b"")
+        files, messages = self.export()
+        self.assertEqual((files, messages.count("Left out: ")), (set(), 8))
+
+    def test_narrowToken(self):
+        """An export says that it lacks what the token may not read."""
+        self.fill()
+        files, messages = self.export(self.token(reads("shop/")))
+        self.assertEqual(files, {"keys/a/é"})
+        self.assertIn("policies, roles, auth methods: the token may not list them", messages)
+        self.assertIn("objects that the token may not read", messages)
+
+    def test_notEmpty(self):
+        """A directory with files is refused."""
+        self.assertIn("is not empty", self.command("export", "-set=shop", self.folder({})).err)
