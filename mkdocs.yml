@@ -43,6 +43,7 @@ nav:
       - docs/sessions.md
       - docs/secure.md
       - docs/acl.md
+      - docs/apply.md
       - docs/operating.md
       - docs/backups.md
       - docs/datacenters.md
