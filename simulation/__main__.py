@@ -19,7 +19,7 @@ from simulation.ordinary.world import OrdinaryWorld
 from simulation.outages.world import OutagesWorld
 from simulation.raft_cluster import RaftWorld
 from simulation.restarts.world import RestartsWorld
-from simulation.restores import RestoresWorld
+from simulation.restores.world import RestoresWorld
 from simulation.secured.world import SecuredWorld
 from simulation.seeds import discard_log, simulate, simulate_all
 from simulation.single_faults.world import DoctorWorld

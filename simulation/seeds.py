@@ -26,7 +26,7 @@ from simulation.outages.world import OutagesWorld
 from simulation.pausing import is_pausing, pauses_after_every_step
 from simulation.raft_cluster import RaftWorld
 from simulation.restarts.world import RestartsWorld
-from simulation.restores import RestoresWorld
+from simulation.restores.world import RestoresWorld
 from simulation.secured.world import SecuredWorld
 from simulation.single_faults.world import DoctorWorld
 from simulation.years.world import YearsWorld

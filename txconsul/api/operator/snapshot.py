@@ -39,7 +39,7 @@ def _render_archive(api: API, call: RouteCall, saved: SnapshotDownload) -> HTTPR
 
 
 def _serve_restore(api: API, call: RouteCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
-    def restore(archive: BinaryIO) -> object:
+    def restore(archive: BinaryIO) -> Notices | Deferred[Notices]:
         snapshot_request = SnapshotRequest(
             datacenter=datacenter(api, call.target), allow_stale=call.target.has("stale"), archive=archive
         )

@@ -1,0 +1,1 @@
+"""A secured cluster that restores snapshots after credentials were replaced."""
