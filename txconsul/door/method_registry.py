@@ -30,9 +30,10 @@ from typing import (
 
 import msgspec
 from twisted.internet.defer import Deferred, maybeDeferred
+from twisted.python.failure import Failure
 
 from txconsul.door.read_responses import ReadResponse, T, Value
-from txconsul.errors import TxconsulError
+from txconsul.errors import NotYetWritten, TxconsulError
 from txconsul.records.base import Record
 from txconsul.records.command import Command
 from txconsul.records.query import ReadRequest
@@ -156,8 +157,22 @@ Reply = Rows | RowReply | type[Any]
 
 
 def _returning_deferred(function: Callable[..., Coroutine[Deferred[T], object, T]]) -> Callable[..., Deferred[T]]:
-    """Wrap a coroutine function so that it returns a Deferred."""
-    return lambda *arguments: Deferred.fromCoroutine(function(*arguments))
+    """
+    Wrap a coroutine function so that it returns a Deferred.
+
+    If it raises L{NotYetWritten} before it has waited for anything, the wrapper raises that, so that the door holds the
+    request as it does for other methods. Later, the function may have written something, and must not be repeated.
+    """
+
+    def call(*arguments: object) -> Deferred[T]:
+        started = Deferred.fromCoroutine(function(*arguments))
+        failure = getattr(started, "result", None)
+        if isinstance(failure, Failure) and failure.check(NotYetWritten):
+            started.addErrback(lambda _: None)
+            failure.raiseException()
+        return started
+
+    return call
 
 
 class Method(typing.Protocol[Request, Result]):

@@ -319,6 +319,34 @@ class FirstWriteTests(PromotionTestCase):
         """Replication does not delete a global token that was written at the start of a promotion."""
         self.assert_kept("acl/token", {"Description": "first-write"}, "acl/tokens")
 
+    def test_otherWritesOfTokens(self):
+        """Cloning and deleting a global token, and a logout with one, wait for the promotion."""
+        self.begin(acl=acl(enable_token_replication=True))
+        old, server = self.cluster["server1"], self.cluster["dc2-server1"]
+        method = {"Name": "m", "Type": "jwt", "TokenLocality": "global", "Config": {"JWTValidationPubKeys": [PUBLIC]}}
+        method["Config"]["JWTSupportedAlgs"] = ["ES256"]
+        login = {"AuthMethod": "m", "BearerToken": jwt.encode({"nbf": 1, "exp": 2**32}, KEY, "ES256")}
+        self.done(old, "PUT", "acl/auth-method", method)
+        self.done(old, "PUT", "acl/binding-rule", {"AuthMethod": "m", "BindType": "service", "BindName": "web"})
+        secret = ask(old, "POST", "acl/login", login, "").json()["SecretID"]
+        first, second = (self.done(old, "PUT", "acl/token", {})["AccessorID"] for _ in range(2))
+        self.cluster.advance(5)
+        self.cluster.result(server.stop())
+        server.configuration["primary_datacenter"] = "dc2"
+        self.slow_down_promotion()
+        server.start()
+        self.leader()
+        requests = [
+            server.request(verb, f"/v1/acl/{path}", b"{}", {"X-Consul-Token": token})
+            for verb, path, token in (
+                ("PUT", f"token/{first}/clone", ROOT),
+                ("DELETE", f"token/{second}", ROOT),
+                ("POST", "logout", secret),
+            )
+        ]
+        responses = [*map(self.cluster.result, requests)]
+        self.assertEqual([one.text for one in responses if one.status != 200], [])
+
 
 class VaultTests(PromotionTestCase):
     @slow
