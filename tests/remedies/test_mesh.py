@@ -16,9 +16,7 @@ from txconsul.testing.memory_agent import BEGAN_UTC
 
 UNTESTED = {
     certificates.replace_agents_authority: "it changes only files of the operator, and trusts both CAs meanwhile",
-    certificates.replace_listener_authority: "it changes only files of the operator",
     mesh.replace_expiring_root: "tests/agent/doctor/test_advice runs its command, but not in a secondary",
-    mesh.replace_early_certificate: "it makes a new certificate, and deletes nothing",
     mesh.renew_peering_token: "it keeps the peering and its data",
 }
 SET_CONFIG = ("connect", "ca", "set-config", "-config-file")

@@ -13,5 +13,8 @@ def replace_agents_authority() -> str:
 
 def replace_listener_authority(protocol: str) -> str:
     """Return the steps that replace the CA of the certificates for HTTPS or gRPC."""
-    files = f"the files of tls.{protocol.lower()} or tls.defaults"
-    return f"Give them a new CA, replace {files}, and run at each such agent"
+    section = f"tls.{protocol.lower()} or tls.defaults"
+    return (
+        f"Add a new CA to the clients and to ca_file in {section}, then give the agents and the clients certificates "
+        "of that one, and then remove the old CA. After each step, run at each such agent"
+    )

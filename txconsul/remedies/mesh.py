@@ -55,8 +55,12 @@ def replace_expiring_root() -> str:
 
 def replace_early_certificate(is_root: bool) -> str:
     """Return the steps for a root or intermediate certificate that is not valid yet. L{SET_CONFIG} follows them."""
-    where = "go to the primary datacenter, " if is_root else ""
-    return f"{where}{_SAVE_CONFIG}, set another PrivateKeyBits in it, or another PrivateKey and RootCert, and run"
+    if not is_root:
+        return f"{_SAVE_CONFIG}, set another PrivateKeyBits in it, and run"
+    return (
+        f"go to the primary datacenter, and {_SAVE_CONFIG}. For Vault, set another RootPKIPath in it. For the built-in "
+        "CA, set another PrivateKey and RootCert if it has them, or else another PrivateKeyBits. Then run"
+    )
 
 
 def renew_peering_token() -> str:

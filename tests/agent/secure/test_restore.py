@@ -84,6 +84,23 @@ class RestoreTests(OperatedTestCase):
         self.assert_member(second)
         self.assertEqual(sorted(self.state().agents), ["client1", "server1", "server2"])
 
+    def test_removing_lost_server(self):
+        """Removing a server that a restore has shut out keeps the root and the new invitations, and says so."""
+        cluster = self.start(1, 0)
+        archive = self.save(cluster["server1"])
+        cluster["server1"].kill()
+        new = cluster.add()
+        new.configuration["secure"] = True
+        new.start()
+        cluster.until(lambda: "management.token" in new.files, 30)
+        self.token = new.files["management.token"].decode().strip()
+        self.restore(new, archive)
+        self.ask(new, "PUT", "/v1/invitation", {"Role": "server"})
+        roots, output = secured(new).trust.roots, self.command(new, "remove-agent", "server1")
+        self.assertEqual((secured(new).trust.roots, len(self.state().invitations)), (roots, 1))
+        self.assertIn("The present ones stay valid", output)
+        self.assertNotRegex(output, "new root|invitations are deleted")
+
     def test_snapshot_without_security(self):
         """A snapshot of an unsecured cluster removes neither agents' nor management tokens, and opens no bootstrap."""
         self.token = ""

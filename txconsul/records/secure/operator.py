@@ -39,12 +39,14 @@ class RemovedAgent(Record, frozen=True):
     background.
 
     @ivar open_invitations: the invitations that the agent had, and with which it can still join again.
+    @ivar was_shut_out: whether a restore or an earlier request has already removed it.
     """
 
     name: str = ""
     role: str = ""
     datacenter: str = ""
     open_invitations: tuple[InvitationInfo, ...] = ()
+    was_shut_out: bool = False
 
 
 class PresenceRequest(WriteRequest, frozen=True):

@@ -89,7 +89,12 @@ def remove_agent(call: Call) -> None:
         call.print(f"Removed the {subject}. Its tokens and its certificate no longer work.")
         if is_server:
             _warn_of_unconfirmed(call, client, status)
-    if is_server:
+    if is_server and agent.get("WasShutOut"):
+        call.print(
+            "A restore or an earlier removal had already shut it out, and ended the roots and invitations that it"
+            " knew. The present ones stay valid."
+        )
+    elif is_server:
         call.print(
             "It knew the key of the agents' CA. So there is a new root, the earlier roots are distrusted, and"
             " open invitations are deleted.\nHTTPS clients with a copy of secure/ca.pem need the new file."
