@@ -29,7 +29,7 @@ def with_system_trust(queries: Queries, entry: JWTProviderConfigEntry | None) ->
 
     @return: None while the entry or the authorities are unknown.
     """
-    keys = entry and entry.json_web_key_set
+    keys = None if entry is None else entry.json_web_key_set
     if entry is None or keys is None or keys.remote is None or not keys.remote.needs_system_authorities:
         return entry
     authorities = queries.result("the system's CAs", partial(_read_once, queries.sources.worker), is_list=True)

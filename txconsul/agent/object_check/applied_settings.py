@@ -52,7 +52,7 @@ def of_chain(chain: CompiledDiscoveryChain) -> Iterator[ObjectProblem]:
         destination = route.definition and route.definition.destination
         if not (destination and destination.request_timeout):
             first_nodes.append(nodes[route.next_node])
-        if _matches_all(route.definition and route.definition.match):
+        if route.definition is None or _matches_all(route.definition.match):
             break  # no request reaches the later routes, such as the default one
     ends = [end for node in first_nodes for end in [nodes[split.next_node] for split in node.splits or ()] or [node]]
     targets = {end.resolver.target for end in ends if end.resolver and end.resolver.request_timeout}
