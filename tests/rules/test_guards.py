@@ -36,6 +36,7 @@ NO_RESULT = re.compile(r"(?:\w+\[)?(?:None|object)\]?(?: \| None)?")
 OPTIONAL = {
     "ServerPort.admits": "it sends client agents away during a stop, and guards nothing",
     "ACLContext.awaits_role": "it chooses whether a request waits at the start of a server",
+    "PermittedStream.token": "without it, the token with which the stream began counts",
     "self._reader.has_tls": "without it, the stricter rule for browsers applies",
     "ACLContext.keeps_own_tokens": "without it, these tokens are refused",
     "ACLObject.check_delete": "it declares a kind of object, and most kinds have no built-in ones",

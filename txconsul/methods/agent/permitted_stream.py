@@ -10,7 +10,6 @@ from twisted.python.failure import Failure
 from txconsul.door.authorizer import Authorizer, TokenUnresolved
 from txconsul.door.door_context import DoorContext
 from txconsul.errors import UNKNOWN_ACCESSOR, PermissionDenied, TxconsulError, drop_frames
-from txconsul.scheduling.alarm import Alarm
 
 #: Seconds between two checks of the token.
 CHECK_SECONDS = 1.0
@@ -43,9 +42,7 @@ class PermittedStream(Iterator["bytes | Deferred[bytes]"]):
         self._pieces: Iterator[bytes | Deferred[bytes]] | None = start()
         self._waiting: Deferred[bytes] | None = None
         self.token: Callable[[], str] = lambda: authorizer.secret
-        self._alarm = Alarm(context.clock, self._check)
-        if context.token_resolver is not None:
-            self._alarm.start(CHECK_SECONDS)
+        self._timer = None if context.token_resolver is None else context.clock.callLater(CHECK_SECONDS, self._check)
 
     def __next__(self) -> bytes | Deferred[bytes]:
         piece = None if self._pieces is None else next(self._pieces, None)
@@ -63,7 +60,7 @@ class PermittedStream(Iterator["bytes | Deferred[bytes]"]):
         return b"" if is_closed else result
 
     def _check(self) -> None:
-        self._alarm.start(CHECK_SECONDS)
+        self._timer = self._context.clock.callLater(CHECK_SECONDS, self._check)
         token = self.token()
         try:
             authorizer = self._context.authorizer(token)
@@ -86,7 +83,9 @@ class PermittedStream(Iterator["bytes | Deferred[bytes]"]):
     def close(self) -> None:
         """End the stream, and drop what the client has not read."""
         pieces, self._pieces = self._pieces, None
-        self._alarm.close()
+        timer, self._timer = self._timer, None
+        if timer is not None:
+            timer.cancel()
         if self._waiting is not None:
             self._waiting.cancel()
         if (release := getattr(pieces, "close", None)) is not None:
