@@ -14,6 +14,7 @@ from txconsul.swim.messages import MemberState
 from txconsul.swim.node import SwimNode
 from txconsul.swim.outputs import Output, SendPacket, StreamRequest
 from txconsul.swim.packet import Wrapping
+from txconsul.swim.recipients import messages_for
 from txconsul.swim.stream import StreamReader, write_stream
 from txconsul.swim.timing import LAN, GossipTiming
 
@@ -190,7 +191,7 @@ class Pool(Generic[N]):
             if self.nodes.get(target.label) is target:
                 opened = self._wrapping.open(sealed)
                 assert not opened.damage
-                for message in opened.messages:
+                for message in messages_for(target.name, opened.messages):
                     target.receive(message, source, self.now)
                 self.drain(target)
 

@@ -268,7 +268,9 @@ class SerfNode:
         self.swim.leave(now, token)
         servers = self.members.servers()
         if any(server.name == self.name for server in servers):
-            self.swim.announce_to([server.address for server in servers if server.status is MemberStatus.ALIVE])
+            for server in servers:
+                if server.status is MemberStatus.ALIVE:
+                    self.swim.announce_to([server.address], server.name)
 
     def force_leave(self, name: str, now: float, *, prune: bool = False, token: object = None) -> None:
         """
