@@ -6,7 +6,6 @@ from abc import abstractmethod
 from collections.abc import Iterable, Iterator
 from typing import Any, ClassVar
 
-from txconsul.cli.api_client import StatusError
 from txconsul.cli.command_call import Failed
 from txconsul.cli.commands.sets.cluster import ClusterClient, DatacenterClient, NeededPermission
 from txconsul.cli.commands.sets.marks import SetMark, make_mark, read_mark, split_mark, with_mark
@@ -73,7 +72,7 @@ class ACLKind(SetKind):
         """Return whether an object is still as this run has read it. Servers refuse a second one with the same name."""
         if change.old is None:
             return True
-        current = read_if_present(datacenter, self.path(change.old))
+        current = datacenter.read(self.path(change.old))
         return current is not None and current["ModifyIndex"] == change.old.stored["ModifyIndex"]
 
     def write(self, cluster: ClusterClient, owner: str, changes: list[SetChange]) -> Iterator[SetChange]:
@@ -87,14 +86,3 @@ class ACLKind(SetKind):
             else:
                 self.put(datacenter, owner, change.target, change.old)
             yield change
-
-
-def read_if_present(datacenter: DatacenterClient, path: str) -> dict[str, Any] | None:
-    """Read an ACL object; None if there is none. For some, Consul responds as if the token did not exist."""
-    try:
-        fields: dict[str, Any] | None = datacenter.read(path)
-    except StatusError as error:
-        if error.status == 403 and "does not exist" in str(error):
-            return None
-        raise
-    return fields

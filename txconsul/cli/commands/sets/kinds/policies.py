@@ -14,7 +14,7 @@ from txconsul.acl.rules import read_rules
 from txconsul.cli.command_call import Failed
 from txconsul.cli.commands.sets.cluster import ClusterClient, DatacenterClient
 from txconsul.cli.commands.sets.fields import line_differences
-from txconsul.cli.commands.sets.kinds.acl_objects import ACLKind, read_if_present
+from txconsul.cli.commands.sets.kinds.acl_objects import ACLKind
 from txconsul.cli.commands.sets.kinds.text_files import name_and_text
 from txconsul.cli.commands.sets.marks import make_mark, split_mark, with_mark
 from txconsul.cli.commands.sets.objects import OF_THE_CLUSTER, SetFile, SetObject, SetScope
@@ -58,7 +58,7 @@ class PolicyKind(ACLKind):
             if wanted is not None and _has_rules(stub, wanted.content):
                 rules = wanted.content
             elif wanted is not None or scope.wanted is None or self.mark_of(stub, "").owner in scope.owners:
-                if (whole := read_if_present(cluster.primary, api_path("/v1/acl/policy", stub["ID"]))) is None:
+                if (whole := cluster.primary.read(api_path("/v1/acl/policy", stub["ID"]))) is None:
                     continue
                 stub, rules = whole, whole["Rules"].replace("\r\n", "\n")
             reserved = OF_THE_CLUSTER if stub["ID"].startswith(_OWN_IDS) else ""
