@@ -6,7 +6,7 @@ from tests import slow
 from tests.agent.damage.deployment_case import DeploymentTestCase
 from tests.agent.damage.deployments import ALONE, BY_HAND, Kind
 from tests.net.tls.issued import authority, certificate_pem
-from tests.providers.vault.test_in_memory import CONFIGURATION, VaultCase
+from tests.providers.vault.vault_case import CONFIGURATION, VaultCase
 from tests.remedies import follows
 from txconsul.remedies import certificates, mesh
 
