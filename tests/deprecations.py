@@ -8,13 +8,16 @@ under test runs as usual, and no C{except} hides the error. Agents in other proc
 import os
 import re
 import warnings
+from pkgutil import iter_modules
 
 from cryptography.utils import CryptographyDeprecationWarning
 
 import txconsul
 
-#: Python gives a filter the caller's module, but for a warning that trial issues again, the path of its file.
-_OWN_CODE = rf"txconsul(\.|$)|{re.escape(os.path.dirname(txconsul.__file__) + os.sep)}"
+_FOLDER = os.path.dirname(txconsul.__file__)
+#: Python gives a filter the caller's module, but for a warning that trial issues again, the path of its file. Since
+#: 3.15 it also reads each end of that path as a module, and the checkout itself may be called txconsul.
+_OWN_CODE = "|".join([re.escape(_FOLDER + os.sep), *(rf"txconsul\.{one.name}\b" for one in iter_modules([_FOLDER]))])
 #: How the warnings begin that a caller cannot avoid.
 _UNAVOIDABLE = (
     # cryptography's, about the content of a certificate or key that somebody else has made.

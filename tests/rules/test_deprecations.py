@@ -35,7 +35,7 @@ class DeprecationTests(SynchronousTestCase):
 
     def test_otherCallers(self):
         """A deprecated call of a test or a library does not fail, even below a folder called txconsul."""
-        for path in __file__, "/txconsul/.venv/twisted/web.py":
+        for path in __file__, "/txconsul/tests/test_x.py", "/txconsul/.venv/twisted/web.py":
             self.assertFalse(fails("f is deprecated", DeprecationWarning, path))
 
     def test_otherWarnings(self):
