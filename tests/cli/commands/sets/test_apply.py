@@ -105,6 +105,12 @@ class OutputTests(SetTestCase):
         self.assertNotRegex(output, "-secret|BEGIN")
         self.assertIn("PrivateKey: (not shown)", output)
 
+    def test_passwordInURL(self):
+        """The password in a URL is not printed."""
+        self.apply(entries(defaults("web", Meta={"docs": "https://me:old-secret@a"})))
+        output = self.apply(entries(defaults("web", Meta={"docs": "https://me:new-secret@a"})))
+        self.assertIn('Meta.docs: "https://me:***@a" -> "https://me:***@a"', output)
+
     def test_controlCharacters(self):
         """Control characters of stored rules are printed as text."""
         self.put("acl/policy", {"Name": "a", "Rules": "# \x1b[2J\n"})
@@ -433,6 +439,13 @@ class SecondaryTests(SetTestCase):
             self.put(f"acl/token?dc={name}", {"Local": True, "Roles": [{"Name": name}]})
         self.apply({"auth-methods/a.json": method("bound")}, "-datacenter=dc1", name="pay")
         self.assertEqual(self.apply(PADDING, "-prune", status=1).count("it is in no file"), 3)
+
+    def test_localToken(self):
+        """A local token can apply keys, and is told where it lacks the permission for an entry."""
+        self.start_with(acl=ACL | {"enable_token_replication": True})
+        token = self.put("acl/token", {"Local": True, "Policies": [{"Name": "global-management"}]})["SecretID"]
+        self.apply(PADDING, token=token)
+        self.assertRefused("in the primary datacenter", entries(defaults("web")), token=token)
 
     def test_globalTokens(self):
         """An auth method for global tokens is refused before the first write."""

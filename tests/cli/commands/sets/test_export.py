@@ -5,6 +5,8 @@ from pathlib import Path
 
 from tests import slow
 from tests.cli.commands.sets.set_case import ACL, CERTIFICATE, ROOT, SetTestCase, defaults, method, reads, rule
+from txconsul.cli.command_call import Failed
+from txconsul.cli.commands.sets.kinds.config_entries import ENTRIES
 from txconsul.codec.apipath import key_path
 
 
@@ -71,6 +73,11 @@ class ExportTests(SetTestCase):
         self.put("txconsul/kv/shop/expires?ttl=1h", b"")
         files, messages = self.export()
         self.assertEqual((files, messages.count("Left out: ")), (set(), 8))
+
+    def test_laterRelease(self):
+        """An entry with a field that only the servers know is left out, since its file would lack the field."""
+        stored = ENTRIES.from_stored(defaults("web", Colour="red"))
+        self.assertIn("its field Colour", str(self.assertRaises(Failed, ENTRIES.to_file, stored, "")))
 
     def test_narrowToken(self):
         """An export says that it lacks what the token may not read."""

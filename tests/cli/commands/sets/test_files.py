@@ -22,6 +22,7 @@ FAULTS = {
     "config/field.hcl": ('Kind = "mesh"\n\nColour = 1', 'line 3: invalid config key "Colour"'),
     "config/two.hcl": ('Kind = "service-defaults"\nName = "b"\nName = "c"', 'line 3: Name is both "b" and "c"'),
     "config/weights.json": ({"Kind": "service-splitter", "Name": "a", "Splits": [{"Weight": 70}]}, "must be 100"),
+    "config/half.json": (defaults("h", Meta={"a": "\ud800"}), "half of a character"),
     "config/bound.json": ({"Kind": "bound-api-gateway", "Name": "a"}, "the cluster itself"),
     "config/meta.json": (defaults("d", Meta={str(key): "" for key in range(64)}), "Meta exceeds"),
     "config/key.json": (CERTIFICATE | {"PrivateKey": "none"}, "private key"),
@@ -70,6 +71,24 @@ class ValidationTests(FilesTestCase):
         self.assertEqual((outcome.status, len(lines)), (1, len(FAULTS)))
         for path, (_, words) in FAULTS.items():
             self.assertIn(words, lines[path.replace("\t", r"\x09")])
+
+    def test_secretsInErrors(self):
+        """The error of a file with a secret has its line, but none of its text."""
+        for path, text in (
+            ("auth-methods/a.hcl", b"\nConfig { OIDCClientSecret = hunter2 }"),
+            ("auth-methods/a.hcl", b'\nConfig { ServiceAccountJWT "hunter2" }'),
+            ("auth-methods/a.hcl", b'\nConfig { OIDCClientSecret = "hunter2\xe9" }'),
+            ("config/a.hcl", b'Kind = "inline-certificate"\nPrivateKey = ["hunter2", "b"]'),
+        ):
+            error = self.validate({path: text}).err
+            self.assertRegex(error, "hcl: (At|line) ")
+            self.assertNotIn("hunter2", error)
+
+    def test_emptyPolicy(self):
+        """An empty file is a policy without rules, and gets a warning."""
+        outcome = self.validate({"policies/a.hcl": ""})
+        self.assertEqual(outcome.status, 0)
+        self.assertIn("has no rules", outcome.err)
 
     def test_ignored(self):
         """Names with a leading dot, and Markdown at the top, are no objects."""

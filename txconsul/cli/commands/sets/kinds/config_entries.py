@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from typing import Any
 from urllib.parse import quote
@@ -71,6 +71,8 @@ class ConfigEntryKind(SetKind):
     def to_file(self, stored: SetObject, key_prefix: str) -> tuple[str, bytes]:
         if stored.type == InlineCertificateConfigEntry.KIND:
             raise Failed("it has a private key")
+        if unknown := _decode(stored.stored)[1]:
+            raise Failed(f"this release does not know its field {unknown[0]}")
         name = quote(stored.name, safe="")
         return json_file(f"{stored.type}/{'%2E' + name[1:] if name.startswith('.') else name}", stored.content)
 
@@ -82,7 +84,7 @@ class ConfigEntryKind(SetKind):
         """Return the object for an entry that the API has returned."""
         kind = stored["Kind"]
         try:
-            entry = from_mapping(KINDS[kind], {name: stored[name] for name in stored if name != "Status"})[0]
+            entry = _decode(stored)[0]
         except RequestRefused as error:  # an earlier release or Consul has accepted it
             name = stored.get("Name", kind)
             return SetObject(self, kind, name, {}, "", stored, reserved=f"the stored entry cannot be read: {error}")
@@ -151,6 +153,11 @@ def _list(datacenter: DatacenterClient, kind: str) -> list[dict[str, Any]] | Non
         if KINDS[kind].IS_NEWER and "invalid config entry kind" in str(error):
             return None
         raise
+
+
+def _decode(stored: Mapping[str, Any]) -> tuple[ConfigEntry, list[str]]:
+    """Return the record of a stored entry, and the fields that only the servers' release knows."""
+    return from_mapping(KINDS[stored["Kind"]], {name: value for name, value in stored.items() if name != "Status"})
 
 
 def _without_legacy_fields(entry: ConfigEntry) -> ConfigEntry:

@@ -40,6 +40,8 @@ class PolicyKind(ACLKind):
         if name.lower() in _OWN_NAMES:
             raise Failed(OF_THE_CLUSTER)
         check_policy_name(name)
+        if not rules.strip():
+            file.warn("the file is empty, so the policy has no rules")
         if parse_simple_rules(rules) is None:
             policy = read_rules(rules)
             if mistakes := warnings_for_rules(rules) or [*ignored_restrictions(rules, policy, default=True)]:

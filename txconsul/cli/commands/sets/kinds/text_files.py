@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from typing import Any, TypeVar
@@ -11,11 +12,16 @@ from txconsul.cli.command_call import Failed
 from txconsul.cli.commands.entries.file import parse_fields
 from txconsul.cli.commands.sets.objects import SetFile
 from txconsul.language.hcl.key_line_numbers import line_prefix
-from txconsul.language.text_file_decoding import decode_text
+from txconsul.language.hcl.scanner import HCLError
+from txconsul.language.text_file_decoding import BadText, decode_text
 from txconsul.records.base import Record
 from txconsul.records.weak_decode import BadValue, from_mapping
 
 R = TypeVar("R", bound=Record)
+
+#: The names of fields with secrets, and the end of an error that quotes a value.
+_SECRET_FIELD = re.compile("(?i)private_?key|pem_?key|client_?secret|account_?jwt")
+_WRONG_VALUE = re.compile(", value: '.*", re.DOTALL)
 
 
 def name_and_text(file: SetFile) -> tuple[str, str]:
@@ -27,7 +33,10 @@ def name_and_text(file: SetFile) -> tuple[str, str]:
     name, dot, extension = file.name.rpartition(".")
     if not dot or extension.lower() not in ("hcl", "json"):
         raise Failed("the name must end with .hcl or .json")
-    return name, decode_text(file.data, "the text")
+    try:
+        return name, decode_text(file.data, file.name)
+    except BadText as error:  # its message quotes the text, which may be a secret
+        raise Failed(f"line {error.line} has invalid bytes; save the file as UTF-8") from None
 
 
 @contextmanager
@@ -36,13 +45,18 @@ def parsed(file: SetFile) -> Iterator[tuple[str, dict[str, Any]]]:
     name, text = name_and_text(file)
     if not text.strip():
         raise Failed("the file is empty")
-    fields = parse_fields(text, file.name, file.warn)
-    if not isinstance(fields, dict):
-        raise Failed("the file has no JSON object")
     try:
+        fields = parse_fields(text, file.name, file.warn)
+        if not isinstance(fields, dict):
+            raise Failed("the file has no JSON object")
         yield name, fields
+    except HCLError as error:
+        if error.line and _SECRET_FIELD.search(text):
+            raise Failed(f"At {error.line}:{error.column}: invalid HCL. Details might show a secret") from None
+        raise
     except BadValue as error:
-        raise Failed(f"{line_prefix(text, str(error))}{error}") from None
+        message = _WRONG_VALUE.sub("", str(error)) if _SECRET_FIELD.search(text) else str(error)
+        raise Failed(f"{line_prefix(text, message)}{message}") from None
 
 
 def take_field(fields: dict[str, Any], name: str) -> Any:
