@@ -48,6 +48,7 @@ class RestartsWorld(AgentsWorld):
     def _stop_follower_and_leader(self) -> None:
         """Check that the leadership goes to a server that stays, whether the follower still stops or has ended."""
         leader, rng = self.cluster.leader(), self._stop_rng
+        assert leader is not None
         assert leader.agent is not None
         voters = leader.agent.server.consensus.core.members.voters
         followers = [one for one in self.cluster.servers if one is not leader and one.is_up and one.node_id in voters]
