@@ -70,6 +70,7 @@ def _register_check(api: API, call: RouteCall, request: Request) -> records.Regi
 
 
 def _list_request(api: API, target: RequestTarget, rest: bytes) -> records.LocalRequest:
+    _check_expected_agent(api, target, rest)
     return records.LocalRequest(options=QueryOptions(filter=target.get("filter")))
 
 
@@ -257,7 +258,7 @@ def _render_warnings(api: API, call: RouteCall, warnings: Sequence[str]) -> HTTP
 
 
 def _check_expected_agent(api: API, target: RequestTarget, path_suffix: bytes) -> None:
-    """Refuse a change that is meant for another agent: a load balancer may send the web UI's requests to any."""
+    """Refuse a request that is meant for another agent: a load balancer may send the web UI's requests to any."""
     expected = target.get("expect-agent")
     if expected and expected != f"{api.settings.node_name}.{api.settings.datacenter}":
         raise Conflict("Nothing was changed: the request reached another agent than the one that it is meant for")
