@@ -20,6 +20,8 @@ const UNCERTAIN = /leadership lost|i\/o deadline reached|EOF$|stream closed|sess
 export const writes = new Signal(0);
 // The agent's warning about the last write; empty if it had none.
 export const writeWarning = new Signal("");
+// The number of requests so far that were refused because the servers do not know the user's token.
+export const tokenRefusals = new Signal(0);
 
 // When the agent, the servers and the leader last responded to a probe of connection.js, and when the last part of any
 // successful response arrived. Milliseconds; 0 for never.
@@ -28,6 +30,7 @@ export const last = { goodProbe: 0, part: 0 };
 // status: 0 if there was no response. uncertain: it is a write that may have happened nevertheless.
 export class APIError extends Error {
   uncertain = false;
+  isOfUnknownToken = false;
   wasSent = true;
 
   constructor(status, message) {
@@ -155,6 +158,13 @@ function markIfUncertain(error) {
   error.message = `${message.replace(/\.$/, "")}. The change may or may not have happened. Check before you repeat it.`;
 }
 
+function markIfTokenIsUnknown(error) {
+  if (error.message !== "ACL not found") return;
+  error.isOfUnknownToken = true;
+  error.message = "Your token was deleted or has expired. Log in again.";
+  tokenRefusals.set(tokenRefusals.value + 1);
+}
+
 // Some proxies decode a path and then clean it. A request for the key a//b would read or delete a/b.
 async function refuseIfProxyChanges(path) {
   if (!/(\/|%2F)(\/|%2F|\.\.?(\/|%2F|$))/i.test(path.split("?")[0])) return;
@@ -173,6 +183,7 @@ export async function send(path, { method = "GET", changes = method !== "GET", .
     return response;
   } catch (error) {
     if (changes && error.wasSent) markIfUncertain(error);
+    if (options.secret === undefined && storedToken()) markIfTokenIsUnknown(error);
     throw error;
   } finally {
     if (changes) writes.set(writes.value + 1);
