@@ -44,7 +44,8 @@ class VirtualAddresses(StateWatcher):
         super().__init__(server.store, server.clock)
         self._server = server
         self._job = Job("virtual_addresses", server.clock.seconds)
-        self.jobs = [self._job]
+        #: Its job, if the last search has found anything to correct.
+        self.jobs: list[Job] = []
         self._correcting: Deferred[None] | None = None
         #: The addresses that all proxies of their services were found to show, by peer and service.
         self._confirmed: dict[Pair, ServiceVirtualIP] = {}
@@ -68,6 +69,7 @@ class VirtualAddresses(StateWatcher):
     async def _correct(self, term: Term) -> None:
         """Write each instance by itself, so that one that has changed meanwhile does not fail the others."""
         instances = await self._server.slices.run(self._search())
+        self.jobs = [self._job] if instances else []
         await deferLater(self._clock, WAIT_SECONDS)
         for peer, key in instances:
             tables = self._store.of_peer_for_reading(peer).tables
