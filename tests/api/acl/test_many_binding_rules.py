@@ -7,7 +7,7 @@ from unittest.mock import patch
 from tests.api.acl.guarded_api import ACLTestCase
 from tests.providers.sample_plugins import Believing
 from txconsul.basics.sized_cache import Budget, SizedCache
-from txconsul.methods.acl.binding_rule_evaluation import apply_binding_rules
+from txconsul.methods.acl.binding_rule_evaluation import RULES_PER_STEP, apply_binding_rules
 from txconsul.records import filter
 
 RULES = 20
@@ -35,8 +35,8 @@ class ManyRulesTests(ACLTestCase):
             self.assertEqual(self.login("team7"), ["service7"])
 
     def test_steps(self):
-        """Other work can run between two rules."""
+        """Other work can run after every few rules."""
         store = self.it.served.store
         identity = self.successResultOf(Believing().identify(store.acl_logins.method("m")[1], "team1"))
         steps = apply_binding_rules(store, "m", identity, "dc1", SizedCache("acl_selectors", Budget()))
-        self.assertEqual(len([*steps]), RULES - 1)
+        self.assertEqual(len([*steps]), (RULES - 1) // RULES_PER_STEP)

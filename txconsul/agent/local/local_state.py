@@ -358,7 +358,7 @@ class LocalState:
             entry.critical_since = now if has_failed else None
             if entry.check.status == status:  # aliases follow this change too
                 self._notify(entry.check.service_id)
-        if entry.in_sync:
+        if entry.registered is not None and entry.in_sync:
             entry.registered = None
         entry.has_result = True
         self.initial_statuses.pop(id, None)
