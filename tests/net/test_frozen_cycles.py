@@ -9,11 +9,12 @@ from twisted.internet.protocol import Protocol
 from tests import slow
 from tests.agent.certificates.issued import SERVER, Files
 from tests.net.live_objects import count
+from tests.rpc.connections import no_tls
 from txconsul.errors import ServerUnreachable
 from txconsul.grpc.client import SinglePing
 from txconsul.net.dialing import TLSHandshake
 from txconsul.net.tls.client import ClientTLS
-from txconsul.rpc.dialer import Dialer, Peer, no_tls
+from txconsul.rpc.dialer import Dialer, Peer
 from txconsul.rpc.frame_link import FrameLink, _ClientConnection
 from txconsul.rpc.pool import ConnectionPool
 from txconsul.rpc.server_port_protocols import FirstByte

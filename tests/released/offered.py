@@ -1,7 +1,7 @@
 """
-The names that txconsul offers today, and those of all releases. The files in C{names} have one in each line.
+The names that txconsul offers today, and those of the last release. The files in C{names} have one in each line.
 
-C{names/samples.txt} has settings with values that releases have accepted. A recording does not add to it.
+C{names/samples.txt} has settings with values that it has accepted. A recording does not change that file.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ def routes() -> Iterator[str]:
 
 
 def record_names() -> None:
-    """Add today's names to the released ones."""
+    """Replace the released names with today's."""
     python = (ROOT / "tests/rules/names/python.txt").read_text().splitlines()
     today: dict[str, Iterable[str]] = {
         "commands": commands(),
@@ -63,4 +63,4 @@ def record_names() -> None:
         "python": [*python, *public_names()],
     }
     for kind, names in today.items():
-        (NAMES / f"{kind}.txt").write_text("\n".join(sorted({*released(kind), *names})) + "\n")
+        (NAMES / f"{kind}.txt").write_text("\n".join(sorted(set(names))) + "\n")

@@ -9,11 +9,12 @@ from typing import Any
 from twisted.internet.defer import Deferred
 
 from tests.consensus.host import WordMachine
+from tests.rpc.connections import no_tls
 from txconsul.consensus import Consensus
 from txconsul.consensus.snapshots import SnapshotPolicy
 from txconsul.raft.timing import Timing
 from txconsul.records.raft.log import Configuration, Server
-from txconsul.rpc.dialer import Dialer, no_tls
+from txconsul.rpc.dialer import Dialer
 from txconsul.rpc.dialer import Peer as RPCPeer
 from txconsul.rpc.raft.transport import RaftTransport
 from txconsul.rpc.server_port_protocols import FirstByte, ServerPort

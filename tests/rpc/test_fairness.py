@@ -5,9 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
+from tests.rpc.connections import disconnect, no_tls
 from tests.rpc.wire import PEER, WireCase
 from txconsul.rpc.call import EMPTY
-from txconsul.rpc.dialer import Dialer, no_tls
+from txconsul.rpc.dialer import Dialer
 from txconsul.rpc.pool import CROWDED_CALLS, ConnectionPool
 
 
@@ -96,7 +97,7 @@ class PoolTests(WireCase):
         """
         self.crowd(CROWDED_CALLS)
         self.source()
-        self.pool.disconnect(PEER)
+        disconnect(self.pool, PEER)
         self.settle()
         self.assertEqual((self.connections, self.pool.peers), (1, []))
         self.crowd(CROWDED_CALLS)

@@ -9,6 +9,7 @@ from typing import Any
 
 from twisted.internet.defer import CancelledError, Deferred
 
+from tests.rpc.connections import disconnect
 from tests.rpc.wire import PEER, Raw, WireCase
 from txconsul.codec import gomsgpack
 from txconsul.errors import CallLost, CallTimedOut, PeerMisbehaved, RemoteError, ServerUnreachable, TakesTooLong
@@ -225,7 +226,7 @@ class CallTests(FrameCase):
     def test_disconnect(self) -> None:
         """A connection that takes no new calls is closed after its last reply, which is complete."""
         response = self.send("Test.Long")
-        self.pool.disconnect(PEER)
+        disconnect(self.pool, PEER)
         self.until(lambda: response.called and not self.connections)
         self.assertTrue(self.successResultOf(response) == PIECE * PIECES)
 

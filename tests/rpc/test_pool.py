@@ -6,6 +6,7 @@ from typing import Any
 
 from twisted.internet.defer import CancelledError, Deferred
 
+from tests.rpc.connections import disconnect
 from tests.rpc.wire import PEER, SERVER, WireCase
 from txconsul.codec.gomsgpack import unpack
 from txconsul.errors import CallLost, CallTimedOut, RemoteError, ServerUnreachable
@@ -153,7 +154,7 @@ class PoolTests(WireCase):
         self.failureResultOf(waiting, CancelledError)
         self.settle()
         self.assertEqual(self.cancelled, 1)
-        self.pool.disconnect(PEER)
+        disconnect(self.pool, PEER)
         self.settle()
         unsent = self.pool.call(PEER, "Test.Echo", b"\x80")
         unsent.cancel()
@@ -181,7 +182,7 @@ class PoolTests(WireCase):
         last.
         """
         old = self.call("Test.Wait", b"\x80")
-        self.pool.disconnect(PEER)
+        disconnect(self.pool, PEER)
         self.call("Test.Echo", b"\x80")
         self.assertEqual(self.connections, 2)
         self.waiting[0].callback(b"\x01")

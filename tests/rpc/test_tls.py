@@ -11,6 +11,7 @@ from twisted.internet.ssl import CertificateOptions
 
 from tests import slow
 from tests.net.tls.issued import CA, SERVER, STRANGER
+from tests.rpc.connections import disconnect, no_tls
 from tests.rpc.snapshot.fake_door import Door, archive_of
 from tests.rpc.wire import CLIENT, PEER, Raw, WireCase
 from txconsul.errors import CallLost, ServerUnreachable
@@ -18,7 +19,7 @@ from txconsul.net.tls.certificates import Identity
 from txconsul.net.tls.client import ClientTLS
 from txconsul.records.operator.snapshot_requests import SnapshotRequest
 from txconsul.rpc import call
-from txconsul.rpc.dialer import DIAL_TIMEOUT, Dialer, no_tls
+from txconsul.rpc.dialer import DIAL_TIMEOUT, Dialer
 from txconsul.rpc.pool import ConnectionPool
 from txconsul.rpc.server_port_protocols import FirstByte
 from txconsul.rpc.snapshot.client import SnapshotClient
@@ -65,7 +66,7 @@ class TLSTests(WireCase):
             self.until(lambda one=called: one.called)  # type: ignore[misc]
             self.assertEqual(self.successResultOf(called), body)
         self.assertEqual(len(self.calling.active), 1)
-        self.pool.disconnect(PEER)
+        disconnect(self.pool, PEER)
         self.until(lambda: not self.connections)
 
     def test_snapshots(self) -> None:

@@ -11,11 +11,12 @@ from twisted.internet.protocol import Factory, Protocol, connectionDone
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.rpc.connections import no_tls
 from txconsul.codec.gomsgpack import pack
 from txconsul.errors import UnknownMethod
 from txconsul.net.memory import MemoryNetwork, Wire
 from txconsul.rpc.call_server import CallServer
-from txconsul.rpc.dialer import Dialer, Peer, no_tls
+from txconsul.rpc.dialer import Dialer, Peer
 from txconsul.rpc.pool import ConnectionPool
 from txconsul.rpc.server_port_protocols import ServerPort
 

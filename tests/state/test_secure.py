@@ -55,17 +55,17 @@ class SecureStateTests(SynchronousTestCase):
 
     def test_watches(self):
         """
-        Writing a client agent's row wakes only the watch on agents. The watches on servers and on the cluster are woken
+        Writing a client agent's row wakes no watch. The watches on servers and on the cluster are woken
         by a server's row and by the cluster's row.
         """
         store, woken = Store(), []
-        for name in ("CLUSTER_WATCH", "SERVERS_WATCH", "AGENTS_WATCH", "INVITATIONS_WATCH"):
+        for name in ("CLUSTER_WATCH", "SERVERS_WATCH", "INVITATIONS_WATCH"):
             store.watches.wait([getattr(secure, name)], lambda name=name: woken.append(name))
         put(store, agent(1))
-        self.assertEqual(woken, ["AGENTS_WATCH"])
+        self.assertEqual(woken, [])
         put(store, agent(2, "server"))
         put(store, SecureCluster())
-        self.assertEqual(woken, ["AGENTS_WATCH", "SERVERS_WATCH", "CLUSTER_WATCH"])
+        self.assertEqual(woken, ["SERVERS_WATCH", "CLUSTER_WATCH"])
 
     def test_repr(self):
         """

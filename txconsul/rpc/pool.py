@@ -147,11 +147,6 @@ class ConnectionPool:
         """The servers with an open or pending connection."""
         return list(dict.fromkeys([peer for peer, _, _ in self._links]))
 
-    def disconnect(self, peer: Peer) -> None:
-        """Send no more calls on the connections to a server, and close each after its last pending one."""
-        for link in self.links_to(peer):
-            link.retire()
-
     def give_up(self, peer: Peer) -> None:
         """A server has failed: its pending calls fail now, without waiting for the timeout."""
         for link in self.links_to(peer):

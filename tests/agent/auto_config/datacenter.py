@@ -13,6 +13,7 @@ from twisted.logger import capturedLogs, formatEvent
 from simulation.agents_tls import openssl_time
 from tests.agent.auto_config.intro_tokens import authorization, intro_token
 from tests.agent.certificates.issued import BEHIND, SERVER, VERIFIED, Files
+from tests.rpc.connections import disconnect
 from txconsul.configuration import AgentConfiguration
 from txconsul.testing import MemoryCluster
 from txconsul.testing.memory_agent import BEGAN_UTC, MemoryAgent
@@ -96,7 +97,7 @@ class DatacenterTestCase(Files):
         agent = self.client.agent
         assert agent is not None
         for peer in agent.routing.calls.peers:
-            agent.routing.calls.disconnect(peer)
+            disconnect(agent.routing.calls, peer)
         self.client.configuration["node_meta"] = {"step": value}
         self.cluster.result(agent.reloading.reload())
         self.cluster.advance(5)

@@ -6,6 +6,7 @@ from simulation.agents_tls import openssl_time
 from tests import slow
 from tests.agent.auto_config.intro_tokens import authorization, intro_token
 from tests.agent.certificates.issued import BEHIND
+from tests.rpc.connections import disconnect
 from tests.transports.mesh_gateway.datacenters import FederationTestCase, datacenter_of
 from txconsul.testing.memory_agent import BEGAN_UTC
 
@@ -47,5 +48,5 @@ class SecondaryTests(FederationTestCase):
         self.ask(primary, "PUT", "connect/ca/configuration", {"Provider": "consul", "Config": {"PrivateKeyBits": 384}})
         self.until(lambda: tls.certificate != first)
         for peer in client.agent.routing.calls.peers:
-            client.agent.routing.calls.disconnect(peer)
+            disconnect(client.agent.routing.calls, peer)
         self.ask(client, "PUT", "kv/a?dc=dc1", "x")

@@ -16,6 +16,7 @@ from simulation.agents_tls import openssl_time
 from tests import slow
 from tests.agent.certificates.issued import BEHIND, CA, SERVER, VERIFIED, Files
 from tests.net.tls.issued import STRANGER
+from tests.rpc.connections import disconnect
 from txconsul.errors import PeerMisbehaved, RemoteError
 from txconsul.net.dialing import DialTarget, OutgoingTLS, TLSOptions, dial
 from txconsul.net.tls.client import ClientTLS
@@ -146,7 +147,7 @@ class AutoEncryptTests(Files):
         for _ in followers:  # any server may get the request
             assert client.agent is not None
             for peer in client.agent.routing.calls.peers:
-                client.agent.routing.calls.disconnect(peer)
+                disconnect(client.agent.routing.calls, peer)
             self.assertEqual(client.ask("PUT", "/v1/kv/a", "2").text, "true")
 
     def test_restart(self) -> None:
@@ -199,7 +200,7 @@ class AutoEncryptTests(Files):
         self.cluster.advance(35)
         self.assertNotEqual(self.shown(), before)
         assert client.agent is not None
-        client.agent.routing.calls.disconnect(client.agent.routing.calls.peers[0])
+        disconnect(client.agent.routing.calls, client.agent.routing.calls.peers[0])
         self.assertEqual(client.ask("PUT", "/v1/kv/a", "1").text, "true")
 
     def test_tokenFromAPI(self) -> None:

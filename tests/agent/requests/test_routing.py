@@ -11,6 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.agent.configuring import host_info
 from tests.methods.serving import Served
+from tests.rpc.connections import no_tls
 from txconsul.agent.requests.routing import Routing
 from txconsul.basics.sized_cache import Budget
 from txconsul.configuration import agent_flags, load
@@ -23,7 +24,7 @@ from txconsul.records.catalog.coordinates import Position
 from txconsul.records.kv.keys import DirEntry, KeyRequest, KVSRequest
 from txconsul.records.query import Context
 from txconsul.rpc.call_server import CallServer
-from txconsul.rpc.dialer import Dialer, no_tls
+from txconsul.rpc.dialer import Dialer
 from txconsul.rpc.server_port_protocols import ServerPort
 from txconsul.rpc_api.endpoint import RPCEndpoint
 from txconsul.serf.members import Member

@@ -6,6 +6,7 @@ from twisted.internet.defer import Deferred
 
 from tests import slow
 from tests.agent.cluster.secured import LoggingTestCase, acl, ask
+from tests.rpc.connections import disconnect
 from tests.transports.mesh_gateway.datacenters import FederationTestCase
 from txconsul.consensus.startup import Startup
 from txconsul.grpc.channel import Channel
@@ -230,7 +231,7 @@ class OtherDatacenterTests(SilenceTestCase):
         for number in range(60):
             self.assertServed(15, self.here, "PUT" if number % 2 else "GET", READ)
             if number % 5 == 0:
-                routing.calls.disconnect(routing.calls.peers[0])
+                disconnect(routing.calls, routing.calls.peers[0])
         self.assertEqual(self.lines("does not respond"), [])
 
     def test_ownPause(self):

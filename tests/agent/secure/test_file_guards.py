@@ -198,12 +198,6 @@ class CredentialsTests(FoundedTestCase):
         self.apply(other := founding(seed="other").cluster, "new")
         self.assertEqual((self.agent.trust.roots, self.agent.credentials.agent_token), (other.authority.roots, "new"))
 
-    def test_olderServer(self):
-        """An agent goes on reporting its presence after a renewal by a server that does not know of that."""
-        self.agent.apply(replace(self.agent.credentials, take_over_after=60.0))
-        self.apply(self.second)
-        self.assertEqual(self.agent.credentials.take_over_after, 60.0)
-
     def test_olderState(self):
         """An older state replaces neither newer credentials nor a newer copy."""
         self.apply(self.second)

@@ -20,6 +20,7 @@ from twisted.trial.unittest import TestCase
 
 from tests.interop.consul.beside_consul import consul
 from tests.real.process import DEADLINE_SECONDS, ESTABLISHED, Process, ProcessTestCase, environment
+from tests.rpc.connections import no_tls
 from txconsul.door.door_context import NextHop
 from txconsul.door.method_registry import Read
 from txconsul.errors import InvalidRequest, NoLeader, NotFound, PermissionDenied, ServerUnreachable
@@ -50,7 +51,7 @@ from txconsul.records.mesh.intentions import (
 )
 from txconsul.records.operator.keyring import KeyringRequest
 from txconsul.records.query import Context
-from txconsul.rpc.dialer import Dialer, Peer, no_tls
+from txconsul.rpc.dialer import Dialer, Peer
 from txconsul.rpc.pool import ConnectionPool
 from txconsul.rpc.router import Router
 from txconsul.rpc_api.forwarder import Forwarder

@@ -13,6 +13,7 @@ from urllib.error import HTTPError
 from twisted.internet.defer import gatherResults
 
 from tests.interop.consul_server import ID, LARGE, ConsulServerTestCase
+from tests.rpc.connections import no_tls
 from tests.rpc.raft_wires import Heard
 from tests.waiting import eventually
 from txconsul.raft.messages import (
@@ -24,7 +25,7 @@ from txconsul.raft.messages import (
     TimeoutNow,
     VoteReply,
 )
-from txconsul.rpc.dialer import Dialer, Peer, no_tls
+from txconsul.rpc.dialer import Dialer, Peer
 from txconsul.rpc.raft.transport import RaftTransport
 from txconsul.rpc.server_port_protocols import FirstByte
 

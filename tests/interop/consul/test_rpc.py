@@ -17,11 +17,12 @@ from twisted.internet.task import deferLater
 from twisted.trial.unittest import TestCase
 
 from tests.real.process import DEADLINE_SECONDS, Process, environment
+from tests.rpc.connections import no_tls
 from txconsul.codec.gomsgpack import pack, unpack
 from txconsul.errors import CallTimedOut, RemoteError, ServerUnreachable
 from txconsul.net.direct import DirectNetwork
 from txconsul.records.operator.snapshot_requests import SnapshotRequest
-from txconsul.rpc.dialer import Dialer, Peer, no_tls
+from txconsul.rpc.dialer import Dialer, Peer
 from txconsul.rpc.pool import IDLE_STREAMS_MAX, ConnectionPool
 from txconsul.rpc.snapshot.client import SnapshotClient
 from txconsul.yamux.stream import INITIAL_WINDOW

@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 from twisted.internet.defer import CancelledError, Deferred
 
 from tests import tries, vectors
+from tests.rpc.connections import no_tls
 from tests.rpc.snapshot.fake_door import PIECE, Door, archive_of
 from tests.rpc.wire import PEER, WireCase
 from txconsul.codec import gomsgpack
@@ -19,7 +20,7 @@ from txconsul.codec.gomsgpack import BadMessage
 from txconsul.errors import CallLost, RemoteError, ServerUnreachable
 from txconsul.net.memory.stream import MemoryStream
 from txconsul.records.operator.snapshot_requests import SnapshotRequest
-from txconsul.rpc.dialer import Dialer, no_tls
+from txconsul.rpc.dialer import Dialer
 from txconsul.rpc.pieces import STUCK_SECONDS, TURN_BYTES_MAX
 from txconsul.rpc.snapshot.client import RemoteArchive, SnapshotClient
 from txconsul.rpc.snapshot.incoming_archive import INCOMING_BYTES_MAX

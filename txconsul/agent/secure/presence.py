@@ -76,7 +76,7 @@ class PresenceSender(Service):
             await deferLater(self._clock, RETRY.pause(failures, self._rng) if failures else interval)
 
     def _send(self, seconds: float, *, is_leaving: bool) -> Deferred[object]:
-        """Send a report to the leader. Other servers are tried too, since one of an older release cannot pass it on."""
+        """Send a report to the leader. If a server is slow to pass it on, the next one is tried."""
         router, secured = self._routing.router, self._secured
         request = PresenceRequest(datacenter=router.datacenter, node=secured.file.node_name, is_leaving=is_leaving)
         ask, token = self._routing.forwarder.ask, secured.credentials.agent_token
