@@ -105,5 +105,5 @@ class Latin1Tests(SynchronousTestCase):
     def test_allPathArguments(self):
         """Each command whose usage line ends with a file or a local program keeps the bytes of that argument."""
         for name, function in commands().items():
-            if re.search(r"Usage: .*(FILE|DIRECTORY|PIPE|OLD NEW|ARGS|OWN OPTIONS|program\.\.\.)", function.help):
+            if re.search(r"Usage: .*(FILE|DIR|PIPE|OLD NEW|ARGS|OWN OPTIONS|program\.\.\.)", function.help):
                 self.assertEqual(parsed(name, MISREAD).rest, [MISREAD], name)

@@ -22,7 +22,7 @@ _SOURCE_FLAGS = {"config", "filter", "kubernetes-ca-cert", "rules"}
 _SOURCE_ARGUMENT = {"acl set-agent-token": 1, "kv import": 0, "kv put": 1}
 #: Commands and groups whose arguments are local paths, or words for a local program.
 _LOCAL_COMMANDS = {"acl bootstrap", "config write", "connect envoy", "connect uvicorn", "migrate", "services"}
-_LOCAL_COMMANDS |= {"operator export-for-consul", "snapshot", "validate", "watch"}
+_LOCAL_COMMANDS |= {"apply", "export", "operator export-for-consul", "snapshot", "validate", "watch"}
 _LOCAL_COMMANDS |= {"exec"}  # an agent encodes these words by its own locale, which is mostly the same
 
 

@@ -138,6 +138,8 @@ class CommandTests(ProcessTestCase):
             "members": "alive",
             "services register web.hcl": "Registered service: web",
             "config write entry.hcl": "Config entry written",
+            "export -set=a deploy": "1 object",
+            "apply -adopt deploy": "adopt service-defaults web",
             "connect envoy -bootstrap -sidecar-for=web -grpc-addr=127.0.0.1:8502": "web-sidecar-proxy",
             "snapshot save a.snap": "Saved and verified",
             "snapshot inspect a.snap": "KVS",

@@ -1,5 +1,6 @@
 """C{txconsul export} with a server in memory."""
 
+import os
 import stat
 from pathlib import Path
 
@@ -86,6 +87,11 @@ class ExportTests(SetTestCase):
         self.assertEqual(files, {"keys/a/é"})
         self.assertIn("policies, roles, auth methods: the token may not list them", messages)
         self.assertIn("objects that the token may not read", messages)
+
+    def test_pipe(self):
+        """A pipe in the directory's place is refused, and stays."""
+        os.mkfifo(path := self.mktemp())
+        self.assertEqual((self.command("export", "-set=shop", path).status, Path(path).is_fifo()), (1, True))
 
     def test_notEmpty(self):
         """A directory with files is refused."""
