@@ -53,9 +53,9 @@ class RepairTests(SynchronousTestCase):
             self.assertRaises(BadJSON, parse, data)
 
     def test_manyMarks(self) -> None:
-        """Thousands of byte order marks are removed without recursion."""
+        """Thousands of byte order marks are refused without recursion."""
         for encoding in ("utf-8", "utf-16-le", "utf-16-be"):
-            self.assertEqual(parse(("\ufeff" * 5000 + "[1]").encode(encoding)), [1])
+            self.assertRaises(BadJSON, parse, ("\ufeff" * 5000 + "[1]").encode(encoding))
 
     def test_refused(self) -> None:
         """NaN, and characters that must be escaped, are refused."""

@@ -50,6 +50,13 @@ class TextTests(SynchronousTestCase):
         error = self.assertRaises(BadText, decode_text, codecs.BOM_UTF16_LE + b"a\0b", "a")
         self.assertIn("is not valid UTF-16", str(error))
 
+    def test_lineInEachEncoding(self) -> None:
+        """An error has the same line and context after a byte order mark. "Ċ" has the byte of LF in UTF-16."""
+        for encoding, invalid in ("utf-8-sig", b"\xff"), ("utf-16", b"\xdc\xdc"), ("utf-32", b"\xff" * 4):
+            for text, line in ("Ċ", 1), ("a\nĊ", 2):
+                error = self.assertRaises(BadText, decode_text, text.encode(encoding) + invalid, "a")
+                self.assertIn(f"line {line}: byte 0x{invalid[0]:x} after 'Ċ'", str(error))
+
     @given(st.binary(max_size=20) | st.sampled_from([codecs.BOM_UTF16_LE + TEXT.encode("utf-16-le"), TEXT.encode()]))
     def test_pieces(self, data: bytes) -> None:
         """Bytes that are decoded in pieces give the same text as when decoded whole, or an error in the same line."""

@@ -108,7 +108,7 @@ class StartTests(DatacenterTestCase):
         path.write_text("\n")
         self.cluster.advance(30)
         self.assertTrue(self.logged("did not contain any token"))
-        path.write_text(intro_token("client1") + "\n")
+        path.write_text(intro_token("client1") + "\n", encoding="utf-16")
         self.cluster.advance(60)
         self.assertTrue(self.logged("address=10.0.0.1:8300: failed to get conn"))
         self.assertEqual((self.client.is_up, self.client.agent), (True, None))

@@ -51,6 +51,13 @@ class OptionsTests(SynchronousTestCase):
             proxy = read_proxy({"url": "socks5://me@proxy:1", "password_file": self.write_file(content)})
             self.assertEqual((proxy.user, proxy.password), (b"me", b" a%20b"))
 
+    def test_passwordEncoding(self) -> None:
+        """A password in any encoding of Unicode is sent as UTF-8. Other bytes are sent as they are."""
+        for encoding, sent_encoding in ("utf-8-sig", "utf-8"), ("utf-16", "utf-8"), ("latin-1", "latin-1"):
+            path = self.write_file("süß\r\n".encode(encoding))
+            proxy = read_proxy({"url": "socks5://me@proxy:1", "password_file": path})
+            self.assertEqual(proxy.password, "süß".encode(sent_encoding))
+
     def test_invalidPasswordFile(self) -> None:
         """
         C{password_file} is refused if the file is missing or does not have exactly one line of text, or if the URL has

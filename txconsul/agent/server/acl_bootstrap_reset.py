@@ -13,6 +13,7 @@ from pathlib import Path
 
 from twisted.logger import Logger
 
+from txconsul.language.text_file_decoding import to_text
 from txconsul.storage.disk_thread import Worker
 from txconsul.storage.file_system import Files
 from txconsul.storage.limited_worker import LimitedWorker
@@ -53,7 +54,7 @@ class BootstrapReset:
 
     def _read(self) -> str:
         with self._files.reader(str(self._path)) as file:
-            return file.read().decode("utf-8", "replace")
+            return to_text(file.read())
 
     async def forget(self) -> None:
         """Delete the file."""
