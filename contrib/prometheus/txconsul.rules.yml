@@ -91,6 +91,21 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The disk of {{ $labels.instance }} has only {{ $value | printf "%.0f" }} % free.
+  # The leader counts these. Maintenance does not count, and neither does a service that is no longer registered.
+  - name: txconsul-catalog
+    rules:
+      - alert: ConsulAgentHasFailed
+        expr: max(consul_health_failed_agents) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "Agents that do not respond: {{ $value }}. The overview of the web UI names them."
+      - alert: ConsulServiceHasNoHealthyInstance
+        expr: max(consul_health_failed_services) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "Services without a healthy instance: {{ $value }}. The overview of the web UI names them."
   # One rule for each probe. A server makes them when it is scraped.
   - name: txconsul-probes
     rules:

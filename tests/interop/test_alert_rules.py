@@ -45,6 +45,7 @@ def leaders(server: str) -> str:
 
 LAST_CONTACT = series("consul_raft_leader_lastContact", quantile="0.9")
 SATURATION = series("consul_raft_thread_main_saturation", quantile="0.5")
+HEALTH = FAILED_AGENTS, FAILED_SERVICES = "consul_health_failed_agents", "consul_health_failed_services"
 
 #: Three servers and a client agent, with values close to the thresholds.
 HEALTHY: Series = {
@@ -68,6 +69,7 @@ HEALTHY: Series = {
     **{series("consul_probe_failing", name=name): constant(0) for name in PROBE_TITLES},
     series("consul_mesh_active_root_ca_expiry"): constant(31 * DAY),
     series("consul_mesh_active_signing_ca_expiry"): constant(31 * DAY),
+    **{series(name, server): constant(0) if server == "s1" else "NaN " * 26 for name in HEALTH for server in SERVERS},
     series("consul_data_dir_full"): constant(0),
     series("consul_data_dir_free_percent"): constant(11),
 }
@@ -103,6 +105,13 @@ FAULTS: dict[str, tuple[Series, str]] = {
     "signer": ({series("consul_mesh_active_signing_ca_expiry"): constant(29 * DAY)}, "ConsulMeshAuthorityExpires"),
     "full disk": ({series("consul_data_dir_full"): changing(0, 1)}, "ConsulDiskIsFull"),
     "almost full disk": ({series("consul_data_dir_free_percent"): changing(50, 9)}, "ConsulDiskIsAlmostFull"),
+    "failed agent": ({series(FAILED_AGENTS): changing(0, 1)}, "ConsulAgentHasFailed"),
+    "failed service": ({series(FAILED_SERVICES): changing(0, 2)}, "ConsulServiceHasNoHealthyInstance"),
+    "a restart": ({series(name): "0+0x18 1+0x1 0+0x5" for name in HEALTH}, ""),
+    "another leader counts": (
+        {series(FAILED_AGENTS): "1+0x18" + " NaN" * 7, series(FAILED_AGENTS, "s2"): "NaN " * 19 + "1+0x6"},
+        "ConsulAgentHasFailed",
+    ),
     "jobs have recovered": ({job(name): changing(0, 1, minutes=10) for name in KINDS}, ""),
     "jobs have just begun to fail": ({job(name): "0+0x17 1+0x7" for name in KINDS}, ""),
 }

@@ -151,6 +151,8 @@ _TABLE = """
     health.connect.query | counter | service | Queries for a service's instances, mesh instances or ingress gateways
     health.connect.query-tags | counter | service tag | Queries for a service with a tag
     health.connect.not-found | counter | service | Queries for a service without a result
+    health.failed_agents | gauge | datacenter | Agents that do not respond and are not in maintenance, on the leader
+    health.failed_services | gauge | datacenter | Services with a critical instance and no healthy one, on the leader
     health.ingress.query | counter | service | Queries for a service's instances, mesh instances or ingress gateways
     health.ingress.query-tags | counter | service tag | Queries for a service with a tag
     health.ingress.not-found | counter | service | Queries for a service without a result

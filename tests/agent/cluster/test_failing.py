@@ -61,6 +61,58 @@ class FailingTests(SynchronousTestCase):
         self.assertEqual(response.status, 200, response.text)
         return response.json()
 
+    def test_unavailable(self) -> None:
+        """A service is unavailable if each instance is critical or in maintenance. It is listed before the others."""
+        for node, name, status in [("a", "all", "passing"), ("a", "down", "passing"), ("b", "down", "critical")]:
+            self.register(node, name, status)
+        for node, status in [("a", "passing"), ("b", "critical"), ("c", "critical"), ("d", "warning")]:
+            self.register(node, "busy", status)
+        self.node_check("a", "_node_maintenance")
+        failing = self.failing()
+        self.assertEqual((failing["UnavailableServices"], failing["PausedServices"]), (2, 1))
+        self.assertEqual(
+            columns(failing["Services"], "Name", "ServiceID"), [("down", "down"), ("busy", "busy"), ("all", "")]
+        )
+
+    def test_longOutput(self) -> None:
+        """A long output keeps its start and its end."""
+        self.node_check("a", "disk", Output="Traceback" + "." * 1000 + "No space left")
+        self.assertRegex(self.failing()["Nodes"][0]["Output"], r"^Traceback\.{140}…\.{137}No space left$")
+
+    def lose_client(self) -> None:
+        """The client agent leaves with the only instances of C{billing} and C{mail}, and with one of two of C{web}."""
+        for name in ("billing", "mail", "web"):
+            self.put("agent/service/register", {"Name": name, "Port": 80, "Connect": {"SidecarService": {}}})
+        self.register("a", "web")
+        self.put("agent/leave")
+        self.client = self.cluster.servers[0]
+        self.cluster.advance(10)
+
+    def lost(self, **more: Any) -> list[tuple[Any, ...]]:
+        """The names and the nodes of the lost services."""
+        failing = self.failing(**more)
+        self.assertEqual(failing["LostServices"], len(failing["Lost"]))
+        return sorted(columns(failing["Lost"], "Name", "Node"))
+
+    def test_lost(self) -> None:
+        """Each server lists the services that went with an agent's node, until they are registered again."""
+        self.lose_client()
+        for server in self.cluster.servers:
+            self.assertEqual(self.lost(query="stale", agent=server), [("billing", "client1"), ("mail", "client1")])
+        self.register("a", "Billing")
+        self.put("catalog/deregister", {"Node": "a", "ServiceID": "Billing"})
+        self.assertEqual(self.lost(), [("mail", "client1")])
+
+    def test_lostWithoutPermission(self) -> None:
+        """A lost service is listed only for a token that may read it and its node."""
+        self.lose_client()
+        for node, expected in [("client1", [("mail", "client1")]), ("a", [])]:
+            rules = f'service "mail" {{ policy = "read" }} node "{node}" {{ policy = "read" }}'
+            self.put("acl/policy", {"Name": node, "Rules": rules})
+            self.assertEqual(
+                self.lost(secret=self.put("acl/token", {"Policies": [{"Name": node}]})["SecretID"]), expected
+            )
+
     def test_proportions(self) -> None:
         """
         The summary counts each instance once, including the checks of its node and sidecar, counts maintenance apart

@@ -14,6 +14,7 @@ from txconsul.errors import CallLost
 from txconsul.grpc.client import SingleCall
 
 TOKEN = "11111111-2222-3333-4444-555555555555"
+DISK = {"Name": "disk", "Status": "critical"}
 
 
 class SingleServerTests(MetricsTestCase):
@@ -116,14 +117,35 @@ class SingleServerTests(MetricsTestCase):
         self.ask("POST", "peering/token", {"PeerName": "other"})
         self.assertEqual(self.value("state.peerings", **dc), 1)
 
+    @changes("health.failed_agents health.failed_services")
+    def test_health(self) -> None:
+        """A service counts as failed if an instance is critical and none gets requests. Maintenance does not count."""
+
+        def counts_after(node: str, id: str, status: str, service: str = "") -> tuple[float, ...]:
+            check = {"CheckID": id, "Name": id, "Status": status, "ServiceID": service}
+            instance = {"Service": {"Service": service}} if service else {}
+            self.ask("PUT", "catalog/register", {"Node": node, "Address": "10.0.0.9", "Check": check, **instance})
+            self.cluster.advance(6)
+            self.readings()
+            self.cluster.advance(0.1)
+            return tuple([self.value(f"health.failed_{kind}", datacenter="dc1") for kind in ("agents", "services")])
+
+        self.assertEqual(counts_after("a", "_service_maintenance:web", "critical", "web"), (0, 0))
+        self.assertEqual(counts_after("b", "http", "warning", "web"), (0, 0))
+        self.assertEqual(counts_after("b", "http", "critical", "web"), (0, 1))
+        self.assertEqual(counts_after("b", "serfHealth", "critical"), (1, 1))
+        self.assertEqual(counts_after("b", "_node_maintenance", "critical"), (0, 0))
+
     def test_stateInConstantTime(self) -> None:
-        """Reading the metrics executes fewer than 100 additional lines of code with 100 services than with one."""
+        """Reading the metrics executes fewer than 100 additional lines with 100 failing services than with one."""
         self.readings()
         counters = LineCounter(), LineCounter()
         for count, counter in zip((1, 100), counters, strict=True):
             for number in range(count):
                 service = {"Service": f"web{number}"}
                 self.ask("PUT", "catalog/register", {"Node": "n", "Address": "10.0.0.9", "Service": service})
+            self.ask("PUT", "catalog/register", {"Node": "n", "Address": "10.0.0.9", "Check": DISK})
+            self.cluster.advance(6)
             with counter.counting():
                 self.readings()
         self.assertLess(counters[1].lines - counters[0].lines, 100)

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from msgspec import Struct
 
 from txconsul.door import long_reads
-from txconsul.door.authorizer import Authorizer
+from txconsul.door.authorizer import ALLOW_ALL, Authorizer
 from txconsul.door.long_reads import STEP_ROWS, in_steps
 from txconsul.door.method_registry import RowReply, read
 from txconsul.errors import InvalidRequest
@@ -29,6 +29,7 @@ from txconsul.records.catalog.failing import (
     FailingNode,
     FailingRequest,
     FailingService,
+    LostService,
 )
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.health import CRITICAL, MAINTENANCE, MAINTENANCE_IDS, SERF_HEALTH, WARNING, HealthCheck
@@ -37,6 +38,7 @@ from txconsul.state.schema.names import mesh_name
 from txconsul.steps import Steps
 
 if TYPE_CHECKING:
+    from txconsul.state.catalog.lost_services import Loss
     from txconsul.state.schema.tables import Pair
     from txconsul.state.store import Store
 
@@ -68,6 +70,12 @@ class _Cause(Struct, order=True, gc=False):
         return self.check.notes[:_TEXT_MAX] if self.status == MAINTENANCE else ""
 
 
+def _shortened(output: str) -> str:
+    """Return a check's output, or the start and the end of a long one. The cause of an error is often at its end."""
+    half = _TEXT_MAX // 2
+    return output if len(output) <= _TEXT_MAX else f"{output[: half - 1]}…{output[-half:]}"
+
+
 def _cause(store: Store, key: Pair, check: HealthCheck) -> _Cause:
     status = check.status.lower()
     if check.check_id.startswith(MAINTENANCE_IDS):
@@ -91,6 +99,7 @@ class _Counts(Struct, gc=False):
 
     @ivar example: its first instance.
     @ivar cause: the oldest of the worst; C{pause}: the oldest maintenance.
+    @ivar instance: the one that has C{cause}.
     """
 
     name: str
@@ -102,8 +111,9 @@ class _Counts(Struct, gc=False):
     sidecars: int = 0
     cause: _Cause | None = None
     pause: _Cause | None = None
+    instance: NodeService | None = None
 
-    def add(self, cause: _Cause, only_sidecar: bool) -> None:
+    def add(self, instance: NodeService, cause: _Cause, only_sidecar: bool) -> None:
         """Count an instance that is not passing."""
         if cause.status == MAINTENANCE:
             self.maintenance += 1
@@ -115,15 +125,21 @@ class _Counts(Struct, gc=False):
         else:
             self.critical += 1
         if self.cause is None or _age(cause) < _age(self.cause):
-            self.cause = cause
+            self.cause, self.instance = cause, instance
 
     @property
     def status(self) -> str:
         return CRITICAL if self.critical else WARNING if self.warning else MAINTENANCE
 
-    def order(self) -> tuple[int, float, str]:
-        """The worst is first, then the one with the larger share of such instances."""
-        return _LIST_ORDER[self.status], -(self.critical or self.warning) / self.instances, self.name
+    @property
+    def is_unavailable(self) -> bool:
+        """Whether no instance gets requests. One with a warning gets them."""
+        return self.critical + self.maintenance == self.instances
+
+    def order(self) -> tuple[int, bool, float, str]:
+        """The worst is first, then one that is unavailable, then the one with the larger share of failing instances."""
+        share = (self.critical or self.warning) / self.instances
+        return _LIST_ORDER[self.status], not self.is_unavailable, -share, self.name
 
     def record(self) -> FailingService:
         cause, example = self.cause or self.pause, self.example
@@ -139,8 +155,9 @@ class _Counts(Struct, gc=False):
             maintenance=self.maintenance,
             sidecars=self.sidecars,
             node=cause.check.node,
+            service_id=self.instance.id if self.instance else "",
             check=cause.check.name[:_TEXT_MAX],
-            output=cause.check.output[:_TEXT_MAX],
+            output=_shortened(cause.check.output),
             reason=self.pause.reason if self.pause else "",
             since=cause.since,
             at_least=cause.at_least,
@@ -276,7 +293,7 @@ class _Search:
                 if other and (not cause or other.order < cause.order):  # an alias check only repeats the cause
                     cause = other
             if cause:
-                counts.add(cause, only_sidecar=not own_cause)
+                counts.add(instances[key], cause, only_sidecar=not own_cause)
                 if self.instances is not None:
                     self.instances.append(self._instance_record(key, cause, members))
             if position % STEP_ROWS == 0:
@@ -301,7 +318,7 @@ class _Search:
             status=cause.status,
             instances=sum([service.kind != _PROXY for service in instances.values()]),
             check=cause.check.name[:_TEXT_MAX],
-            output=cause.check.output[:_TEXT_MAX],
+            output=_shortened(cause.check.output),
             reason=cause.reason,
             since=cause.since,
             at_least=cause.at_least,
@@ -347,6 +364,26 @@ def _check_record(cause: _Cause) -> FailingCheck:
     return FailingCheck(node=check.node, check_id=check.check_id, since=cause.since, at_least=cause.at_least)
 
 
+def _lost_services(store: Store, authorizer: Authorizer) -> Steps[list[Loss]]:
+    """Return the losses of which the token may read both the service and the node."""
+    readable = []
+    for losses in in_steps([*store.failure_times.losses.values()]):
+        readable += authorizer.filter_readable(
+            losses,
+            lambda token, loss: token.may("read", "node", loss.node) and filters.service_name(token, loss.service),
+        )
+        yield
+    return readable
+
+
+def count_failures(store: Store) -> Steps[tuple[int, int]]:
+    """Count the failed agents, and the services of which no instance gets requests. Maintenance is no failure."""
+    search = _Search(store, ALLOW_ALL, lists_instances=False)
+    services = yield from search.services("", "")
+    agents = sum([cause.status == FAILED for cause in search.shown.values()])
+    return agents, sum([counts.is_unavailable and counts.critical > 0 for counts in services])
+
+
 def require_limit(limit: int) -> None:
     """@raise InvalidRequest: a request asks for too many rows."""
     if not 0 <= limit <= ROWS_MAX:
@@ -377,6 +414,7 @@ def failing(store: Store, request: FailingRequest, authorizer: Authorizer) -> lo
     failing_services = sum([counts.cause is not None for counts in services])
     failing_nodes = sum([cause.status != MAINTENANCE for cause in nodes])
     maintenance_checks = sum([cause.status == MAINTENANCE for cause in search.causes])
+    lost = (yield from _lost_services(store, authorizer)) if is_unfiltered else []
     has_totals = is_unfiltered and authorizer.reads_catalog
     return index, Failing(
         services=tuple((yield from long_reads.map_rows(_Counts.record, services[:limit]))),
@@ -391,4 +429,8 @@ def failing(store: Store, request: FailingRequest, authorizer: Authorizer) -> lo
         total_services=(yield from search.total_services()) if has_totals else None,
         total_nodes=len(store.tables.nodes) if has_totals else None,
         total_checks=len(store.tables.checks) - maintenance_checks if has_totals else None,
+        unavailable_services=sum([counts.is_unavailable for counts in services]),
+        paused_services=sum([counts.maintenance == counts.instances for counts in services]),
+        lost=tuple([LostService(name=one.service, node=one.node, since=pack_time(one.time)) for one in lost[:limit]]),
+        lost_services=len(lost),
     )

@@ -66,7 +66,7 @@ class FailingNode(Record, frozen=True):
     A node with a check of its own that is not passing.
 
     @ivar status: C{failed}, C{critical}, C{warning} or C{maintenance}.
-    @ivar check: the name of the oldest check with that status; C{output}: the start of its output.
+    @ivar check: the name of the oldest check with that status; C{output}: its output, or its start and its end.
     @ivar reason: that of the maintenance.
     @ivar since: see L{FailingCheck}.
     """
@@ -88,7 +88,7 @@ class FailingService(FailingNode, frozen=True):
     @ivar status: that of its worst instance; C{maintenance} only if none is failing.
     @ivar critical: the number of such instances; C{warning} and C{maintenance} likewise. Each counts once.
     @ivar sidecars: the number of instances that fail only by their sidecars.
-    @ivar node: that of C{check}.
+    @ivar node: that of C{check}; C{service_id}: that of the instance which it concerns.
     """
 
     kind: str = ""
@@ -97,6 +97,15 @@ class FailingService(FailingNode, frozen=True):
     maintenance: int = 0
     sidecars: int = 0
     node: str = ""
+    service_id: str = ""
+
+
+class LostService(Record, frozen=True):
+    """A service whose last instance was removed with the node of an agent, and that has not been registered since."""
+
+    name: str = ""
+    node: str = ""
+    since: _OptionalTime = None
 
 
 class Failing(Record, frozen=True):
@@ -108,6 +117,10 @@ class Failing(Record, frozen=True):
     @ivar total_services: without proxies; None if the token may not read the whole catalog, or if the request names a
         service or a node. C{total_nodes} and C{total_checks} likewise.
     @ivar failing_checks: without those that stand for maintenance, which C{total_checks} lacks too.
+    @ivar unavailable_services: those of which no instance gets requests; C{paused_services}: those of them whose
+        instances are all in maintenance. None from the servers of older releases.
+    @ivar lost: those of the last hour, the newest first; C{lost_services}: their number. Both are empty if the request
+        names a service or a node.
     """
 
     services: tuple[FailingService, ...] = ()
@@ -122,7 +135,11 @@ class Failing(Record, frozen=True):
     total_services: int | None = None
     total_nodes: int | None = None
     total_checks: int | None = None
+    unavailable_services: int | None = None
+    paused_services: int | None = None
+    lost: tuple[LostService, ...] = ()
+    lost_services: int = 0
 
     def __len__(self) -> int:
         """Its size in rows, for the cache of responses."""
-        return 1 + len(self.services) + len(self.nodes) + len(self.checks) + len(self.instances or ())
+        return 1 + len(self.services) + len(self.nodes) + len(self.checks) + len(self.instances or ()) + len(self.lost)

@@ -17,6 +17,7 @@ from math import inf
 from txconsul.records.catalog.external_checks import PROBE_ID
 from txconsul.records.health import PASSING
 from txconsul.state.catalog.check_history import CheckHistory
+from txconsul.state.catalog.lost_services import Loss, update_losses
 from txconsul.state.db import watches
 from txconsul.state.schema.tables import Pair, Tables
 
@@ -32,6 +33,7 @@ class FailureTimes:
     The times of the checks of one store.
 
     @ivar first_entry: the time of the first entry that it has applied; None before that.
+    @ivar losses: see L{update_losses}.
     """
 
     def __init__(self, tables: Tables, history: CheckHistory) -> None:
@@ -40,6 +42,7 @@ class FailureTimes:
         self._history = history
         self._times: dict[Pair, Since] = {}
         self.first_entry: Since | None = None
+        self.losses: dict[str, Loss] = {}
         #: The same moments on the monotonic clock: when this server has applied the entries, or a later new target.
         self._applied: dict[Pair, float] = {}
         self._first_applied = inf
@@ -60,6 +63,7 @@ class FailureTimes:
             self._first_applied = now
             tables.note(watches.table("checks"))  # cached responses lack this time
         session_index = 0  # a check that follows a session keeps its own index
+        losses, services, affects_losses = self.losses, tables.services, False
         for table, key, before, after in tables.journal:
             if table is checks:
                 if after is None:
@@ -79,10 +83,16 @@ class FailureTimes:
                     self._applied[key] = now
             elif table is indexes and key == "sessions":
                 session_index = after
-            elif table is nodes and before is not None and after is not None:
+            elif table is nodes and before is not None:
                 probe = key, PROBE_ID.lower()
-                if before.address != after.address and probe in checks.rows:
+                if after is None:
+                    affects_losses = True
+                elif before.address != after.address and probe in checks.rows:
                     self._applied[probe] = now
+            elif losses and table is services and after is not None and after.service.lower() in losses:
+                affects_losses = True
+        if affects_losses or (losses and next(reversed(losses.values())).has_expired(time_of(index)[0])):
+            self.losses = update_losses(losses, tables, index, time_of)
 
     def since(self, check: Pair) -> Since | None:
         """When a failing check got its status; None if that is not known."""
