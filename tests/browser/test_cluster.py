@@ -83,7 +83,9 @@ class ClusterTests(BrowserTestCase):
         self.click("Log out")
         self.click("Overview")
         self.log_in()
-        self.sees("2 failing services", "<b>db", "2 of 5 healthy", "2 failing, 1 in maintenance", "moving")
+        self.sees(
+            "2 failing services", "<b>db", "3 of 5 available", "1 failing, 1 in maintenance, 1 degraded", "moving"
+        )
         self.sees("A server failure would cause an outage", "Not configured", "3 of 5 passing")
         self.click("Key/Value")
         self.comes(lambda: self.marks().get("Services"), "critical, 2 problems")
@@ -94,7 +96,7 @@ class ClusterTests(BrowserTestCase):
         self.run_first(refusing("/health/failing", 404))  # the servers run Consul
         self.api("PUT", "/v1/catalog/register", {"Node": "n2", "Address": "10.0.0.2", "Check": DISK})
         self.open("")
-        self.sees("1 failing service, 1 failing node", "check of <b>db", "3 of 5 healthy", "3 of 4 healthy", "moving")
+        self.sees("1 failing service, 1 failing node", "check of <b>db", "4 of 5 available", "3 of 4 healthy", "moving")
 
     def test_jobs(self) -> None:
         """

@@ -1,6 +1,7 @@
 // The health of services, instances and nodes.
 import { html } from "./vendor/preact-htm.js";
 import { url } from "./data/api.js";
+import { isUnavailable } from "./data/diagnosis.js";
 import { useLive } from "./data/live.js";
 import { Status } from "./parts.js";
 import { loadStyles } from "./styles.js";
@@ -46,6 +47,26 @@ export function useFailing(dc, { limit = 100, service = "", node = "", ...option
   return useLive(dc && url`/v1/txconsul/health/failing?dc=${dc}&limit=${limit}` + only, { polls: true, ...options });
 }
 
+// The most characters of an output in a list. A longer one keeps its end too, which often has the cause.
+const OUTPUT_MAX = 300;
+export const shortened = (output) =>
+  output.length > OUTPUT_MAX ? `${output.slice(0, OUTPUT_MAX / 2 - 1)}…${output.slice(-OUTPUT_MAX / 2)}` : output;
+
+// A function that finds a service of a list among rows of useFailing.
+export function healthByName(rows) {
+  const byName = new Map(rows.map((row) => [row.Name.toLowerCase(), row]));
+  return (service) => byName.get(service.Name.toLowerCase());
+}
+
+// The list does not say how many instances a node has, so a critical node counts as one, unless all nodes are critical.
+function servingByChecks(service, checks) {
+  const critical = checks.filter((check) => check.Status === "critical");
+  const nodes = new Set(critical.filter((check) => !check.ServiceID).map((check) => check.Node));
+  if (nodes.size === service.Nodes?.length) return 0;
+  const others = critical.filter((check) => !nodes.has(check.Node)).map((check) => `${check.Node} ${check.ServiceID}`);
+  return service.InstanceCount - nodes.size - new Set(others).size;
+}
+
 // What the failing checks tell about a service, for servers without /v1/txconsul/health/failing.
 export function healthByChecks(checks) {
   const owned = new Map();
@@ -60,8 +81,11 @@ export function healthByChecks(checks) {
     const [first] = failing.sort((a, b) => rank(statusOfCheck(a)) - rank(statusOfCheck(b)));
     if (!first) return undefined;
     const isComplete = failing.length === service.ChecksCritical + service.ChecksWarning; // a sidecar's are missing
-    if (statusOfCheck(first) === "maintenance") return isComplete && { Status: "maintenance", Reason: first.Notes };
-    return { Status: statusOf(service), Node: first.Node, Check: first.Name || first.CheckID, Output: first.Output };
+    const both = { Serving: servingByChecks(service, failing), Statuses: failing.map(statusOfCheck) };
+    if (statusOfCheck(first) === "maintenance")
+      return isComplete && { ...both, Status: "maintenance", Reason: first.Notes };
+    const { Node, ServiceID, Output } = first;
+    return { ...both, Status: statusOf(service), Node, ServiceID, Check: first.Name || first.CheckID, Output };
   };
 }
 
@@ -90,6 +114,13 @@ const countsOf = ({ Instances, Critical, Warning, Maintenance }) => ({
   passing: Instances - Critical - Warning - Maintenance,
 });
 
+// Whether some instance has a status other than "passing". row: a service of useFailing or of healthByChecks.
+export const hasInstanceWith = (row, status) =>
+  status !== "passing" && (row.Statuses?.includes(status) ?? countsOf(row)[status] > 0);
+
+// "web-1 on node-3": where the check of a failing service is.
+export const placeOf = (row) => (row.ServiceID ? `${row.ServiceID} on ${row.Node}` : row.Node);
+
 // The share of each status among the instances of a service.
 function Bar({ service }) {
   const counts = Object.entries(countsOf(service)).filter(([, count]) => count > 0);
@@ -108,8 +139,7 @@ export function ServiceHealth({ service }) {
   const count = countsOf(service)[status];
   const share = count < all ? `${count.toLocaleString("en")} of ` : "all ";
   const words = status === "maintenance" ? "in maintenance" : status;
-  const isDown = status === "critical" && count + service.Maintenance === all;
-  return html`<span class="health"><span class=${`state ${status}${isDown ? " down" : ""}`}>${
+  return html`<span class="health"><span class=${`state ${status}${isUnavailable(service) ? " down" : ""}`}>${
     all > 1 ? `${share}${all.toLocaleString("en")} ${words}` : status
   }</span>${all > 1 && html`<${Bar} service=${service} />`}</span>`;
 }

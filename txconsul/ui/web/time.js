@@ -33,6 +33,15 @@ export function exactDuration(text) {
   return parts.map(([, count, unit]) => `${count} ${API_UNITS[unit]}`).join(" ") || "0 s";
 }
 
+const API_SECONDS = { h: 3600, m: 60, s: 1, ms: 0.001 };
+
+// Twice a duration of the API, in the same form: "1m30s" gives "0h3m0s".
+export function doubled(text) {
+  const parts = [...text.matchAll(/([\d.]+)(ms|[hms])/g)];
+  const seconds = Math.round(parts.reduce((sum, [, count, unit]) => sum + 2 * count * API_SECONDS[unit], 0));
+  return `${Math.floor(seconds / 3600)}h${Math.floor(seconds / 60) % 60}m${seconds % 60}s`;
+}
+
 const twoDigits = (numbers) => numbers.map((number) => String(number).padStart(2, "0"));
 
 // "19:39:49" and "2025-12-26 19:39:49", in the browser's time zone.

@@ -1,6 +1,6 @@
 // What the lists of services, instances and nodes have in common.
 import { html, useMemo } from "../../vendor/preact-htm.js";
-import { ROWS_MAX, Since, Status, rank, statusOfCheck, useFailing } from "../../health.js";
+import { ROWS_MAX, Since, Status, rank, shortened, statusOfCheck, useFailing } from "../../health.js";
 import { addressOf, agentState, isGossipCheck, isProxy, maintenanceOf, ports } from "../../instances.js";
 import { Filters, List, byText, select } from "../../list.js";
 import { Nothing, Tags, plural } from "../../parts.js";
@@ -73,7 +73,7 @@ export const Row = ({ to, health, title, mark, detail, since, isFlapping, isNotR
 
 export const Reason = ({ status, where, name, text }) =>
   html`<div class="reason"><span class="soft">${where && `${where} · `}<strong>${name}</strong></span>
-    ${text && html`<div class=${`output short ${status}`}>${text}</div>`}</div>`;
+    ${text && html`<div class=${`output short ${status}`}>${shortened(text)}</div>`}</div>`;
 
 // The checks that explain a status, the worst first. Maintenance and a failed node explain all others.
 export function causesOf(checks) {

@@ -1,7 +1,7 @@
 // The checks of an instance or a node, with their output.
 import { html } from "../../vendor/preact-htm.js";
 import { Since, Status, rank, statusOfCheck } from "../../health.js";
-import { agentState, isGossipCheck, keyOf, maintenanceOf } from "../../instances.js";
+import { agentState, isGossipCheck, keyOf } from "../../instances.js";
 import { byText } from "../../list.js";
 import { Empty } from "../../parts.js";
 import { useRoute } from "../../router.js";
@@ -73,12 +73,11 @@ export function Checks({ dc, peer, checks, timeOf }) {
 
 // What explains everything else on the page of an instance or a node: maintenance, and an agent that has failed.
 export function Notices({ node, checks }) {
-  const maintenance = maintenanceOf(checks);
-  return html`${
-    maintenance &&
-    html`<div class="note maintenance"><span>
-      <strong>${maintenance.ServiceID || `Node ${node}`} is in maintenance</strong><br />${maintenance.Notes}</span></div>`
-  }${
+  const paused = checks.filter((check) => statusOfCheck(check) === "maintenance");
+  return html`${paused.map(
+    (check) => html`<div class="note maintenance"><span>
+      <strong>${check.ServiceID || `Node ${node}`} is in maintenance</strong><br />${check.Notes}</span></div>`,
+  )}${
     agentState(checks) === "failed" &&
     html`<div class="note critical"><span><strong>The agent on ${node} does not respond</strong><br />
       Its instances get no requests. Its other checks show what it reported last.</span></div>`

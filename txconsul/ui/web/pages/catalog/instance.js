@@ -4,6 +4,7 @@ import { Since, Status } from "../../health.js";
 import { addressOf, hostAndPort, isProxy, ports, useInstances } from "../../instances.js";
 import { Empty, Facts, Heading, Loaded, Nothing, Pairs, Tabs, Tags } from "../../parts.js";
 import { address, nodeAddress, serviceAddress } from "../../router.js";
+import { AgentChanges, useAgentChanges } from "./agent_changes.js";
 import { Actions, Commands, actionsOfInstance } from "./catalog_actions.js";
 import { causesOf, useCheckTimes } from "./catalog_rows.js";
 import { Checks, Notices } from "./checks.js";
@@ -83,13 +84,19 @@ export function Instance({ dc, peer, name, node, id, tab }) {
   const result = useInstances(dc, peer, name, node);
   const timeOf = useCheckTimes(peer ? null : dc, { service: name, node });
   const instance = result.data?.find(({ Service: service }) => service.ID === id);
-  const actions = instance && !peer ? actionsOfInstance(dc, instance, result.data) : [];
+  const changes = useAgentChanges(
+    dc,
+    instance && !peer && node,
+    instance ? [instance.Service] : [],
+    instance?.checks || [],
+  );
+  const actions = instance && !peer ? actionsOfInstance(dc, instance, result.data, changes) : [];
   const others = serviceAddress(peer, dc, name, "instances");
   const trail = [peer ? [peer, address(dc, "peers", peer)] : ["Services", address(dc, "services")], [name, others]];
   return html`<${Heading} title=${id} note=${`on ${node}`} trail=${trail}><${Actions} dc=${dc} actions=${actions} /><//>
     <${Loaded} of=${result} what="The instance">${() =>
       instance
-        ? html`<${Details} dc=${dc} peer=${peer} name=${name} instance=${instance} tab=${tab} timeOf=${timeOf} />
+        ? html`<${AgentChanges} changes=${changes} /><${Details} dc=${dc} peer=${peer} name=${name} instance=${instance} tab=${tab} timeOf=${timeOf} />
           <${Commands} actions=${actions} />`
         : html`<${Nothing} result=${result} title="This instance is gone">It is not registered any more. <a
           href=${others}>See the other instances</a><//>`}<//>`;

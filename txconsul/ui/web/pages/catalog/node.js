@@ -9,6 +9,7 @@ import { useVersions } from "../../data/members.js";
 import { options } from "../../options.js";
 import { Empty, Facts, Heading, Loaded, Nothing, Pairs, Tabs } from "../../parts.js";
 import { address, nodeAddress } from "../../router.js";
+import { AgentChanges, useAgentChanges } from "./agent_changes.js";
 import { Actions, Commands, actionsOfNode } from "./catalog_actions.js";
 import { InstanceList, causesOf, useCheckTimes } from "./catalog_rows.js";
 import { Checks, Notices } from "./checks.js";
@@ -16,6 +17,7 @@ import { RoundTrips } from "./round_trips.js";
 import { Sessions } from "./sessions.js";
 
 const AGENTS = { alive: "alive", failed: "does not respond", none: "none: an external node" };
+const NO_NODE = {};
 
 const Services = ({ dc, peer, result, instances, timeOf }) =>
   html`<${Loaded} of=${instances} what="Instances">${(all) =>
@@ -59,10 +61,9 @@ function Summary({ dc, peer, node, instances: { data: instances = [] }, timeOf }
   return html`<${Facts} across facts=${facts} />`;
 }
 
-function Details({ dc, peer, result, tab }) {
+function Details({ dc, peer, result, instances, tab }) {
   const node = result.data;
   const timeOf = useCheckTimes(peer ? null : dc, { node: node.Node });
-  const instances = useInstancesOfNode(peer ? null : dc, node);
   const page = { dc, peer, result, node, instances, timeOf };
   const tabs = TABS.filter(([, , , onlyOwn]) => !(peer && onlyOwn));
   const [at, , Content] = tabs.find(([part]) => part === tab) || TABS[0];
@@ -73,12 +74,16 @@ function Details({ dc, peer, result, tab }) {
 
 export function Node({ dc, peer, name, tab }) {
   const result = useLive(url`/v1/internal/ui/node/${name}?dc=${dc}` + (peer ? url`&peer=${peer}` : ""));
-  const actions = result.data && !peer ? actionsOfNode(dc, result.data) : [];
+  const own = !peer && result.data;
+  const instances = useInstancesOfNode(own ? dc : null, result.data || NO_NODE);
+  const changes = useAgentChanges(dc, own?.Node, own?.Services || [], own?.Checks || []);
+  const actions = own ? actionsOfNode(dc, own, instances.data || [], changes) : [];
   return html`<${Heading} title=${name} trail=${[["Nodes", address(dc, "nodes")]]}>
       <${Actions} dc=${dc} actions=${actions} /><//>
     <${Loaded} of=${result} what="The node">${(node) =>
       node
-        ? html`<${Details} dc=${dc} peer=${peer} result=${result} tab=${tab} /><${Commands} actions=${actions} />`
+        ? html`<${AgentChanges} changes=${changes} />
+          <${Details} dc=${dc} peer=${peer} result=${result} instances=${instances} tab=${tab} /><${Commands} actions=${actions} />`
         : html`<${Empty} title="There is no such node">It may have left ${dc}${
             options.accessControl ? ", or you have no permission to read it" : ""
           }. <a href=${address(dc, "nodes")}>See all nodes</a><//>`}<//>`;

@@ -30,7 +30,10 @@ const hasVersion = (node, value) =>
 function hasStatus(node, status) {
   if (status === "empty") return !node.Checks?.length;
   if (status === "passing") return node.status === status && node.ofServices === status;
-  return node.ofServices === status || (node.status === "failed" ? "critical" : node.status) === status;
+  return (
+    node.causes.some((check) => statusOfCheck(check) === status) ||
+    (node.status === "failed" ? "critical" : node.status) === status
+  );
 }
 
 const STATUS = statusChoice(hasStatus);

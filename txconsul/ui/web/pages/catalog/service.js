@@ -5,6 +5,7 @@ import { isProxy, useInstances } from "../../instances.js";
 import { dashboardOf, options } from "../../options.js";
 import { Heading, Loaded, Nothing, Tabs, Tags, plural } from "../../parts.js";
 import { address, serviceAddress } from "../../router.js";
+import { AgentChanges, servesPage, useAgentChanges } from "./agent_changes.js";
 import { InstanceList, useCheckTimes } from "./catalog_rows.js";
 import { flappingNote, useFlapping } from "./check_changes.js";
 import { Graphs } from "../mesh/metrics.js";
@@ -15,7 +16,14 @@ import { Topology } from "../mesh/topology.js";
 
 function Instances({ dc, peer, name, instances }) {
   const timeOf = useCheckTimes(peer ? null : dc, { service: name });
-  return html`<${Loaded} of=${instances} what="Instances">${(all) =>
+  const local = peer ? [] : (instances.data || []).filter(({ Node }) => servesPage(dc, Node.Node));
+  const changes = useAgentChanges(
+    dc,
+    local[0]?.Node.Node,
+    local.map(({ Service }) => Service),
+    local.flatMap(({ checks }) => checks),
+  );
+  return html`<${AgentChanges} changes=${changes} /><${Loaded} of=${instances} what="Instances">${(all) =>
     all.length
       ? html`<${InstanceList} dc=${dc} peer=${peer} instances=${all} timeOf=${timeOf} />`
       : html`<${Nothing} result=${instances} title="No instances">${name} is not registered in ${dc}.<//>`}<//>`;

@@ -6,7 +6,7 @@ import { attempt, askToConfirm, notify } from "../../dialog.js";
 import { List } from "../../list.js";
 import { useLive } from "../../data/live.js";
 import { Loaded, Nothing } from "../../parts.js";
-import { exactDuration } from "../../time.js";
+import { doubled, exactDuration } from "../../time.js";
 
 export async function endSession(dc, session) {
   const text = "The locks that it holds are released, or their keys are deleted if the session says so.";
@@ -20,7 +20,9 @@ export async function endSession(dc, session) {
 function Session({ dc, session }) {
   const checks = [...(session.NodeChecks || []), ...(session.ServiceChecks || []).map((check) => check.ID)];
   const facts = [
-    session.TTL ? `ends ${exactDuration(session.TTL)} after its last renewal` : "no time limit",
+    /[1-9]/.test(session.TTL)
+      ? `ends ${exactDuration(doubled(session.TTL))} after its last renewal (twice its TTL of ${exactDuration(session.TTL)})`
+      : "no time limit",
     checks.length > 0 && `ends if ${checks.join(" or ")} fails`,
     `at its end, its keys are ${session.Behavior === "delete" ? "deleted" : "unlocked"}`,
   ];

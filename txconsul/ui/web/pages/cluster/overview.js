@@ -1,6 +1,6 @@
 // The first page: what is wrong, since when, and what to do. It needs no leader.
 import { html } from "../../vendor/preact-htm.js";
-import { findingsOf, markOfAll, useDiagnosis, useWorstOfCatalog } from "../../data/diagnosis.js";
+import { findingsOf, markOfAll, unavailableOf, useDiagnosis, useWorstOfCatalog } from "../../data/diagnosis.js";
 import { openLogin } from "../../frame/login.js";
 import { Heading, plural } from "../../parts.js";
 import { Ago } from "../../time.js";
@@ -48,10 +48,16 @@ function countsOf(diagnosis, failing) {
     [findingsOf(diagnosis).length, "finding"],
     [failing?.FailingServices, "failing service"],
     [failing?.FailingNodes, "failing node"],
+    [
+      unavailableOf(failing).paused,
+      "service with all instances in maintenance",
+      "services with all instances in maintenance",
+    ],
+    [failing?.LostServices, "service removed with its node", "services removed with their nodes"],
   ];
   return counts
     .filter(([count]) => count)
-    .map(([count, name]) => plural(count, name))
+    .map((count) => plural(...count))
     .join(", ");
 }
 

@@ -1,9 +1,10 @@
 // The services and nodes that fail or are in maintenance, for the overview.
 import { html } from "../../vendor/preact-htm.js";
-import { markOfAll, markOfCatalog } from "../../data/diagnosis.js";
-import { ServiceHealth, Since, cause } from "../../health.js";
+import { markOfAll, markOfCatalog, unavailableOf } from "../../data/diagnosis.js";
+import { ServiceHealth, Since, cause, placeOf, shortened } from "../../health.js";
 import { Status, plural } from "../../parts.js";
 import { address } from "../../router.js";
+import { Ago } from "../../time.js";
 import { Tile } from "./cluster_parts.js";
 
 const SHOWN_MAX = 6;
@@ -29,12 +30,31 @@ function figureOf(catalog, total, failing, resting, word) {
   return failing || readsAll(catalog) ? { value: number(failing), unit: "failing" } : { value: "–" };
 }
 
+// A service counts as available while one of its instances gets requests.
+function ServicesTile({ dc, catalog, old }) {
+  const { paused, failed } = unavailableOf(catalog);
+  const { TotalServices: registered, FailingServices: failing, LostServices: lost = 0 } = catalog;
+  const otherwise = lost ? "warning" : !readsAll(catalog) || old ? "unknown" : "passing";
+  const total = readsAll(catalog) ? registered + lost : null;
+  const note = noteOf(catalog, total, old, [
+    [failed, "failing"],
+    [lost, "removed with a node"],
+    [paused, "in maintenance"],
+    [failing - failed, "degraded"],
+    [catalog.ServicesInMaintenance - paused, "partly in maintenance"],
+  ]);
+  const figure = figureOf(catalog, total, total === null ? failing : failed, paused + lost, "available");
+  return html`<${Tile} title="Services" status=${markOfCatalog(catalog, "Services")?.status || otherwise}
+    to=${listAddress(dc, "Services")} note=${note} ...${figure} />`;
+}
+
 // kind: "Services", "Nodes" or "Checks". unknown: what to say if nothing is known. old: the numbers may be outdated.
 // removed: the number of failed servers that are no longer in the catalog.
 export function CatalogTile({ dc, kind, catalog, unknown, old, removed = 0 }) {
   const isOfChecks = kind === "Checks";
   const to = isOfChecks ? null : listAddress(dc, kind);
   if (!catalog) return html`<${Tile} title=${kind} status="unknown" value="–" to=${to} note=${unknown} />`;
+  if (kind === "Services") return html`<${ServicesTile} dc=${dc} catalog=${catalog} old=${old} />`;
   const failing = catalog[`Failing${kind}`] || 0;
   const resting = catalog[`${kind}InMaintenance`] || 0;
   const mark = isOfChecks ? markOfAll(null, catalog) : markOfCatalog(catalog, kind);
@@ -51,10 +71,11 @@ export function CatalogTile({ dc, kind, catalog, unknown, old, removed = 0 }) {
 }
 
 // The check's own words, unless the cause says it all.
-const outputOf = (row) => (inMaintenance(row) || row.Check === "Serf Health Status" ? "" : row.Output);
+const outputOf = (row) => (inMaintenance(row) || row.Check === "Serf Health Status" ? "" : shortened(row.Output || ""));
+const causeOf = (row) => [!inMaintenance(row) && placeOf(row), cause(row)].filter(Boolean).join(" · ");
 
 const Row = ({ dc, kind, row }) => html`<li><a class="row failing" href=${address(dc, kind.toLowerCase(), row.Name)}>
-  <span><strong>${row.Name}</strong> <span class="soft">${cause(row)}</span>
+  <span><strong>${row.Name}</strong> <span class="soft">${causeOf(row)}</span>
     ${outputOf(row) && html`<code>${outputOf(row)}</code>`}</span>
   ${kind === "Services" ? html`<${ServiceHealth} service=${row} />` : html`<${Status} status=${row.Status} />`}
   <span><${Since} of=${row} /></span></a></li>`;
@@ -72,13 +93,26 @@ function Rows({ dc, title, kind, rows, count }) {
       }</ul></section>`;
 }
 
+// Neither these services nor their nodes have a page.
+function Lost({ rows, count }) {
+  if (!count) return null;
+  const title = "Services removed with their node";
+  return html`<section aria-label=${title}><h2>${title} <span class="soft">${number(count)} in the last hour</span></h2>
+    <ul class="list">${rows.map(
+      (row) => html`<li class="row failing" key=${row.Name}>
+        <span><strong>${row.Name}</strong> <span class="soft">Its last instance was on ${row.Node}, which was removed</span></span>
+        <span><span class="state warning">no instances</span></span><span class="since"><${Ago} time=${row.Since} /></span></li>`,
+    )}
+      ${count > rows.length && html`<li class="row soft">and ${plural(count - rows.length, "more service")}</li>`}</ul></section>`;
+}
+
 export function FailingCatalog({ dc, failing }) {
   const kinds = ["Services", "Nodes"];
   const rows = (kind, resting) => (failing[kind] || []).filter((row) => inMaintenance(row) === resting);
   return html`${kinds.map(
     (kind) => html`<${Rows} dc=${dc} title=${`Failing ${kind.toLowerCase()}`} kind=${kind} rows=${rows(kind, false)}
       count=${failing[`Failing${kind}`]} />`,
-  )}${kinds.map(
+  )}<${Lost} rows=${failing.Lost} count=${failing.LostServices} />${kinds.map(
     (kind) => html`<${Rows} dc=${dc} title=${`${kind} in maintenance`} kind=${kind} rows=${rows(kind, true)}
       count=${failing[`${kind}InMaintenance`]} />`,
   )}`;

@@ -2,6 +2,7 @@
 import { html, useState } from "../../vendor/preact-htm.js";
 import { url } from "../../data/api.js";
 import { useLive } from "../../data/live.js";
+import { useGoneNodes, useGoneServices } from "../../data/registered.js";
 import { options } from "../../options.js";
 import { address } from "../../router.js";
 import { Ago, dateAndTime, dateOf, timeOfDay } from "../../time.js";
@@ -28,13 +29,17 @@ const GROUPS = [
 const groupOf = (event) => GROUPS.find(([, , start]) => event.Kind.startsWith(start))?.[0];
 const signOf = (event) => SIGNS[event.Severity] || "event";
 
-// The address of the page with the details, or null.
-function detailsOf(dc, event) {
+// The node of an event about the checks of one node.
+const nodeOf = (event) => groupOf(event) === "checks" && !event.Service && event.Nodes?.length === 1 && event.Nodes[0];
+
+// The address of the page with the details, or null. isGone: {node, service}; see registered.js.
+function detailsOf(dc, event, isGone) {
   const group = groupOf(event);
   if (group === "leaders") return serversAddress(dc);
   if (group === "members") return address(dc, "members");
-  if (event.Service) return address(dc, "services", event.Service, "instances");
-  return group === "checks" && event.Nodes?.length === 1 ? address(dc, "nodes", event.Nodes[0]) : null;
+  if (event.Service) return isGone.service(event.Service) ? null : address(dc, "services", event.Service, "instances");
+  const node = nodeOf(event);
+  return node && !isGone.node(node) ? address(dc, "nodes", node) : null;
 }
 
 const ago = (minutes) => (minutes < 60 ? `${minutes} min ago` : `${minutes / 60} h ago`);
@@ -58,8 +63,7 @@ function DayBar({ timeline, events }) {
     <div class="line soft"><span>${ago(minutes)}</span><span>${ago(minutes / 2)}</span><span>now</span></div></div>`;
 }
 
-function Event({ dc, event }) {
-  const to = detailsOf(dc, event);
+function Event({ event, to }) {
   const date = new Date(event.Time);
   return html`<li class="event-row" data-kind=${event.Kind}>
     <time class="soft" datetime=${event.Time} title=${dateAndTime(date)}>${timeOfDay(date)}</time>
@@ -71,6 +75,11 @@ function Events({ dc, timeline }) {
   const [group, setGroup] = useState("");
   const [count, setCount] = useState(SHOWN);
   const events = (timeline.Events || []).filter((event) => !group || groupOf(event) === group);
+  const shown = events.slice(0, count);
+  const isGone = {
+    node: useGoneNodes(dc, shown.map(nodeOf).filter(Boolean)),
+    service: useGoneServices(shown.some((event) => event.Service) && dc),
+  };
   const hidden = events.length - count;
   const cut = (timeline.Truncated || []).map((name) => (name === "servers" ? "members" : name));
   const truncated = GROUPS.filter(([name]) => cut.includes(name) && (!group || name === group));
@@ -81,7 +90,7 @@ function Events({ dc, timeline }) {
     <div class="list"><${DayBar} timeline=${timeline} events=${events} />
       ${
         events.length
-          ? html`<ol class="events">${events.slice(0, count).map((event) => html`<${Event} dc=${dc} event=${event} />`)}</ol>`
+          ? html`<ol class="events">${shown.map((event) => html`<${Event} event=${event} to=${detailsOf(dc, event, isGone)} />`)}</ol>`
           : html`<p class="row soft">No events${group && " of this kind"}${options.accessControl && " that your token may read"}.</p>`
       }
       ${
