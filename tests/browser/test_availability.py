@@ -8,7 +8,8 @@ from tests.browser.scripts import refusing
 CAUSE = "connect: connection refused"
 #: Whether the output in a row is shown to its end.
 IS_WHOLE = """
-const output = [...document.querySelectorAll(".row code, .row .output")].find((one) => one.innerText.endsWith(arguments[0]));
+const outputs = [...document.querySelectorAll(".row code, .row .output")];
+const output = outputs.find((one) => one.innerText.endsWith(arguments[0]));
 return output && output.scrollWidth <= output.clientWidth && output.scrollHeight <= output.clientHeight;
 """
 

@@ -88,10 +88,10 @@ class ClusterTests(BrowserTestCase):
         )
         self.sees("A server failure would cause an outage", "Not configured", "3 of 5 passing")
         self.click("Key/Value")
-        self.comes(lambda: self.marks().get("Services"), "critical, 2 problems")
+        self.comes(lambda: self.marks().get("Services"), "critical, 3 problems")
         self.register("web")
         self.click("Overview")
-        self.comes(lambda: self.marks().get("Services"), "warning, 1 problem")
+        self.comes(lambda: self.marks().get("Services"), "warning, 2 problems")
 
         self.run_first(refusing("/health/failing", 404))  # the servers run Consul
         self.api("PUT", "/v1/catalog/register", {"Node": "n2", "Address": "10.0.0.2", "Check": DISK})
