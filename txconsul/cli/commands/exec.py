@@ -9,6 +9,7 @@ from typing import TypeVar
 
 from txconsul.cli import kv_requests
 from txconsul.cli.api_client import APIClient, ApiError, StatusError
+from txconsul.cli.argument_bytes import require_utf8
 from txconsul.cli.arguments import PROGRAM
 from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.command_table import SHOW_HELP
@@ -79,6 +80,7 @@ def run(call: Call) -> int | None:
       The command continues during an election. The agents end it when you interrupt
       txconsul exec, or when its session ends. The exit status is then 1.
     """
+    require_utf8([*call.rest, call.flags["prefix"]])
     spec = _command_spec(call)
     if spec is None:
         call.print_error("Must specify a command to execute\n")
