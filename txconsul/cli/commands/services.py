@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from txconsul.cli.argument_bytes import require_utf8
 from txconsul.cli.arguments import MANY
 from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.go_error_messages import go_quoted
@@ -118,6 +119,7 @@ def register(call: Call) -> None:
       "txconsul services deregister".
     """
     flag_service = _service_of_flags(call)
+    require_utf8(flag_service)
     if not call.rest and not flag_service["Name"]:
         raise Failed("Service registration requires at least one argument or flags.")
     if call.rest and flag_service["Name"]:
