@@ -10,7 +10,7 @@ from txconsul.basics.sized_cache import Budget, SizedCache
 from txconsul.methods.acl.binding_rule_evaluation import RULES_PER_STEP, apply_binding_rules
 from txconsul.records import filter
 
-RULES = 20
+RULES = 70
 
 
 class ManyRulesTests(ACLTestCase):
