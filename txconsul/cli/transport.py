@@ -19,6 +19,7 @@ from txconsul.cli.watchdog import Watchdog
 from txconsul.net.http import USER_AGENT
 from txconsul.net.http.agent_settings import ClientSettings
 from txconsul.net.http.errors import TransportFailed
+from txconsul.net.http.request_head import encode_head
 from txconsul.net.http.response_reader import ResponseReader
 from txconsul.net.http.sockets import AgentDialer, endpoints
 from txconsul.net.os_errors import system_error
@@ -50,11 +51,11 @@ def encode_request(request: APIRequest, host: str) -> Iterator[bytes]:
     is_chunked = body is not None and "Content-Length" not in headers
     if is_chunked:
         headers["Transfer-Encoding"] = "chunked"
-    lines = [f"{request.method} {request.target} HTTP/1.1", *(f"{name}: {value}" for name, value in headers.items())]
-    if any("\r" in line or "\n" in line or max(line) > "\xff" for line in lines):
-        # without the header, which may have the token
-        raise TransportFailed("net/http: a header's value cannot be sent, such as a token of several lines")
-    head = "\r\n".join([*lines, "\r\n"]).encode("latin-1")
+    lines = [f"{name}: {value}" for name, value in headers.items()]
+    try:
+        head = encode_head(request.method, request.target, lines, "latin-1")
+    except ValueError:
+        raise TransportFailed("net/http: a header's value cannot be sent, such as a token of several lines") from None
     if body is None or isinstance(body, bytes):
         yield head + (body or b"")
         return

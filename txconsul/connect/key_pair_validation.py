@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from base64 import b64decode
+from contextlib import suppress
 from typing import NamedTuple
 
 from cryptography import x509
@@ -18,16 +19,14 @@ from cryptography.x509.oid import NameOID
 
 from txconsul.connect.certificate_parsing import UNREADABLE, BadCertificate, extension, is_consistent
 from txconsul.language.go.quote import quote
+from txconsul.language.pem import PEM_BLOCK
 from txconsul.records.config_entry.domain_names import is_domain_name
 
 #: Envoy refuses smaller RSA keys without an explanation.
 RSA_BITS_MIN = 2048
 
-_BLOCK = re.compile(
-    r"^-----BEGIN (?P<kind>[^\n]*?)-----[ \t\r]*\n(?P<headers>(?:(?!-----)[^\n:]+:[^\n]*\n)*)"
-    r"(?P<data>[A-Za-z0-9+/=\s]*?)-----END (?P=kind)-----",
-    re.MULTILINE,
-)
+#: The content of a block that Go reads: the end of the first line, headers, and Base64.
+_CONTENT = re.compile(r"[ \t\r]*\n(?:[^\n:]+:[^\n]*\n)*(?P<data>[A-Za-z0-9+/=\s]*)")
 _CURVES = ("secp256r1", "secp384r1", "secp521r1")
 _KEYS = (rsa.RSAPrivateKey, ec.EllipticCurvePrivateKey, ed25519.Ed25519PrivateKey)
 
@@ -40,11 +39,11 @@ class _Block(NamedTuple):
 def _pem_blocks(pem: str) -> list[_Block]:
     """The blocks of a PEM text; other text is skipped."""
     blocks = []
-    for block in _BLOCK.finditer(pem):
-        try:
-            blocks.append(_Block(block["kind"], b64decode("".join(block["data"].split()), validate=True)))
-        except ValueError:
-            continue
+    for block in PEM_BLOCK.finditer(pem):
+        starts_line = block.start() == 0 or pem[block.start() - 1] == "\n"
+        if starts_line and (content := _CONTENT.fullmatch(block["content"])):
+            with suppress(ValueError):
+                blocks.append(_Block(block["kind"], b64decode("".join(content["data"].split()), validate=True)))
     return blocks
 
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from txconsul.errors import RequestRefused
-from txconsul.language.host_port import PORT_MAX
+from txconsul.language.host_port import PORT_MAX, split_host_port
 from txconsul.language.ip_addresses import parse_ip, unmapped
 
 
@@ -47,18 +47,10 @@ def parse(text: str, default_port: int) -> JoinAddress:
         raise BadAddress("empty node name provided")
     if not _has_port(rest):
         return JoinAddress(node, rest.strip("[]"), default_port)
-    host, _, digits = rest.rpartition(":")
-    if host.startswith("["):
-        if "]" not in host:
-            raise BadAddress(f"address {rest}: missing ']' in address")
-        after_bracket = host.partition("]")[2]
-        if after_bracket:
-            problem = "too many colons" if after_bracket.startswith(":") else "missing port"
-            raise BadAddress(f"address {rest}: {problem} in address")
-        host = host[1:-1]
-    for bracket in "[]":
-        if bracket in host:
-            raise BadAddress(f"address {rest}: unexpected '{bracket}' in address")
+    try:
+        host, digits = split_host_port(rest)
+    except ValueError as error:
+        raise BadAddress(str(error)) from None
     if not (digits.isascii() and digits.isdigit()):
         raise BadAddress(f'strconv.ParseUint: parsing "{digits}": invalid syntax')
     significant = digits.lstrip("0") or "0"

@@ -2,17 +2,14 @@
 
 from __future__ import annotations
 
-import json
 import re
 import weakref
 from collections.abc import Iterable, Iterator, Mapping
-from urllib.parse import quote_plus
 
 from txconsul.errors import mask_secrets
+from txconsul.language.credentials import DISTINCT_CHARACTERS_MIN, secret_forms
 from txconsul.language.go.quote import quote
 
-#: A shorter text is hidden only as a whole word, since it may also be a part of an ordinary one.
-_DISTINCT_CHARACTERS_MIN = 8
 #: Shorter texts are left in the log.
 _CHARACTERS_MIN = 4
 #: So many words of one content are hidden singly. Each costs time for every line of the log.
@@ -73,21 +70,19 @@ def without_file_contents(text: str) -> str:
 def _forms(content: str) -> set[str]:
     """Return a content as it is, escaped, masked, in lower case, and word by word."""
     text = content.strip()
-    words = [word for word in text.split(None, _WORDS_MAX) if len(word) >= _DISTINCT_CHARACTERS_MIN]
-    escaped = [quote(text)[1:-1], repr(text)[1:-1], json.dumps(text)[1:-1], quote_plus(text)]
-    return {text, text.lower(), mask_secrets(text), *escaped, *words}
+    return {*secret_forms(text, _WORDS_MAX), text.lower(), mask_secrets(text), quote(text)[1:-1]}
 
 
 def _shared_parts(message: str, spellings: str) -> Iterator[str]:
     """Yield the long, quoted or masked parts of a message that occur, in lower case, in C{spellings}."""
     yield from [part for part in _SHORT_PARTS.findall(message) if part.removesuffix("...(hidden)").lower() in spellings]
     start = end = 0
-    for at in range(len(message) - _DISTINCT_CHARACTERS_MIN + 1):
-        if message[at : at + _DISTINCT_CHARACTERS_MIN].lower() in spellings:
+    for at in range(len(message) - DISTINCT_CHARACTERS_MIN + 1):
+        if message[at : at + DISTINCT_CHARACTERS_MIN].lower() in spellings:
             if at > end:
                 yield message[start:end]
                 start = at
-            end = at + _DISTINCT_CHARACTERS_MIN
+            end = at + DISTINCT_CHARACTERS_MIN
     yield message[start:end]
 
 
@@ -96,7 +91,7 @@ def _replace(text: str, forms: Iterable[tuple[str, str]]) -> str:
     pieces = [text]  # text that is still searched alternates with inserted references
     for form, reference in forms:
         for index in range(len(pieces) - 1, -1, -2):
-            if len(form) >= _DISTINCT_CHARACTERS_MIN:
+            if len(form) >= DISTINCT_CHARACTERS_MIN:
                 parts = pieces[index].split(form)
             else:
                 parts = re.split(rf"(?<![^\W_]){re.escape(form)}(?![^\W_])", pieces[index])

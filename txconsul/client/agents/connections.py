@@ -19,13 +19,13 @@ from txconsul.net.http import USER_AGENT
 from txconsul.net.http.agent_settings import ClientSettings
 from txconsul.net.http.errors import TransportFailed
 from txconsul.net.http.proxy_settings import authorization
+from txconsul.net.http.redirects import REDIRECTS, REDIRECTS_MAX, method_and_body_after
+from txconsul.net.http.request_head import encode_head, one_line
 from txconsul.net.http.response import Response
 from txconsul.net.http.response_reader import ResponseReader
 
 #: While blocking queries wait, the agent is asked so often whether it is still there, and has as long to respond.
 PROBE_SECONDS = 5.0
-REDIRECTS_MAX = 10
-_REDIRECTS, _REDIRECTS_TO_GET = (301, 302, 303, 307, 308), (301, 302, 303)
 _METHOD = re.compile(r"[A-Za-z-]+")
 
 
@@ -69,7 +69,7 @@ class AgentConnections:
         headers, proxy = {"Host": settings.host, "User-Agent": USER_AGENT, **settings.credentials}, self._address.proxy
         if proxy is not None and self._is_proxied and proxy.username is not None:
             headers["Proxy-Authorization"] = authorization(proxy)
-        self._headers = "".join(_line(f"{name}: {value}") for name, value in headers.items())
+        self._headers = [one_line(f"{name}: {value}") for name, value in headers.items()]
 
     def close_idle(self) -> None:
         """Close the connections without a request."""
@@ -91,14 +91,13 @@ class AgentConnections:
             with self._runtime.timeout(seconds):
                 for _ in range(REDIRECTS_MAX):
                     response = await self._send(method, target, body, exchange, may_repeat=method in ("GET", "HEAD"))
-                    if response.status not in _REDIRECTS or "location" not in response.headers:
+                    if response.status not in REDIRECTS or "location" not in response.headers:
                         break
                     url = urlsplit(urljoin(self._origin + target, response.headers["location"]))
                     if f"{url.scheme}://{url.netloc}" != self._origin:
                         break
                     target = url._replace(scheme="", netloc="", fragment="").geturl()
-                    if response.status in _REDIRECTS_TO_GET and method != "HEAD":
-                        method, body = "GET", b""
+                    method, body = method_and_body_after(response.status, method, body)
                 return response
         except TimeoutError:
             cause = f"no response from {self._name} within {seconds:g} s"
@@ -120,9 +119,9 @@ class AgentConnections:
         return lines
 
     def _encode(self, method: str, target: str, body: bytes) -> bytes:
-        head = _line(f"{method} {self._origin if self._is_proxied else ''}{target.replace(' ', '%20')} HTTP/1.1")
-        length = f"Content-Length: {len(body)}\r\n" if body or method in ("PUT", "POST", "PATCH") else ""
-        return f"{head}{self._headers}{length}\r\n".encode("utf-8", "surrogateescape") + body
+        target = one_line(f"{self._origin if self._is_proxied else ''}{target.replace(' ', '%20')}")
+        length = [f"Content-Length: {len(body)}"] if body or method in ("PUT", "POST", "PATCH") else []
+        return encode_head(method, target, self._headers + length) + body
 
     async def _send(self, method: str, target: str, body: bytes, exchange: _Exchange, may_repeat: bool) -> Response:
         data = self._encode(method, target, body)
@@ -202,11 +201,6 @@ class AgentConnections:
         self.close_idle()
         for scope in self._probed:
             scope.fail(Unreachable(cause))
-
-
-def _line(text: str) -> str:
-    """End a line of a request. Line breaks in it are removed, so that it cannot add a header."""
-    return text.replace("\r", "").replace("\n", "") + "\r\n"
 
 
 class _Exchange:

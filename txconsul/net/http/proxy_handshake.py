@@ -19,6 +19,7 @@ from txconsul.language.ip_addresses import parse_ip
 from txconsul.net.http import USER_AGENT
 from txconsul.net.http.errors import TransportFailed
 from txconsul.net.http.proxy_settings import PORTS
+from txconsul.net.http.request_head import encode_head
 from txconsul.net.http.response_reader import ResponseReader
 
 #: Bytes that a proxy may send before the tunnel is open.
@@ -136,10 +137,10 @@ def _parse_host(host: str) -> _Host:
 
 def _http_handshake(proxy: TunnelProxy, host: _Host, port: int, send: Callable[[bytes], object]) -> _Handshake:
     authority = join_address(host, port)
-    lines = [f"CONNECT {authority} HTTP/1.1", f"Host: {authority}", f"User-Agent: {USER_AGENT}"]
+    lines = [f"Host: {authority}", f"User-Agent: {USER_AGENT}"]
     if proxy.user is not None:
         lines.append(f"Proxy-Authorization: Basic {b64encode(proxy.user + b':' + proxy.password).decode()}")
-    send("\r\n".join((*lines, "", "")).encode())
+    send(encode_head("CONNECT", authority, lines))
     status = 0
     while not status:  # interim responses
         response, line = ResponseReader(has_body=False), (yield _LINE)

@@ -7,7 +7,7 @@ import sys
 from typing import TYPE_CHECKING
 from urllib.parse import SplitResult
 
-from txconsul.language.host_port import join_address
+from txconsul.language.host_port import is_port, join_address, split_host_port
 from txconsul.net.http.agent_settings import ClientSettings
 from txconsul.net.http.errors import TransportFailed
 from txconsul.net.os_errors import system_error
@@ -137,16 +137,14 @@ def _enable_keepalive(connection: socket.socket) -> None:
 
 def _host_and_port(settings: ClientSettings) -> tuple[str, int]:
     """Split the agent's address. @raise TransportFailed: it is malformed."""
-    address, default = settings.address, _PORTS[settings.scheme]
-    if address.startswith("["):
-        host, _, rest = address[1:].partition("]")
-        port = rest[1:] if rest.startswith(":") else default
-    elif address.count(":") > 1:
-        raise TransportFailed(f"dial tcp: address {address}: too many colons in address")
-    else:
-        host, _, port = address.partition(":")
-        port = port or default
-    if not (port.isascii() and port.isdigit() and int(port) < 65536):
+    address = settings.address
+    has_port = address.rfind(":") > address.rfind("]")
+    try:
+        host, port = split_host_port(address if has_port else f"{address}:")
+    except ValueError as error:
+        raise TransportFailed(f"dial tcp: {error}") from None
+    port = port or _PORTS[settings.scheme]
+    if not is_port(port):
         raise TransportFailed(f"dial tcp: address {port}: invalid port")
     return host or "localhost", int(port)
 

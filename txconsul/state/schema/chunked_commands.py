@@ -14,6 +14,7 @@ Source: docs/internals/wire/raft.md, sections 2 and 3.1.
 from __future__ import annotations
 
 from txconsul.codec.gomsgpack import BadMessage, from_wire, to_wire
+from txconsul.codec.varint import read_varint
 from txconsul.errors import Corrupt, InvalidRequest
 from txconsul.records.command import IGNORABLE, Command
 from txconsul.records.raft.chunk import ChunkInfo
@@ -61,16 +62,10 @@ def read_extensions(extensions: bytes) -> tuple[int, int, int]:
 
 
 def _read_varint(data: bytes, position: int) -> tuple[int, int]:
-    value = 0
-    for shift in range(0, 70, 7):
-        if position >= len(data):
-            break
-        byte = data[position]
-        position += 1
-        value |= (byte & 0x7F) << shift
-        if byte < 0x80:
-            return value & ((1 << 64) - 1), position
-    raise InvalidRequest("error unmarshaling chunk info: a number is cut short")
+    try:
+        return read_varint(data, position)
+    except ValueError as error:
+        raise InvalidRequest(f"error unmarshaling chunk info: {error}") from None
 
 
 class Chunks:
