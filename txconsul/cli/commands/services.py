@@ -17,39 +17,11 @@ from txconsul.cli.http_flags import AGENT_ONLY_FLAGS, CLIENT_FLAGS, TENANCY_FLAG
 from txconsul.codec.apipath import api_path
 from txconsul.language.go.flags import BOOL, INT, KEY_VALUES, LIST, STRING, Flag
 from txconsul.language.go.strconv import atoi
+from txconsul.language.host_port import split_host_port
 from txconsul.language.ip_addresses import parse_ip
 
 if TYPE_CHECKING:
     from txconsul.records.catalog.services import ServiceDefinition
-
-
-def split_host_port(text: str) -> tuple[str, str]:
-    """
-    Split C{HOST:PORT} or C{[HOST]:PORT} like Go's net.SplitHostPort.
-
-    @raise ValueError: it is neither; the message is Go's.
-    """
-    colon = text.rfind(":")
-    problem, host = "", text[:colon]
-    if colon < 0:
-        problem = "missing port in address"
-    elif text[0] == "[":
-        end = text.find("]")
-        host = text[1:end]
-        if end < 0:
-            problem = "missing ']' in address"
-        elif end + 1 != colon:
-            problem = "too many colons in address" if text[end + 1 : end + 2] == ":" else "missing port in address"
-    elif ":" in host:
-        problem = "too many colons in address"
-    if not problem:
-        for bracket in "[]":
-            if bracket in host or bracket in text[colon:]:
-                problem = f"unexpected '{bracket}' in address"
-                break
-    if problem:
-        raise ValueError(f"address {text}: {problem}")
-    return host, text[colon + 1 :]
 
 
 def host_and_port(text: str) -> tuple[str, int]:
