@@ -60,6 +60,7 @@ nav:
       - docs/audit-log.md
       - docs/rate-limits.md
       - docs/metrics.md
+      - docs/findings.md
       - docs/ui.md
       - docs/outages.md
       - docs/clocks.md

@@ -2,12 +2,27 @@
 
 from __future__ import annotations
 
+import ast
+import re
+
+from tests.sources import modules
 from txconsul.cli.command_table import COMMANDS
 from txconsul.configuration.schema import SETTINGS
 from txconsul.configuration.setting_declaration import Setting
 from txconsul.configuration.value_types import Scalar
 from txconsul.connect.envoy_variables import HARMLESS
+from txconsul.metrics.jobs import KINDS
 from txconsul.metrics.names import METRICS, Described
+from txconsul.records.operator import client_problems
+from txconsul.records.operator.entrances import FAILING_REQUESTS
+
+#: The codes that agents send, and that the doctor reports under another name.
+_RENAMED_CODES = {
+    client_problems.AWAITED_AGENT,
+    client_problems.EXPIRED_CERTIFICATE,
+    client_problems.ROLLING_CHANGE,
+    client_problems.UNKNOWN_TOKEN,
+}
 
 
 def _format_default(setting: Setting) -> str:
@@ -90,5 +105,48 @@ def envoy_variables_page() -> str:
     return "\n".join(lines) + "\n"
 
 
+def finding_names() -> list[str]:
+    """Return the names of the doctor's findings: the hyphenated strings in its rules and among the agents' codes."""
+    strings = {
+        node.value
+        for name, path in modules().items()
+        if name.startswith("txconsul.methods.operator.doctor.") or name == client_problems.__name__
+        for node in ast.walk(ast.parse(path.read_bytes()))
+        if isinstance(node, ast.Constant) and isinstance(node.value, str)
+    }
+    names = {text for text in strings if re.fullmatch(r"[a-z]+(-[a-z]+)+", text)}
+    return sorted(names - _RENAMED_CODES | {FAILING_REQUESTS})
+
+
+def findings_page() -> str:
+    """Return the page that lists the doctor's findings and the background jobs."""
+    lines = [
+        "# Names of findings and jobs",
+        "",
+        "## Findings",
+        "",
+        "Scripts and alerts can match these names. The [doctor](troubleshooting.md#ask-the-doctor) prints",
+        "them in brackets, and `GET /v1/txconsul/diagnosis` returns them as `Problem`.",
+        "",
+        ",\n".join(f"`{name}`" for name in finding_names()),
+        "",
+        "## Background jobs",
+        "",
+        "`area` and `name` are labels of the [metrics](metrics.md) `job.failing` and `job.last_success`.",
+        "",
+        "| area | names |",
+        "|---|---|",
+    ]
+    areas: dict[str, list[str]] = {}
+    for name, kind in sorted(KINDS.items()):
+        areas.setdefault(kind.area, []).append(f"`{name}`")
+    lines += [f"| `{area}` | {', '.join(names)} |" for area, names in sorted(areas.items())]
+    return "\n".join(lines) + "\n"
+
+
 #: The pages that are generated as a whole, by their paths.
-WHOLE_PAGES = {"docs/commands.md": commands_page, "docs/mesh/envoy-variables.md": envoy_variables_page}
+WHOLE_PAGES = {
+    "docs/commands.md": commands_page,
+    "docs/findings.md": findings_page,
+    "docs/mesh/envoy-variables.md": envoy_variables_page,
+}
