@@ -12,6 +12,7 @@ from tests.cli.snapshot_files import SnapshotCommandTestCase, archive_of, state_
 from txconsul.cli.commands.kv import restore
 from txconsul.cli.commands.snapshot import object_problems
 from txconsul.cli.dispatch import dispatch
+from txconsul.cli.kv_requests import OPERATIONS_MAX
 from txconsul.client.keys.semaphore_layout import SEMAPHORE_FLAGS
 from txconsul.client.locks import MUTEX_FLAGS
 from txconsul.methods.kv.keys import EXPIRY_CONDITION
@@ -173,10 +174,10 @@ class NarrowTokenTests(KVRestoreTestCase):
 
 class RequestTests(KVRestoreTestCase):
     def test_transactions(self):
-        """Keys are listed once, and written in transactions of 64."""
-        self.restore(*(key(f"k{number}") for number in range(129)))
+        """Keys are listed once, and written in transactions of the largest size."""
+        self.restore(*(key(f"k{number}") for number in range(2 * OPERATIONS_MAX + 1)))
         self.assertEqual(self.requests, ["GET /v1/kv/?recurse=", *["PUT /v1/txn"] * 3])
-        self.assertEqual(len(self.values()), 129)
+        self.assertEqual(len(self.values()), 2 * OPERATIONS_MAX + 1)
 
     def test_largeValues(self):
         """Large values cause no transaction that Consul would refuse."""
@@ -190,7 +191,7 @@ class RequestTests(KVRestoreTestCase):
             self.requests.clear()
             self.intercept("PUT", lambda status=status: self.writes() and answer("the cause", status))
             self.assertEqual(self.restore(*(key(f"k{number}") for number in range(200)))[0], 1)
-            self.assertTrue(self.outcome.out.endswith(b"Keys in the snapshot: 200 (64 restored)\n"))
+            self.assertTrue(self.outcome.out.endswith(b"Keys in the snapshot: 200 (%d restored)\n" % OPERATIONS_MAX))
             self.assertIn("repeat the command: Unexpected response code", self.outcome.err)
 
     def test_progress(self):

@@ -22,6 +22,7 @@ from tests.cli.commands.sets.set_case import (
 from txconsul.cli.commands.sets import report
 from txconsul.cli.dispatch import dispatch
 from txconsul.cli.interrupts import Interrupted
+from txconsul.cli.kv_requests import OPERATIONS_MAX
 from txconsul.providers.oidc.method import OIDCMethod
 
 FILES = {
@@ -401,7 +402,8 @@ class InterferenceTests(HandTestCase):
 
     def test_manyKeys(self):
         """Keys are written in transactions within the limits, and one that is too large for them by itself."""
-        files = {f"keys/a{number}": "" for number in range(65)} | {f"keys/b{number}": "x" * 200_000 for number in "12"}
+        files = {f"keys/a{number}": "" for number in range(OPERATIONS_MAX + 1)}
+        files |= {f"keys/b{number}": "x" * 200_000 for number in "12"}
         files["keys/c"] = "x" * 512 * 1024
         self.apply(files)
         self.assertEqual([one.target[:7] for one in self.writes], ["/v1/txn"] * 3 + ["/v1/kv/"])
