@@ -56,7 +56,7 @@ class PrivateNamesTests(ProcessTestCase):
         connection = "_ssl _into_ssl _from_ssl _raise_ssl_error"
         found = self.serve(f"{reactor} {connection} _stopped _sddaemon")
         self.assertEqual(found[-1], connection.replace(" ", ","))
-        self.assertEqual(found[:-1], [reactor.replace(" ", ",") if sys.platform == "linux" else "_doReadOrWrite"])
+        self.assertEqual(found[:-1], [reactor.replace(" ", ",")] if sys.platform == "linux" else [])
 
     def test_newerReleases(self):
         """
@@ -68,9 +68,6 @@ class PrivateNamesTests(ProcessTestCase):
 
     def test_modules(self):
         """
-        If pyOpenSSL's C{ffi} and Twisted's C{_PollLikeMixin} cannot be imported, the agent still serves HTTPS, and its
-        warnings name both.
+        If pyOpenSSL's C{ffi} cannot be imported, the agent still serves HTTPS, and its warning names it.
         """
-        before = "import txconsul.system as system, OpenSSL._util as binding\n"
-        before += "system.IS_LINUX = False; del binding.ffi\n"
-        self.assertEqual(self.serve("_PollLikeMixin", before), ["_PollLikeMixin", "ffi"])
+        self.assertEqual(self.serve("_unused", "import OpenSSL._util as binding; del binding.ffi\n"), ["ffi"])

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import contextlib
+from pathlib import Path
+from types import SimpleNamespace
 
-from hypothesis import given
-from hypothesis import strategies as st
+import psutil
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -14,9 +14,7 @@ from txconsul.metrics.names import METRICS
 from txconsul.storage.disk_thread import Inline
 from txconsul.system.host import CPUTimes, disk, file_system, memory, processors
 
-MEMINFO = (
-    "MemTotal: 1000 kB\nMemFree: 400 kB\nBuffers: 50 kB\nCached: 150 kB\nHugePages_Total: 3\nHugepagesize: 2048 kB\n"
-)
+MEMINFO = "MemTotal: 1000 kB\nHugePages_Total: 3\nHugepagesize: 2048 kB\n"
 CPUINFO = """processor\t: 0
 vendor_id\t: GenuineIntel
 cpu family\t: 6
@@ -44,39 +42,44 @@ class MachineTests(SynchronousTestCase):
         self.assertEqual(it["Disk"]["path"], "/")
         self.assertTrue(it["CPU"])
 
-    def test_memory(self) -> None:
-        """
-        L{memory} converts the text of C{/proc/meminfo} to bytes, with 0 for values that the text lacks. An empty text
-        raises L{KeyError}.
-        """
-        it = memory(MEMINFO)
-        self.assertEqual((it["total"], it["used"], it["usedPercent"]), (1024000, 400 * 1024, 40.0))
-        self.assertEqual((it["hugePagesTotal"], it["hugePageSize"], it["active"]), (3, 2048 * 1024, 0))
-        self.assertRaises(KeyError, memory, "")
+    def file(self, text: str) -> str:
+        path = self.mktemp()
+        Path(path).write_text(text)
+        return path
+
+    def test_usedMemory(self) -> None:
+        """Buffers and the cache do not count as used. On a system without them, psutil's figure counts."""
+        for more, used in ({"buffers": 50, "cached": 150}, 400), ({}, 300):
+            sizes = {"total": 1000, "free": 400, "used": 300, **more}
+            self.patch(psutil, "virtual_memory", lambda sizes=sizes: SimpleNamespace(_asdict=sizes.copy))
+            self.assertEqual((memory()["used"], memory()["usedPercent"]), (used, used / 10))
+
+    def test_memoryDetails(self) -> None:
+        """The details of C{/proc/meminfo} are converted to bytes, with 0 for those that it lacks."""
+        it = memory(self.file(MEMINFO))
+        self.assertEqual((it["hugePagesTotal"], it["hugePageSize"], it["dirty"]), (3, 2048 * 1024, 0))
+
+    def test_withoutDetails(self) -> None:
+        """A system without /proc reports the same kinds of memory, and each of its processors."""
+        self.assertEqual(memory(self.mktemp()).keys(), memory().keys())
+        self.assertEqual(len(processors(self.mktemp())), psutil.cpu_count())
 
     def test_processors(self) -> None:
         """
         L{processors} returns the model, speed, cache size and flags of each processor in the text of C{/proc/cpuinfo}.
         A missing model name is empty.
         """
-        first, second = processors(CPUINFO)
+        first, second = processors(self.file(CPUINFO))
         self.assertEqual((first["modelName"], first["mhz"], first["cacheSize"]), ("Some CPU", 2500.5, 36608))
         self.assertEqual((second["cpu"], second["flags"], second["modelName"]), (1, ["fp", "asimd"], ""))
-
-    @given(st.text(max_size=200))
-    def test_strangeFiles(self, text: str) -> None:
-        """
-        The parsers of the kernel's files raise nothing but L{ValueError}, L{KeyError} or L{IndexError} for any text.
-        """
-        for read in (memory, processors, CPUTimes().look):
-            with contextlib.suppress(ValueError, KeyError, IndexError):
-                read(text)
 
     def test_times(self) -> None:
         """L{CPUTimes.look} returns how each processor has spent its time since the previous call."""
         times = CPUTimes()
-        times.look("cpu  1 2 3\ncpu0 100 0 100 800 0 0 0 0\n")
-        found = times.look("cpu0 130 20 120 820 10 0 0 0\n")
+        for user, nice, system, idle, iowait in (100, 0, 100, 800, 0), (130, 20, 120, 820, 10):
+            cpu = SimpleNamespace(user=user, nice=nice, system=system, idle=idle, iowait=iowait)
+            self.patch(psutil, "cpu_times", lambda percpu, cpu=cpu: [cpu])
+            found = times.look()
         self.assertEqual(found, {"cpu0": {"total": 70.0, "user": 50.0, "idle": 20.0, "iowait": 10.0, "system": 20.0}})
 
     def test_disk(self) -> None:
@@ -91,10 +94,13 @@ class MachineTests(SynchronousTestCase):
         L{file_system} returns the type of the longest mount point that contains a path, and of the last one if several
         are at the same place. Without mounts, the type is empty.
         """
-        mounts = "a / ext4 rw 0 0\nb /var tmpfs rw 0 0\nc /var xfs rw 0 0\nd /variable btrfs rw 0 0\n"
-        kinds = [file_system(path, mounts) for path in ("/", "/home/x", "/var/lib", "/variable")]
+        mounts = [("a", "/", "ext4", ""), ("b", "/var", "tmpfs", ""), ("c", "/var", "xfs", "")]
+        mounts.append(("d", "/variable", "btrfs", ""))
+        self.patch(psutil, "disk_partitions", lambda all: mounts)
+        kinds = [file_system(path) for path in ("/", "/home/x", "/var/lib", "/variable")]
         self.assertEqual(kinds, ["ext2/ext3", "ext2/ext3", "xfs", "btrfs"])
-        self.assertEqual(file_system("/", ""), "")
+        mounts.clear()
+        self.assertEqual(file_system("/"), "")
 
     def test_gauges(self) -> None:
         """
