@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from msgspec.structs import replace
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.leader.secure.founded import server_member
 from tests.methods.serving import Served
 from txconsul.codec.config_entry import entry_from
 from txconsul.errors import DiskFull
@@ -17,6 +19,8 @@ from txconsul.records.catalog.nodes import RegisterRequest
 from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry
 from txconsul.records.kv.keys import DirEntry, KVSRequest
 from txconsul.records.kv.sessions import Session, SessionRequest, SessionSpecificRequest
+from txconsul.state.catalog.virtual_ips import IPV6_SWITCH
+from txconsul.state.store import Store
 from txconsul.steps import SLICE_SECONDS, Steps
 
 
@@ -221,3 +225,14 @@ class FirstEntriesTests(SynchronousTestCase):
         """If one of the initial config entries is invalid, the valid one after it is still written."""
         self.entries = [self.entries[2], self.entries[0]]
         self.assertEqual(self.lead(), ["mesh"])
+
+
+class IPv6SwitchTests(SynchronousTestCase):
+    """The stored switch for the IPv6 form of virtual addresses."""
+
+    def test_builds(self) -> None:
+        """A server of Consul keeps it off. A server of any release of txconsul does not, even one that is too old."""
+        for build, is_on in (("1.21.4:abc", False), ("1.21.4:txconsul-0.13.0", True), ("1.21.4:txconsul-0.14.0", True)):
+            server = replace(server_member("s1", build=build), addr=bytes(15) + b"\x01")
+            keys = [write.request.entry.key for write in features(Store(), "dc1", [server])]
+            self.assertEqual(IPV6_SWITCH in keys, is_on, build)

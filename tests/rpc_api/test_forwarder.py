@@ -283,11 +283,11 @@ class LeaderTests(SynchronousTestCase):
 class TransferTests(SynchronousTestCase):
     """A transfer of the leadership, at a leader without frames."""
 
-    def transfer(self, reply: Deferred[bytes], dc: str = "") -> Any:
-        """Forward a transfer to a leader with this reply by RPC, and another one by gRPC."""
+    def transfer(self, dc: str = "") -> Any:
+        """Forward a transfer to a leader that responds only by gRPC."""
         leader, follower, _ = datacenter(3, {})
         forwarder = Forwarder(
-            SimpleNamespace(call=lambda *arguments: reply),
+            SimpleNamespace(),
             follower.router,
             lambda server: server,
             leader_address=lambda: leader.address,
@@ -297,35 +297,13 @@ class TransferTests(SynchronousTestCase):
             NextHop.LEADER, "Operator.TransferLeader", TransferLeaderRequest(datacenter=dc), Context()
         )
 
-    def test_olderRelease(self) -> None:
-        """
-        A forwarded leadership transfer returns the result of the RPC method if the leader has that method, as older
-        releases of txconsul do.
-        """
-        self.assertTrue(self.successResultOf(self.transfer(succeed(pack({"Success": True})))).success)
-
     def test_consul(self) -> None:
-        """
-        A forwarded leadership transfer falls back to gRPC if the leader does not know the RPC method, as with Consul.
-        """
-        unknown = RemoteError("rpc: can't find method Operator.TransferLeader")
-        self.assertEqual(self.successResultOf(self.transfer(fail(unknown))), "by gRPC")
+        """A forwarded leadership transfer goes by gRPC, since Consul has no RPC method for it."""
+        self.assertEqual(self.successResultOf(self.transfer()), "by gRPC")
 
     def test_consulForOtherDatacenter(self) -> None:
-        """
-        A leadership transfer for another datacenter fails instead of falling back to gRPC, because a gRPC call cannot
-        name a datacenter.
-        """
-        unknown = RemoteError("rpc: can't find method Operator.TransferLeader")
-        failure = self.failureResultOf(self.transfer(fail(unknown), "dc2"))
-        self.assertIn("cannot pass this request on", str(failure.value))
-
-    def test_refused(self) -> None:
-        """
-        A forwarded leadership transfer that the leader refuses with "Permission denied" fails, and is not retried by
-        gRPC.
-        """
-        self.failureResultOf(self.transfer(fail(RemoteError("Permission denied"))), PermissionDenied)
+        """A leadership transfer for another datacenter fails, because a gRPC call cannot name a datacenter."""
+        self.assertIn("cannot pass this request on", str(self.assertRaises(InvalidRequest, self.transfer, "dc2")))
 
 
 class ClientTests(SynchronousTestCase):

@@ -2,7 +2,7 @@
 The repairs of data that an older Consul has stored, as Raft commands.
 
 Consul makes most of them on each server while it restores a snapshot. Here the leader proposes them, with commands that
-release 0.3.0 and Consul apply in the same way, so that all servers keep one state. This module does no I/O;
+Consul applies in the same way, so that all servers keep one state. This module does no I/O;
 L{txconsul.leader.repair_duty} proposes the commands. docs/internals/state.md lists all of Consul's repairs.
 
 Source: what Consul 1.21.4 does when it restores a snapshot, and when it becomes the leader.

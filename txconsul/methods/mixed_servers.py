@@ -15,7 +15,6 @@ from txconsul.errors import InvalidRequest, Unavailable
 from txconsul.records.catalog.nodes import RegisterRequest
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.txn import TxnRequest, TxnServiceOp
-from txconsul.serf.server_members import ALL_FIELDS
 from txconsul.state.catalog.comparisons import same_apart_from_ports
 
 if TYPE_CHECKING:
@@ -25,6 +24,8 @@ if TYPE_CHECKING:
 
 #: The first version of Consul that stores named ports.
 _PORTS_SINCE = (1, 22, 0)
+#: The first release of txconsul that knows the mark C{compares_all_fields}.
+_ALL_FIELDS_SINCE = (0, 15, 0)
 
 
 def check_deleted_prefix(leader: LeaderContext, prefix: bytes) -> None:
@@ -43,7 +44,7 @@ def check_deleted_prefix(leader: LeaderContext, prefix: bytes) -> None:
 
 def may_compare_all_fields(leader: LeaderContext) -> bool:
     """Return whether a write may have the mark C{compares_all_fields}: all servers of this datacenter know it."""
-    return not any(name.endswith(f".{leader.datacenter}") for name in leader.servers_without(ALL_FIELDS))
+    return not leader.older_servers_here(_ALL_FIELDS_SINCE)
 
 
 class NamedPorts:

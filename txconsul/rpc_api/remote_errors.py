@@ -69,7 +69,7 @@ _BEGINNINGS: dict[type[errors.TxconsulError], tuple[str, ...]] = {
 
 #: The errors of a lost connection between two other servers.
 _LOST = ("stream closed", "session shutdown")
-#: The end of the error with which a leader of Consul or txconsul 0.2.0 refuses a write while it hands over.
+#: The end of the error with which a leader of Consul refuses a write while it hands over.
 _TRANSFERRING = ": leadership transfer in progress"
 
 

@@ -17,7 +17,6 @@ class RefusalTests(SynchronousTestCase):
 
     def collect(self, own_error, other):
         self.patch(collector, "call_method", lambda *arguments: fail(own_error))
-        self.patch(collector, "runs_txconsul", lambda server: True)
         routing, context = Mock(forwarder=Mock(ask=Mock(return_value=other))), Mock(clock=Clock())
         timelines = collector.TimelineCollector(None, Mock(), routing, context, lambda: 0)
         server = Mock(status=MemberStatus.ALIVE)

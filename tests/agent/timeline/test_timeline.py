@@ -14,6 +14,7 @@ from txconsul.language.duration import SECOND
 from txconsul.methods.operator import timeline as endpoints
 from txconsul.records.health import HealthCheck
 from txconsul.records.operator.doctor import Finding
+from txconsul.serf.server_members import ServerParts
 
 
 class ClusterTests(TimelineTestCase):
@@ -137,7 +138,7 @@ class ClusterTests(TimelineTestCase):
 
     def test_consul(self):
         """A client agent says that its servers have no timeline."""
-        self.patch(collector, "runs_txconsul", lambda server: False)
+        self.patch(ServerParts, "has_extensions", False)
         response = ask(self.cluster["client1"], "GET", "txconsul/timeline")
         self.assertEqual((response.status, response.text), (404, collector.NO_TIMELINE))
 

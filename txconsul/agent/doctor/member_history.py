@@ -36,7 +36,7 @@ FILE_NAME = "removed-servers.json"
 
 def known_server(server: ServerParts) -> KnownServer:
     """Return the doctor's record of a server: its name, ID, address and version, and whether it is a read replica."""
-    program, numbers = ("txconsul", server.release) if any(server.release) else ("Consul", server.build)
+    program, numbers = ("Consul", server.build) if server.is_consul else ("txconsul", server.release)
     return KnownServer(
         node=server.short_name,
         id=server.id,

@@ -79,7 +79,7 @@ async def ask_for_group(routing: Routing, pool: GossipPool, server: ServerParts)
 
     @raise TxconsulError: it does not respond, and has no such ID.
     """
-    if not any(server.release):  # Consul's servers join the pool only after reading, but their log may be empty
+    if server.is_consul:  # Consul's servers join the pool only after reading, but their log may be empty
         return bool(await routing.peers(server))
     try:
         stats = await routing.forwarder.ask(server, status.raft_stats.name, DCSpecificRequest())

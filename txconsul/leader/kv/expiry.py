@@ -31,8 +31,6 @@ BATCH = 100
 CHECK_SECONDS = 0.5
 #: Seconds until a key is checked again that is being written, or could not be deleted.
 RETRY_SECONDS = 0.1
-#: Since this release, a server knows when keys expire. The release of Consul's own servers counts as zero.
-RELEASE = (0, 1, 0)
 #: Seconds for which the list of Consul's servers is cached.
 KNOWN_SECONDS = 1.0
 
@@ -76,7 +74,7 @@ class KeyExpiry(StateWatcher):
         if now >= self._known_until:
             known, servers = self._releases(), self._consensus.configuration.servers
             # A server that is down may be unknown to gossip. That is no reason to refuse writes.
-            self._others = [server.address for server in servers if known.get(server.id, RELEASE) < RELEASE]
+            self._others = [server.address for server in servers if known.get(server.id) == (0, 0, 0)]
             self._known_until = now + KNOWN_SECONDS
         return self._others
 

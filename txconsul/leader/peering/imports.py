@@ -78,7 +78,7 @@ def _place(instance: CheckServiceNode) -> tuple[object, ...]:
 
 
 def _critical_in_maintenance(instance: CheckServiceNode) -> CheckServiceNode:
-    """Replace the status C{maintenance}, which Consul and txconsul 0.7.0 export. It would count as healthy."""
+    """Replace the status C{maintenance}, which Consul exports. It would count as healthy."""
     checks = [
         replace(check, status=CRITICAL) if check.status == MAINTENANCE else check for check in instance.checks or ()
     ]

@@ -24,7 +24,7 @@ HEARTBEAT_SECONDS = 10.0
 
 #: An instance in an update: service, ID, address, port, node, datacenter and weight.
 InstanceRow = tuple[str, str, str, int, str, str, int]
-#: Stands for the empty list of instances if the service has a terminating gateway. To 0.7.0, it is just as empty.
+#: Stands for the empty list of instances if the service has a terminating gateway.
 ONLY_GATEWAY: Any = {}
 
 

@@ -26,8 +26,8 @@ class RaftConfigurationResponse(Record, frozen=True):
     """
     The servers of the group, and the index of the configuration entry.
 
-    @ivar origin: of the data (L{txconsul.state.origin}), or L{NO_ORIGIN_YET}. Consul and 0.5.0 do not send this.
-    @ivar descent: see L{txconsul.state.descent}. Consul and 0.8.0 do not send this.
+    @ivar origin: of the data (L{txconsul.state.origin}), or L{NO_ORIGIN_YET}. Consul does not send this.
+    @ivar descent: see L{txconsul.state.descent}. Consul does not send this.
     """
 
     servers: tuple[RaftServer, ...] = ()
@@ -116,11 +116,11 @@ class RaftStats(Record, frozen=True):
         or C{never}.
     @ivar last_index: of the newest entry of its log, and C{last_term} its term.
     @ivar is_starting: it is still reading its data, so its log only seems to be empty. Consul does not send this.
-    @ivar leader_id: of its leader, if it has one. Consul and releases up to 0.4.0 do not send this.
-    @ivar group_id: of its Raft group, and C{servers} the IDs in it. Consul and releases up to 0.5.0 send neither.
+    @ivar leader_id: of its leader, if it has one. Consul does not send this.
+    @ivar group_id: of its Raft group, and C{servers} the IDs in it. Consul sends neither.
     @ivar is_frozen: it has stopped applying committed entries. They do not send this either.
-    @ivar missing_in_gossip: those of C{servers} that are suspect or not alive in its LAN pool. Consul and releases up
-        to 0.7.0 do not send this.
+    @ivar missing_in_gossip: those of C{servers} that are suspect or not alive in its LAN pool. Consul does not send
+        this.
     """
 
     last_contact: str = ""
