@@ -22,7 +22,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests import tries
 from tests.cli.invoking import FakeAgent, answer, invoke
 from tests.vectors import load
-from txconsul.cli.commands.snapshot import save_restore
+from txconsul.cli.commands.snapshot import save
 from txconsul.cli.commands.snapshot.inspect import KeyGrouping, RecordTotals, survey
 from txconsul.codec.gomsgpack import BadMessage, pack
 from txconsul.records.command import Command
@@ -326,11 +326,11 @@ class SaveTests(FileTestCase):
 
         def verify(path: str) -> int:
             patch.restore()
-            expiring = save_restore.verify_snapshot(path)
+            expiring = save.verify_snapshot(path)
             self.assertEqual(invoke("snapshot", "save", str(name), agent=self.agent(archive()[:200])).status, 1)
             return expiring
 
-        patch = self.patch(save_restore, "verify_snapshot", verify)
+        patch = self.patch(save, "verify_snapshot", verify)
         self.assertEqual(invoke("snapshot", "save", str(name), agent=self.agent(archive())).status, 0)
         self.assertEqual((name.read_bytes(), os.listdir(name.parent)), (archive(), ["a.snap"]))
 
