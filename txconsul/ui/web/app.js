@@ -33,7 +33,7 @@ function App({ callback }) {
       <${Banner} />
       <${Lazy} key=${`${version} ${peer} ${dc} ${component} ${properties.name || properties.id || ""}`}
         module=${`./pages/${module}.js`} component=${component} properties=${{ ...properties, dc, peer }} /></main>
-    <${Login} /><${PaletteIfOpen} dc=${dc} /><${Dialogs} />`;
+    <${Login} /><${PaletteIfOpen} dc=${dc} /><${Dialogs} key=${version} />`;
 }
 
 // callback: the parameters with which an OIDC provider has sent the browser back, or null.

@@ -1,6 +1,10 @@
 // What a form shows when somebody else has changed the thing that it edits.
 import { html, useEffect, useRef } from "./vendor/preact-htm.js";
 
+// children: say what saving does now.
+export const DeletedNote = ({ onDiscard, children }) => html`<div class="note warning" role="alert">
+  <span>${children}</span><button type="button" onClick=${onDiscard}>Discard my changes</button></div>`;
+
 // keep, discard: the texts of the buttons. Without onKeep, what the user has typed cannot be saved.
 // children: show the other change.
 export function ConflictNote({ title, keep, discard, onKeep, onDiscard, children }) {

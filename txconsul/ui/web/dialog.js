@@ -1,6 +1,8 @@
 // Questions and short notes.
-import { html, useEffect, useRef, useState } from "./vendor/preact-htm.js";
+import { html, useEffect, useLayoutEffect, useRef, useState } from "./vendor/preact-htm.js";
 import { writeWarning } from "./data/api.js";
+import { openLogin, tokenIsGone } from "./data/token.js";
+import { hasLeftPage } from "./router.js";
 import { useSignal } from "./signal.js";
 
 let showQuestion = () => {};
@@ -8,7 +10,7 @@ let showNote = () => {};
 
 // Ask before something is done that cannot be undone. Resolves to true if the user agrees.
 export const askToConfirm = (title, text, action) =>
-  new Promise((answer) => showQuestion({ title, text, action, answer }));
+  new Promise((answer) => (hasLeftPage() ? answer(false) : showQuestion({ title, text, action, answer })));
 
 export const notify = (text, kind = "passing") => showNote({ text, kind });
 
@@ -24,12 +26,21 @@ export async function attempt(action) {
   }
 }
 
-export function Modal({ onClose, children, label }) {
+// A dialog covers the banner that says the same.
+const TokenIsGone = () =>
+  useSignal(tokenIsGone) &&
+  html`<div class="note critical"><span>Your token is no longer valid.</span>
+    <button onClick=${openLogin}>Log in</button></div>`;
+
+export function Modal({ onClose, children, label, isLogin }) {
   const dialog = useRef();
-  useEffect(() => {
-    dialog.current.showModal();
+  useLayoutEffect(() => {
+    const element = dialog.current;
+    element.showModal();
+    return () => element.close(); // gives the focus back, which its removal alone does not
   }, []);
-  return html`<dialog ref=${dialog} aria-label=${label} onClose=${onClose}>${children}</dialog>`;
+  return html`<dialog ref=${dialog} aria-label=${label} onClose=${(event) => event.target.isConnected && onClose()}>
+    ${!isLogin && html`<${TokenIsGone} />`}${children}</dialog>`;
 }
 
 function Question({ title, text, action, end }) {

@@ -1,5 +1,6 @@
 // A list that can be searched, filtered and sorted. What is chosen stands in the address.
 import { html, useEffect, useRef, useState } from "./vendor/preact-htm.js";
+import { matchCount } from "./parts.js";
 import { place, setQuery, useRoute } from "./router.js";
 
 const STEP = 100; // rows that are added whenever the end of the list comes into view
@@ -30,8 +31,14 @@ function searchedProperties(query, search) {
 }
 
 // choices: [{name, label, options: [[value, text], ...]}]; the first option is the default. search: see select.
-export function Filters({ placeholder, choices = [], search = {} }) {
+// count: how many items they select, for the heading.
+export function Filters({ placeholder, choices = [], search = {}, count }) {
   const { query } = useRoute();
+  const isUsed = query.filter || choices.some(({ name, test }) => test && query[name]);
+  useEffect(() => {
+    matchCount.set(isUsed ? count : undefined);
+    return () => matchCount.set(undefined);
+  }, [isUsed, count]);
   const only = searchedProperties(query, search);
   return html`<div class="find" role="search">
     <div class="search"><input type="search" aria-label=${placeholder} placeholder=${placeholder}
@@ -57,12 +64,13 @@ function comparison(sort, orders) {
 
 // The items that the address asks for, in its order. Pass the same description to Filters.
 // choices: those with test(item, value) filter; an item passes if it has one of the values.
+// One with isSingle has one value, which may have commas.
 // search: {property: item => texts}, by the names of Consul's ?searchproperty.
 // orders: {name: compare}, each ascending; the first is the default.
 export function select(items, query, { choices = [], search = {}, orders }) {
   let selected = [...items];
-  for (const { name, test } of choices) {
-    const values = valuesOf(query[name]);
+  for (const { name, test, isSingle } of choices) {
+    const values = isSingle && query[name] ? [query[name]] : valuesOf(query[name]);
     if (test && values.length) selected = selected.filter((item) => values.some((value) => test(item, value)));
   }
   if (query.filter) {

@@ -1,7 +1,7 @@
 // Small parts that pages are made of.
 import { html, useEffect, useRef, useState } from "./vendor/preact-htm.js";
-import { openLogin } from "./frame/login.js";
-import { storedToken } from "./data/token.js";
+import { openLogin, storedToken } from "./data/token.js";
+import { Signal, useSignal } from "./signal.js";
 
 export const plural = (count, singular, many = `${singular}s`) =>
   `${count.toLocaleString("en")} ${count === 1 ? singular : many}`;
@@ -15,21 +15,34 @@ export function size(bytes) {
 
 export const Status = ({ status }) => html`<span class=${`state ${status}`}>${status}</span>`;
 
-export const Tags = ({ tags }) =>
-  tags?.length ? html`<span class="tags">${tags.map((tag) => html`<span class="tag">${tag}</span>`)}</span>` : null;
+// Each tag leads to the items that have it. list: the address of their list; without it, the one on this page, whose
+// filters offer the tags to the keyboard.
+export function Tags({ tags, list }) {
+  const link = (tag) => {
+    const query = new URLSearchParams(list ? "" : location.search);
+    query.set("tag", tag);
+    return html`<a class="tag" href=${`${list || location.pathname}?${query}`} tabindex=${list ? null : -1}>${tag}</a>`;
+  };
+  return tags?.length ? html`<span class="tags">${tags.map(link)}</span>` : null;
+}
+
+// How many items the filters on the page select; undefined if none is used.
+export const matchCount = new Signal(undefined);
 
 // The head of a page. trail: [[text, address], ...] of the pages above it.
 export function Heading({ title, note, trail, children }) {
   useEffect(() => {
     document.title = `${title} · txconsul`;
   }, [title]);
+  const count = useSignal(matchCount);
+  const matches = count !== undefined && html`<strong>${plural(count, "match", "matches")}</strong>${note && " · "}`;
   return html`
     ${
       trail &&
       html`<nav class="trail" aria-label="Above this page">
       ${trail.map(([text, to]) => html`<a href=${to}>${text}</a>`)}</nav>`
     }
-    <header class="heading"><h1>${title}</h1>${note && html`<p class="soft">${note}</p>`}
+    <header class="heading"><h1>${title}</h1>${(matches || note) && html`<p class="soft">${matches}${note}</p>`}
       <div class="actions">${children}</div></header>`;
 }
 
@@ -51,7 +64,8 @@ function Refused({ error, what }) {
     return html`<${Empty} title="Access control is off">Set <code>acl { enabled = true }</code> in the configuration of
       the servers to use tokens, policies and roles.<//>`;
   }
-  return html`<${Denied} title=${storedToken() ? "Your token may not read this" : "Log in to see this"}
+  const mayNot = storedToken() && !error.isOfUnknownToken;
+  return html`<${Denied} title=${mayNot ? "Your token may not read this" : "Log in to see this"}
     text=${error.message} />`;
 }
 

@@ -58,9 +58,20 @@ export function useRoute() {
   return route;
 }
 
+// A dialog belongs to the page on which it was opened.
+function closeDialogs() {
+  for (const dialog of document.querySelectorAll("dialog[open]")) dialog.close();
+}
+
+let pageOfClick = null;
+
+// Whether the user has gone on since the last click. A question that took long to prepare is then not asked.
+export const hasLeftPage = () => pageOfClick !== null && pageOfClick !== location.pathname;
+
 export function go(to, { replace = false } = {}) {
   if (replace) history.replaceState(null, "", to);
   else {
+    closeDialogs();
     savePlace();
     history.pushState(null, "", to);
   }
@@ -119,9 +130,11 @@ export function startRouter() {
   );
   addEventListener("popstate", (event) => {
     clearTimeout(timer);
+    closeDialogs();
     changed();
     requestAnimationFrame(() => returnToPlace(event.state));
   });
+  addEventListener("click", () => (pageOfClick = location.pathname), { capture: true });
   document.addEventListener("click", (event) => {
     const link = event.target.closest("a[href]");
     if (!link || link.target || event.defaultPrevented) return;

@@ -39,6 +39,9 @@ export function tryNow() {
   forEachQuery((query) => query.refresh());
 }
 
+// Read one path again, if it is shown.
+export const refresh = (path) => forEachQuery((query) => query.path === path && query.refresh());
+
 function startQuery(key, path, options) {
   const results = cache;
   const query = new LiveQuery(path, results.get(key));
@@ -76,12 +79,13 @@ function follow(key, path, options, show) {
 // clock, which is null if not known.
 // polls: for a result with parts that change without its index. every: the seconds between two polls.
 // seconds: the time limit of a request. inSidebar: its age does not count as the age of the page.
-export function useLive(path, { polls = false, every, seconds, inSidebar } = {}) {
+// inForm: the data stay if the token is gone, so that the form does.
+export function useLive(path, { polls = false, every, seconds, inSidebar, inForm } = {}) {
   const key = path && `${storedToken()?.SecretID} ${path}`;
   const [shown, show] = useState(null);
   useEffect(() => {
     if (!key) return undefined;
-    return follow(key, path, { polls, every, seconds, inSidebar }, (result) => show({ key, result }));
+    return follow(key, path, { polls, every, seconds, inSidebar, inForm }, (result) => show({ key, result }));
   }, [key]);
   if (shown && shown.key === key) return shown.result;
   return queries.get(key)?.result.value || cache.get(key)?.result || LOADING;

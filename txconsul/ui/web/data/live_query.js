@@ -200,7 +200,8 @@ export class LiveQuery {
       return Math.max(seconds, NOT_OF_CONSUL.test(this.path) ? NOT_OF_CONSUL_SECONDS : this.#every);
     }
     const isRefusal = error.status >= 400 && error.status < 500 && error.status !== TOO_MANY_REQUESTS;
-    if (isRefusal) this.result.set({ error });
+    if (error.isOfUnknownToken && [...this.users].some((options) => options.inForm)) this.#showFailure(error, during);
+    else if (isRefusal) this.result.set({ error });
     else if (this.#blocks) {
       // A proxy may have ended it. The next read tells.
       this.#confirmByProbe();

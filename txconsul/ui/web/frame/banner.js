@@ -3,6 +3,7 @@ import { html } from "../vendor/preact-htm.js";
 import { atAgent, now } from "../data/clock.js";
 import { isOutdated, useOutage } from "../data/connection.js";
 import { staleResults, tryNow } from "../data/live.js";
+import { openLogin, tokenIsGone } from "../data/token.js";
 import { followsChanges } from "../settings.js";
 import { useSignal } from "../signal.js";
 import { Ago, Elapsed, dateAndTime, timeOfDay } from "../time.js";
@@ -34,9 +35,14 @@ export function Banner() {
   const outage = useOutage();
   const stale = useSignal(staleResults);
   const outdated = useSignal(isOutdated);
+  const isGone = useSignal(tokenIsGone);
   if (outage) {
     return html`<${Note} cause=${outage.cause} title=${outage.title} since=${html`<${Since} outage=${outage} />`}>
       ${sentence(outage.detail)} Changes cannot be saved. <${Age} stale=${stale} /><//>`;
+  }
+  if (isGone) {
+    return html`<${Note} cause="token" title="Your token is no longer valid" action="Log in" onClick=${openLogin}>
+      It was deleted or has expired. Log in again to go on; what you have typed stays. <${Age} stale=${stale} /><//>`;
   }
   const failed = stale.filter(({ error }) => error);
   if (failed.length) {

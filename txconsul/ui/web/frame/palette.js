@@ -1,21 +1,25 @@
-// The command palette: finds a page, a service, a node, a key or a datacenter by a part of its name.
+// The command palette: finds a page, a service, a tag, an instance, a node, a key or a datacenter by name.
 import { html, useEffect, useLayoutEffect, useMemo, useRef, useState } from "../vendor/preact-htm.js";
 import { Icon } from "../icons.js";
-import { KINDS, bestOf, indexed, readFirstAllowed } from "./palette_search.js";
+import { KINDS, bestOf, forgetLists, indexed, readFirstAllowed } from "./palette_search.js";
 import { plural } from "../parts.js";
 import { go } from "../router.js";
 import { loadStyles } from "../styles.js";
 
 await loadStyles("palette");
 
-// {items, texts}, {error}, {} while it is read, or null if it is not needed.
-function useList(kind, dc, search) {
-  const paths = kind.paths?.(dc, search) || [];
+const PAUSE_MS = 300;
+
+// {items, texts}, {error}, {} while it is read, or null if it is not needed. earlier: the lists of the kinds before it.
+function useList(kind, dc, search, earlier) {
+  const paths = kind.paths?.(dc, search, earlier) || [];
   const [list, setList] = useState({});
   useEffect(() => {
     let current = true;
-    if (paths.length) readFirstAllowed(kind, paths).then((found) => current && setList(found));
+    const read = () => paths.length && readFirstAllowed(kind, paths).then((found) => current && setList(found));
+    const timer = setTimeout(read, kind.isCostly ? PAUSE_MS : 0);
     return () => {
+      clearTimeout(timer);
       current = false;
     };
   }, [paths.join(" ")]);
@@ -43,10 +47,10 @@ function groupsOf(lists, dc, search) {
 
 // How many were found, and what has not been searched.
 function summaryOf(lists, groups, search) {
-  if (!search) return "Type to find a service, a node or a key.";
+  if (!search) return "Type to find a service, a tag, an instance, a node or a key.";
   const count = groups.reduce((sum, group) => sum + group.count, 0);
-  const gaps = KINDS.map(({ title }, i) => {
-    if (!lists[i]) return `${title} are searched from two letters.`;
+  const gaps = KINDS.map(({ title, unsearched }, i) => {
+    if (!lists[i]) return unsearched;
     if (lists[i].error) return `${title} cannot be searched: ${lists[i].error.message.replace(/\.$/, "")}.`;
     return lists[i].items ? "" : `${title} are being read.`;
   });
@@ -71,12 +75,16 @@ export function Palette({ dc, typed, onClose }) {
   const [text, setText] = useState(typed.text);
   const [chosen, setChosen] = useState(null); // by its address, since results that arrive later move it
   const search = text.trim();
-  const lists = KINDS.map((kind) => useList(kind, dc, search));
+  const lists = [];
+  for (const kind of KINDS) lists.push(useList(kind, dc, search, lists));
   const groups = useMemo(() => groupsOf(lists, dc, search), [search, ...lists.slice(1)]);
   const options = groups.flatMap((group) => group.options);
   const active = options.find((option) => option.to === chosen) || options[0];
   const idOf = (option) => `palette-option-${options.indexOf(option)}`;
-  useLayoutEffect(() => dialog.current.showModal(), []);
+  useLayoutEffect(() => {
+    dialog.current.showModal();
+    return forgetLists;
+  }, []);
   useEffect(() => {
     dialog.current.querySelector("[aria-selected=true]")?.scrollIntoView({ block: "nearest" });
   }, [active?.to]);

@@ -1,16 +1,16 @@
 // What the command palette finds, and in which order.
-import { url, writes } from "../data/api.js";
+import { url } from "../data/api.js";
 import { readEvenIfStale } from "../data/live.js";
 import { address, keyAddress, serviceAddress } from "../router.js";
 import { MENU } from "./sidebar.js";
-import { storedToken } from "../data/token.js";
 
 export const SHOWN_MAX = 6; // of each kind
-const KEEP_MS = 30000; // how long a list is used before it is read again
-const KEY_LETTERS_MIN = 2; // the list of all keys may be long, so it is not read before it is needed
+const LETTERS_MIN = 2; // the list of all keys may be long, so it is not read before it is needed
 
 const lists = new Map();
-writes.listen(() => lists.clear());
+
+// Each time the palette is opened, it reads what is there now.
+export const forgetLists = () => lists.clear();
 
 const pageAddress = (dc, path) => (path === "kv" ? keyAddress(dc, "") : address(dc, ...path.split("/")));
 const pagesOf = (dc) => [
@@ -22,18 +22,30 @@ const pagesOf = (dc) => [
 
 // Where a token may not list all keys, it may still list the folder that is typed.
 function keyPaths(dc, search) {
-  if (search.length < KEY_LETTERS_MIN) return [];
+  if (search.length < LETTERS_MIN) return [];
   const folders = new Set(["", search.slice(0, search.lastIndexOf("/") + 1)]);
   return [...folders].map((folder) => url`/v1/kv/${folder}?dc=${dc}&keys`);
 }
 
+const servicePaths = (dc) => [url`/v1/internal/ui/services?dc=${dc}`];
+
+// All instances would be too many to read, so the servers select them. Those whose IDs only repeat the name of their
+// service are found by that name.
+function instancePaths(dc, search, [, services]) {
+  const [word] = search.toLowerCase().split(/\s+/);
+  if (search.length < LETTERS_MIN || !services.texts || services.texts.some((name) => name.includes(word))) return [];
+  const pattern = word.replace(/[!-/:-@[-^`{-~]/g, (sign) => `\\x${sign.charCodeAt(0).toString(16)}`);
+  return [url`/v1/internal/ui/nodes?dc=${dc}&filter=${`Services.ID matches \`(?i)${pattern}\``}`];
+}
+
 // paths: of the API; the first that may be read counts. textOf: what is searched. describe: {name, note, icon, to}.
-// all: the page with all results.
+// all: the page with all results. itemsOf: the items in a response. isCostly: it is read only when the typing pauses.
+// unsearched: what is said while it has no paths.
 export const KINDS = [
   { title: "Pages", items: pagesOf, textOf: (page) => page.name, describe: (_, page) => page },
   {
     title: "Services",
-    paths: (dc) => [url`/v1/internal/ui/services?dc=${dc}`],
+    paths: servicePaths,
     textOf: (service) => service.Name,
     describe: (dc, { Name, PeerName, Kind }) => ({
       name: Name,
@@ -42,6 +54,26 @@ export const KINDS = [
       to: serviceAddress(PeerName, dc, Name),
     }),
     all: (dc) => address(dc, "services"),
+  },
+  {
+    title: "Tags",
+    paths: servicePaths,
+    itemsOf: (services) => [...new Set(services.flatMap((service) => service.Tags || []))],
+    textOf: (tag) => tag,
+    describe: (dc, tag) => ({ name: tag, icon: "services", to: address(dc, "services") + url`?tag=${tag}` }),
+  },
+  {
+    title: "Instances",
+    paths: instancePaths,
+    isCostly: true,
+    itemsOf: (nodes) => nodes.flatMap((node) => (node.Services || []).map((service) => ({ node, service }))),
+    textOf: ({ service }) => service.ID,
+    describe: (dc, { node, service }) => ({
+      name: service.ID,
+      note: `on ${node.Node}`,
+      icon: "services",
+      to: serviceAddress(node.PeerName, dc, service.Service, "instances", node.Node, service.ID),
+    }),
   },
   {
     title: "Nodes",
@@ -53,6 +85,7 @@ export const KINDS = [
   {
     title: "Keys",
     paths: keyPaths,
+    unsearched: "Keys are searched from two letters.",
     textOf: (key) => key,
     describe: (dc, key) =>
       key.endsWith("/")
@@ -71,17 +104,14 @@ export const KINDS = [
 export const indexed = (kind, items) => ({ items, texts: items.map((item) => kind.textOf(item).toLowerCase()) });
 
 // {items, texts}, or {error}.
-function readList(kind, path) {
-  const key = `${storedToken()?.SecretID} ${path}`;
-  if (!lists.has(key)) {
-    const onError = (error) => (error.status === 404 ? indexed(kind, []) : { error });
-    lists.set(
-      key,
-      readEvenIfStale(path).then((items) => indexed(kind, items || []), onError),
-    );
-    setTimeout(() => lists.delete(key), KEEP_MS);
+async function readList(kind, path) {
+  if (!lists.has(path)) lists.set(path, readEvenIfStale(path));
+  try {
+    const found = (await lists.get(path)) || [];
+    return indexed(kind, kind.itemsOf?.(found) ?? found);
+  } catch (error) {
+    return error.status === 404 ? indexed(kind, []) : { error };
   }
-  return lists.get(key);
 }
 
 export async function readFirstAllowed(kind, paths) {

@@ -88,9 +88,10 @@ function entryOf([first, second]) {
 }
 
 export function Sidebar({ dc }) {
-  const at = entryOf(useRoute().parts);
+  const route = useRoute();
+  const at = entryOf(route.parts);
   const [open, setOpen] = useState(false);
-  useEffect(() => setOpen(false), [location.pathname]);
+  useEffect(() => setOpen(false), [route]); // also if the page that is shown is chosen again
   const marks = useMarks(dc);
   return html`<aside class=${open ? "open" : ""}>
     <div class="brand"><a href=${address(dc, "overview")}><${Icon} name="brand" />txconsul</a>

@@ -3,6 +3,7 @@ import { html, render, useMemo, useState } from "../vendor/preact-htm.js";
 import { changedWords, endOf, linesOf, runsOf, withoutEnd } from "./compare.js";
 import { Modal, messageOf } from "../dialog.js";
 import { plural } from "../parts.js";
+import { hasLeftPage } from "../router.js";
 import { loadStyles } from "../styles.js";
 
 const CONTEXT = 3; // unchanged lines beside a change
@@ -149,17 +150,14 @@ function Review({ title, text, before, after, label, action = "Save", save, end 
 // question: {title, text, before, after, label, action, save}. save is asynchronous. What it throws is shown in the
 // dialog, which stays open. If it returns false, as after a conflict that the page shows, the dialog closes.
 export function reviewThenSave(question) {
+  if (hasLeftPage()) return Promise.resolve(false);
   const place = document.body.appendChild(document.createElement("div"));
   return new Promise((answer) => {
-    const leave = () => end(false);
     const end = (saved) => {
-      removeEventListener("popstate", leave);
-      place.querySelector("dialog")?.close(); // gives the focus back
       render(null, place);
       place.remove();
       answer(saved);
     };
-    addEventListener("popstate", leave);
     render(html`<${Review} ...${question} end=${end} />`, place);
   });
 }

@@ -5,16 +5,19 @@
 import { html, useEffect, useRef, useState } from "../../vendor/preact-htm.js";
 import { Action } from "../../action.js";
 import { APIError, read, send, url, write } from "../../data/api.js";
-import { ConflictNote } from "../../conflict.js";
-import { attempt, notify } from "../../dialog.js";
+import { ConflictNote, DeletedNote } from "../../conflict.js";
+import { askToConfirm, attempt, notify } from "../../dialog.js";
 import { Diff, reviewThenSave } from "../../text/diff.js";
 import { Restored, useFields } from "../../draft.js";
-import { clearCache } from "../../data/live.js";
+import { clearCache, tryNow } from "../../data/live.js";
 import { Missing, usePermissions } from "../../data/permission_checks.js";
 import { go } from "../../router.js";
+import { dateOf } from "../../time.js";
 import { throwWithAdvice } from "./advice.js";
-import { agree, textOf } from "./fields.js";
-import { ACL_WRITE } from "./lists.js";
+import { EDITED_FIELDS, agree, textOf } from "./fields.js";
+import { ACL_WRITE, isMissingToken } from "./lists.js";
+import { warningForOwnToken } from "./own_management.js";
+import { inPlainWords } from "./rule_errors.js";
 
 const pick = (object, fields) => Object.fromEntries(fields.map((field) => [field, object[field] ?? null]));
 
@@ -24,9 +27,17 @@ async function readCurrent({ dc, what, id, isGlobal }) {
   try {
     return await read(url`/v1/acl/${what}/${id}?dc=${primary || dc}&consistent`);
   } catch (error) {
-    if (error.status !== 404 && !/^token (does not exist|has expired)/.test(error.message)) throw error;
+    if (error.status !== 404 && !isMissingToken(error)) throw error;
+    tryNow(); // the form then offers to create it again
     throw new APIError(error.status, `This ${what.replace("-", " ")} no longer exists. Nothing was saved.`);
   }
+}
+
+// What the form goes on with if the object is deleted; see useStored. A token's secret is not among it.
+function remainsOf({ id, owner }, stored) {
+  const deleted = stored.deleted || { id, expires: Boolean(dateOf(stored.ExpirationTime)) };
+  const fields = EDITED_FIELDS.filter((field) => stored[field]);
+  return { ...pick(stored, fields), ...(owner && { AuthMethod: owner }), deleted };
 }
 
 // target: {dc, what, id, isGlobal, owner}; what is the object's path in the API, and a new one has no id.
@@ -34,8 +45,9 @@ async function readCurrent({ dc, what, id, isGlobal }) {
 // live: the stored object, or the defaults of a new one.
 export function useEditor(target, live) {
   const { dc, what, id = "", owner = "" } = target;
+  const { deleted } = live;
   // changes: the edited fields. base: their stored values when the user began to edit them.
-  const draft = useFields(`${dc} ${what} ${id || owner}`, { changes: {}, base: {} });
+  const draft = useFields(`${dc} ${what} ${id || deleted?.id || owner}`, { changes: {}, base: {} });
   const { changes, base } = draft.fields;
   const [newer, setNewer] = useState(null); // what saving has found, until the live object follows
   const stored = newer && newer.since === live.ModifyIndex ? newer.object : live;
@@ -46,7 +58,8 @@ export function useEditor(target, live) {
     const next = { ...changes, ...more };
     const original = { ...stored, ...base };
     const edited = Object.keys(next).filter((field) => !agree(next, original, field));
-    draft.set({ changes: pick(next, edited), base: pick(original, edited) });
+    const ifDeleted = (deleted || (id && edited.length > 0)) && remainsOf(target, stored);
+    draft.set({ changes: pick(next, edited), base: pick(original, edited), ifDeleted });
   }
 
   // Resolves to the written object, or to null after a conflict.
@@ -63,12 +76,13 @@ export function useEditor(target, live) {
   const conflicts = conflictsWith(stored);
   return {
     ...target,
+    deleted,
     draft,
     stored,
     fields,
     set,
     update,
-    create: () => write("PUT", url`/v1/acl/${what}?dc=${dc}`, fields),
+    create: () => write("PUT", url`/v1/acl/${what}?dc=${dc}`, { ...fields, deleted: undefined }),
     isEdited: Object.keys(changes).length > 0,
     conflict: conflicts.length > 0 && {
       before: textOf({ ...stored, ...base }),
@@ -82,6 +96,21 @@ function Conflict({ editor: { conflict, stored } }) {
   return html`<${ConflictNote} title="Somebody else has changed this while you were editing" discard="Use their version"
     onKeep=${conflict.keepMine} onDiscard=${conflict.takeTheirs}>
     <${Diff} before=${conflict.before} after=${textOf(stored)} label="Their change" /><//>`;
+}
+
+const CREATED_AGAIN = {
+  policy: "Tokens and roles do not get it back by themselves.",
+  role: "Tokens do not get it back by themselves.",
+  token: "It gets a new secret.",
+};
+
+function Deleted({ editor: { what, draft }, back }) {
+  const discard = () => {
+    draft.done();
+    go(back);
+  };
+  return html`<${DeletedNote} onDiscard=${discard}>This ${what.replace("-", " ")} was deleted${what === "token" && " or has expired"}.
+    ${" "}Your text is still here; to save it creates a new one. ${CREATED_AGAIN[what]}<//>`;
 }
 
 // Leave a form whose object has changed, so that no page shows its old state.
@@ -104,16 +133,21 @@ export function Form({ editor, name, back, after, readOnly, actions, children })
   }, [Boolean(conflict)]);
 
   async function save() {
+    const explain = (error) => {
+      error.message = inPlainWords(error.message, fields.Rules);
+      throw error;
+    };
     let saved = null;
     if (id) {
       const question = {
         title: `Save ${name}?`,
+        text: await warningForOwnToken(editor, fields),
         label: "Stored → yours",
         before: textOf(stored),
         after: textOf(fields),
       };
-      await reviewThenSave({ ...question, save: async () => Boolean((saved = await editor.update())) });
-    } else saved = await editor.create();
+      await reviewThenSave({ ...question, save: async () => Boolean((saved = await editor.update().catch(explain))) });
+    } else saved = await editor.create().catch(explain);
     if (!saved) return showConflict();
     draft.done();
     leave((!id && after?.(saved)) || back, `Saved ${name}`);
@@ -131,7 +165,8 @@ export function Form({ editor, name, back, after, readOnly, actions, children })
 
   const reason = readOnly || may.missing;
   return html`<form class="card access-form" ref=${form} onSubmit=${submit}>
-    <${Restored} draft=${draft} />${conflict && html`<${Conflict} editor=${editor} />`}
+    ${editor.deleted ? html`<${Deleted} editor=${editor} back=${back} />` : html`<${Restored} draft=${draft} />`}
+    ${conflict && html`<${Conflict} editor=${editor} />`}
     <fieldset disabled=${Boolean(reason)}>${children}</fieldset>
     ${readOnly ? html`<p class="soft">${readOnly}</p>` : html`<${Missing} permission=${may} />`}
     <div class="actions">${id && actions}<i class="space"></i>
@@ -140,8 +175,10 @@ export function Form({ editor, name, back, after, readOnly, actions, children })
 }
 
 // text: what follows from deleting the object.
-export function Delete({ editor: { dc, what, id, draft }, name, back, text, unavailable }) {
+export function Delete({ editor, name, back, text, unavailable }) {
+  const { dc, what, id, draft } = editor;
   const run = async () => {
+    if (!(await askToConfirm(`Delete ${name}?`, `${text} ${await warningForOwnToken(editor, {})}`, "Delete"))) return;
     const response = await send(url`/v1/acl/${what}/${id}?dc=${dc}`, { method: "DELETE" });
     const warning = response.headers.get("X-Consul-Warning");
     draft.done();
@@ -149,7 +186,7 @@ export function Delete({ editor: { dc, what, id, draft }, name, back, text, unav
     else leave(back, `Deleted ${name}`);
   };
   return html`<${Action} dc=${dc} kind="quiet danger" needs=${ACL_WRITE} unavailable=${unavailable}
-    question=${[`Delete ${name}?`, text, "Delete"]} run=${run}>Delete<//>`;
+    run=${run}>Delete<//>`;
 }
 
 // An input for a field with a line of text. Further properties go to the input.

@@ -5,6 +5,7 @@ import { messageOf } from "../../dialog.js";
 import { matches } from "../../list.js";
 import { plural } from "../../parts.js";
 import { GRANT_FIELDS } from "./fields.js";
+import { inPlainWords } from "./rule_errors.js";
 
 const WAIT_MS = 250; // while the user types
 const REFRESH_MS = 10000; // linked policies and roles may change
@@ -100,7 +101,7 @@ function useExplanation(dc, question) {
 function Explanation({ dc, question, note, empty }) {
   const { data, error, isOld } = useExplanation(dc, question);
   const content = () => html`
-    ${data.Problems.map((problem) => html`<p class="note critical">${problem}</p>`)}
+    ${data.Problems.map((problem) => html`<p class="note critical">${inPlainWords(problem, question.Rules)}</p>`)}
     ${data.Warnings.slice(0, ROWS_MAX).map((warning) => html`<p class="note warning">${warning}</p>`)}
     <${Permissions} permissions=${data.Permissions} omitted=${data.Omitted} />
     ${!data.Permissions.length && !data.Problems.length && empty}

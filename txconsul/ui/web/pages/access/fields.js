@@ -30,6 +30,8 @@ const SETTINGS = [
   ["ExpirationTTL", "expires after"],
 ];
 
+export const EDITED_FIELDS = ["Rules", ...SETTINGS.map(([field]) => field), ...GRANT_FIELDS];
+
 // All that a form can change, as a text with a line for each entry. Rules come first and keep their line numbers.
 export function textOf(object) {
   const settings = SETTINGS.map(([field, label, words = String]) => [label, object[field] && words(object[field])]);

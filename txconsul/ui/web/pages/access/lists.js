@@ -2,6 +2,7 @@
 import { html } from "../../vendor/preact-htm.js";
 import { Action } from "../../action.js";
 import { url } from "../../data/api.js";
+import { changesOf } from "../../draft.js";
 import { Filters, List, byText, select } from "../../list.js";
 import { useLive } from "../../data/live.js";
 import { Empty, Heading, Loaded, Nothing, plural } from "../../parts.js";
@@ -36,11 +37,12 @@ export function AccessList({ dc, title, noun, kind, search, choices, row, create
   const list = (all) => {
     if (!all?.length) return html`<${Nothing} result=${result} title=${`No ${title.toLowerCase()}`}>${about}<//>`;
     const matching = select(all, query, { search, choices, orders: ORDERS });
-    return html`<${Filters} placeholder=${`Search ${title.toLowerCase()}`} choices=${choices} search=${search} />${
-      matching.length
-        ? html`<${List} items=${matching} row=${link} />`
-        : html`<${Nothing} title="Nothing matches">Change the search.<//>`
-    }`;
+    return html`<${Filters} placeholder=${`Search ${title.toLowerCase()}`} choices=${choices} search=${search}
+      count=${matching.length} />${
+        matching.length
+          ? html`<${List} items=${matching} row=${link} />`
+          : html`<${Nothing} title="Nothing matches">Change the search.<//>`
+      }`;
   };
   const count = result.data?.length;
   return html`<${Heading} title=${title} note=${count > 0 && plural(count, noun, title.toLowerCase())}>
@@ -48,12 +50,17 @@ export function AccessList({ dc, title, noun, kind, search, choices, row, create
     <${LoadedOrAdvice} of=${result} what=${title}>${list}<//>`;
 }
 
+// The API responds with 403 for a token that is not there, and 404 for other objects.
+export const isMissingToken = (error) => /^token (does not exist|has expired)/.test(error?.message);
+
 // The result for an object with an ID. What is no ID belongs to none: the API would call it an error.
+// An object that was deleted while it was edited is like a new one with its fields, and has "deleted": {id, expires}.
 export function useStored(dc, what, id, options) {
   const isID = /^[\da-f]{8}(-[\da-f]{4}){3}-[\da-f]{12}$/i.test(id);
-  const result = useLive(isID && url`/v1/acl/${what}/${id}?dc=${dc}`, options);
+  const result = useLive(isID && url`/v1/acl/${what}/${id}?dc=${dc}`, { ...options, inForm: true });
   if (id === "create") return { data: {} };
-  return isID ? result : { data: null };
+  if (isID && result.data !== null && !isMissingToken(result.error)) return result;
+  return { data: changesOf(`${dc} ${what} ${id}`).ifDeleted || null };
 }
 
 // What the page of one object shows, by a function, once it is read. of: its result, and others that the page needs.

@@ -45,7 +45,7 @@ const SERVICES = {
 // A list with its search. row: the markup of an item.
 function Searchable({ items, description, placeholder, row }) {
   const matching = select(items, useRoute().query, description);
-  return html`<${Filters} placeholder=${placeholder} ...${description} />
+  return html`<${Filters} placeholder=${placeholder} ...${description} count=${matching.length} />
     ${matching.length ? html`<${List} items=${matching} row=${row} />` : html`<${Nothing} title="Nothing matches">Change the search.<//>`}`;
 }
 

@@ -63,7 +63,7 @@ function Actions({ dc, entry, draft }) {
 }
 
 export function Key({ dc, name }) {
-  const result = useLive(url`/v1/kv/${name}?dc=${dc}`);
+  const result = useLive(url`/v1/kv/${name}?dc=${dc}`, { inForm: true });
   const entry = result.data?.[0] || null;
   // The draft keeps the version that it was made from, so that a newer one is noticed after a reload too.
   const draft = useFields(`${dc} key ${name}`, { base: entry });

@@ -3,7 +3,7 @@ import { html, useMemo } from "../../vendor/preact-htm.js";
 import { Action } from "../../action.js";
 import { bytesOf } from "../../data/api.js";
 import { asTyped, withLineEnds } from "../../text/compare.js";
-import { ConflictNote } from "../../conflict.js";
+import { ConflictNote, DeletedNote } from "../../conflict.js";
 import { notify } from "../../dialog.js";
 import { Diff, reviewThenSave } from "../../text/diff.js";
 import { Restored } from "../../draft.js";
@@ -31,9 +31,8 @@ function Conflict({ base, entry, draft }) {
     <${Diff} ...${texts} label="Their change" /><//>`;
 }
 
-const Gone = ({ draft }) => html`<div class="note warning" role="alert">
-  <span>The key was deleted or has expired. Your text is still here; to save it creates the key again.</span>
-  <button onClick=${draft.done}>Discard my changes</button></div>`;
+const Gone = ({ draft }) => html`<${DeletedNote} onDiscard=${draft.done}>
+  The key was deleted or has expired. Your text is still here; to save it creates the key again.<//>`;
 
 // A sentence if a text is not valid in the language that it seems to have.
 async function syntaxWarning(name, text) {

@@ -23,7 +23,8 @@ export function NewKey({ dc, folder }) {
   const key = folder + draft.fields.name;
   // A name that ends with a slash makes a folder, as in Consul's UI.
   const isFolder = draft.fields.name.endsWith("/");
-  const text = isFolder ? "" : draft.fields.text;
+  const { text } = draft.fields;
+  const hidesText = isFolder && text !== "";
   const may = usePermissions(dc, [["key", "write", key]]);
   const create = async () => {
     if (!(await putKey(dc, { Key: key }, text))) return setExisting((await stored(dc, [key]))[0] || { Key: key });
@@ -42,8 +43,9 @@ export function NewKey({ dc, folder }) {
         <input name="key" required autofocus value=${draft.fields.name}
           onInput=${(event) => draft.set({ name: event.target.value })} /></label>
       <p class="soft">Slashes make folders. A name that ends with a slash is an empty folder.</p>
-      ${!isFolder && html`<${Value} name=${key} text=${text} onChange=${(typed) => draft.set({ text: typed })} />`}
+      ${hidesText && html`<p class="problem">A folder has no value. Finish the name, or delete the value.</p>`}
+      ${(!isFolder || hidesText) && html`<${Value} name=${key} text=${text} onChange=${(typed) => draft.set({ text: typed })} />`}
       <${Missing} permission=${may} />
       <div class="actions"><a class="button" href=${keyAddress(dc, folder)} onClick=${draft.done}>Cancel</a>
-        <button class="main" disabled=${!may.all}>Create</button></div></form>`;
+        <button class="main" disabled=${!may.all || hidesText}>Create</button></div></form>`;
 }

@@ -86,9 +86,7 @@ const LIST = {
   orders: { Name: byText(nameOfEntry), Kind: (a, b) => KIND_NAMES.indexOf(a.Kind) - KIND_NAMES.indexOf(b.Kind) },
 };
 
-function Entries({ dc, all, result }) {
-  const { query } = useRoute();
-  const matching = select(all, query, LIST);
+function Entries({ dc, all, matching, result }) {
   if (!all.length)
     return html`<${Nothing} result=${result} title="No config entries">They set the protocols, routes, intentions and
       ${" "}gateways of the service mesh.<//>`;
@@ -105,9 +103,10 @@ export function ConfigEntries({ dc }) {
   const create = address(dc, "config", "create") + (query.kind ? url`?kind=${query.kind}` : "");
   const { missing } = useAnyWrite(dc, RESOURCES);
   const count = result.data?.length > 0 && plural(result.data.length, "entry", "entries");
-  const entries = (all) => html`<${Entries} dc=${dc} all=${all || []} result=${result} />`;
+  const matching = select(result.data || [], query, LIST);
+  const entries = (all) => html`<${Entries} dc=${dc} all=${all || []} matching=${matching} result=${result} />`;
   return html`<${Heading} title="Config entries" note=${count}>
       <${Action} dc=${dc} kind="main" unavailable=${missing} run=${() => go(create)}>New entry<//><//>
-    <${Filters} placeholder="Name or kind" ...${LIST} />
+    <${Filters} placeholder="Name or kind" ...${LIST} count=${result.data && matching.length} />
     <${Loaded} of=${result} what="Config entries">${entries}<//>`;
 }

@@ -4,12 +4,13 @@ import { Action } from "../../action.js";
 import { ConflictNote } from "../../conflict.js";
 import { askToConfirm, notify } from "../../dialog.js";
 import { Diff, reviewThenSave } from "../../text/diff.js";
-import { Restored, useFields } from "../../draft.js";
+import { Restored, secretTexts, useFields } from "../../draft.js";
 import { useLive } from "../../data/live.js";
 import { Editor, isJSON, useValidation } from "./entry_editor.js";
 import { KINDS, RESOURCES, nameOfEntry, permissionsToWrite } from "./entry_kinds.js";
 import { Conflict, changeEntry, entryPath, readEntry, textOf, validate, validateDeletion } from "./entry_requests.js";
 import { parseExactly } from "./exact_json.js";
+import { converted, hasLegacy } from "./intention_requests.js";
 import { Empty, Heading, Loaded } from "../../parts.js";
 import { Missing, useAnyWrite, usePermissions } from "../../data/permission_checks.js";
 import { address, go, setQuery, useRoute } from "../../router.js";
@@ -18,10 +19,16 @@ import { loadStyles } from "../../styles.js";
 await loadStyles("mesh");
 
 const HIDDEN = "(hidden: the stored key stays)";
+const CONVERTS =
+  "These intentions were made with the legacy API. They lose their IDs, so tools can no longer change them by ID." +
+  " Of their metadata, only the entry's Meta stays. To keep both, change each intention on its own page.";
 const CHAIN_KINDS = ["service-router", "service-splitter", "service-resolver"];
 
 const keyOf = (entry) => entry?.Kind === "inline-certificate" && entry.PrivateKey;
-const shownText = (entry, words = HIDDEN) => textOf(keyOf(entry) ? { ...entry, PrivateKey: words } : entry);
+function shownText(entry, words = HIDDEN) {
+  if (hasLegacy(entry)) return textOf(converted(entry));
+  return textOf(keyOf(entry) ? { ...entry, PrivateKey: words } : entry);
+}
 const withKey = (text, entry) =>
   keyOf(entry) ? text.replace(`"${HIDDEN}"`, () => JSON.stringify(keyOf(entry))) : text;
 const identityOf = (entry) => `${entry.Kind} ${nameOfEntry(entry).toLowerCase()}`;
@@ -49,12 +56,13 @@ async function reviewAndWrite(dc, text, seen) {
     });
   const notes = [
     !isSame && seen.text && "The kind or the name differs: this is a new entry, and the one that you opened stays.",
+    hasLegacy(stored) && CONVERTS,
     primary !== dc && `It is written in the primary datacenter, ${primary}, and copied to the others.`,
   ];
   const saved = await reviewThenSave({
     title: `${stored ? "Change" : "Create"} ${kind} ${name}?`,
     text: notes.filter(Boolean).join(" "),
-    before: shownText(stored),
+    before: hasLegacy(stored) ? textOf(stored) : shownText(stored),
     after: shownText(entry, keyOf(entry) === keyOf(stored) ? HIDDEN : "(hidden: a new key)"),
     label: "As it will be stored",
     action: stored ? "Save" : "Create",
@@ -81,17 +89,17 @@ async function deleteEntry(dc, entry, seenText) {
 // The typed text, and as "seen" the entry that it is based on. A private key is not put into the browser's storage.
 function useDraft(name, start) {
   const draft = useFields(name, start);
-  const [secret, setSecret] = useState(null);
+  const secret = secretTexts.get(name);
   return {
     ...draft,
     fields: { ...draft.fields, ...(secret && { text: secret }) },
     type(text) {
       const hasKey = text.includes("PRIVATE KEY");
-      setSecret(hasKey ? text : null);
+      secretTexts.set(name, hasKey && text);
       draft.set({ seen: draft.fields.seen, ...(!hasKey && { text }) });
     },
     done() {
-      setSecret(null);
+      secretTexts.delete(name);
       draft.done();
     },
   };
@@ -169,7 +177,7 @@ function Form({ dc, kind, name, stored }) {
 
 // Like useLive, with exact numbers.
 function useEntry(dc, kind, name) {
-  const live = useLive(entryPath(dc, kind, name));
+  const live = useLive(entryPath(dc, kind, name), { inForm: true });
   const [result, setResult] = useState({});
   useEffect(() => {
     let current = true;

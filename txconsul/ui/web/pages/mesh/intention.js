@@ -43,6 +43,17 @@ function exactPath(dc, { peer, source, destination }) {
   return url`/v1/connect/intentions/exact?dc=${dc}&source=${from}&destination=${destination}`;
 }
 
+// The API would take the part before a slash for a namespace, so such an intention is found in the list of all.
+function useIntention(dc, ends) {
+  const hasSlash = ends && (ends.source + ends.destination).includes("/");
+  const path = hasSlash ? url`/v1/connect/intentions?dc=${dc}` : ends && exactPath(dc, ends);
+  const result = useLive(path, { inForm: true });
+  if (!hasSlash || !result.data) return result;
+  const isIt = ({ SourcePeer = "", SourceName, DestinationName }) =>
+    SourcePeer === ends.peer && SourceName === ends.source && DestinationName === ends.destination;
+  return { ...result, data: result.data.find(isIt) || null };
+}
+
 function Ends({ dc, fields, onChange }) {
   const services = useLive(url`/v1/catalog/services?dc=${dc}`, { polls: true, every: 60 }).data;
   const options = useMemo(() => Object.keys(services || {}).map((name) => html`<option value=${name} />`), [services]);
@@ -154,7 +165,7 @@ function Form({ dc, stored, ends }) {
 export function Intention({ dc, id }) {
   const ends = endsOf(id);
   const trail = [["Intentions", address(dc, "intentions")]];
-  const result = useLive(ends && exactPath(dc, ends));
+  const result = useIntention(dc, ends);
   if (!ends && id !== "create") return html`<${Heading} title="Intention" trail=${trail} /><${Absent} />`;
   const title = ends ? `${sourceOf(ends.source, ends.peer)} → ${nameOf(ends.destination)}` : "New intention";
   const form = (stored) => html`<${Form} dc=${dc} stored=${stored} ends=${ends} />`;

@@ -88,9 +88,7 @@ function Row({ dc, intention }) {
 const appliesTo = (service, { SourceName, SourcePeer, DestinationName }) =>
   [service, "*"].includes(DestinationName) || (!SourcePeer && [service, "*"].includes(SourceName));
 
-function Rows({ dc, all, result }) {
-  const { query } = useRoute();
-  const matching = select(all, query, LIST);
+function Rows({ dc, all, matching, result }) {
   if (!all.length)
     return html`<${Nothing} result=${result} title="No intentions">They say which services may connect to which.
       ${" "}Without one, the default policy decides.<//>`;
@@ -109,10 +107,12 @@ export function IntentionList({ dc, service }) {
   const result = useIntentions(dc);
   const create = html`<${Action} dc=${dc} needs=${[["intention", "write", service]]}
     run=${() => go(address(dc, "intentions", "create") + url`?destination=${service}`)}>New intention<//>`;
-  const rows = (all) => html`<${Rows} dc=${dc} result=${result}
-    all=${(all || []).filter((intention) => !service || appliesTo(service, intention))} />`;
+  const all = (result.data || []).filter((intention) => !service || appliesTo(service, intention));
+  const matching = select(all, useRoute().query, LIST);
+  const rows = () => html`<${Rows} dc=${dc} result=${result} all=${all} matching=${matching} />`;
   return html`<div class="intention-tools">
-      <${Filters} placeholder="Source, destination or description" ...${LIST} />${service && create}</div>
+      <${Filters} placeholder="Source, destination or description" ...${LIST} count=${result.data && matching.length} />
+      ${service && create}</div>
     <${Loaded} of=${result} what="Intentions">${rows}<//>`;
 }
 
