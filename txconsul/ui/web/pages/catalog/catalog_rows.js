@@ -34,6 +34,12 @@ export function valueChoices(name, label, items, valuesOf, query) {
   return [{ name, label, options, test: (item, value) => valuesOf(item).includes(value) }];
 }
 
+// The filter that a click on a tag sets, in a list whose items have tags.
+function tagChoices(items, { search: { Tags: tagsOf } }, query) {
+  const choices = tagsOf ? valueChoices("tag", "Tag", items, (item) => tagsOf(item) || [], query) : [];
+  return choices.map((choice) => ({ ...choice, isSingle: true }));
+}
+
 // name: Consul's word for the name of an item in ?sort.
 export const sortChoice = (name, ...more) => ({
   name: "sort",
@@ -53,9 +59,10 @@ export const byStatus = (a, b) => rank(a.status) - rank(b.status);
 // few: up to so many items need no filters.
 export function FilteredList({ items, list, placeholder, what, row, few = 0 }) {
   const { query } = useRoute();
-  const selected = select(items, query, list);
+  const choices = [...tagChoices(items, list, query), ...(list.choices || [])];
+  const selected = select(items, query, { ...list, choices });
   const hasFilters = items.length > few || Object.keys(query).length > 0;
-  return html`${hasFilters && html`<${Filters} placeholder=${placeholder} ...${list} />`}
+  return html`${hasFilters && html`<${Filters} placeholder=${placeholder} ...${list} choices=${choices} count=${selected.length} />`}
     ${
       selected.length
         ? html`<div class="catalog"><${List} items=${selected} row=${row} /></div>`

@@ -30,13 +30,13 @@ const Addresses = ({ instance }) =>
   )}
   <${Pairs} title="Addresses of the node" pairs=${instance.Node.TaggedAddresses} />`;
 
-function Metadata({ instance: { Service: service } }) {
+function Metadata({ dc, peer, instance: { Service: service } }) {
   if (!service.Tags?.length && !Object.keys(service.Meta || {}).length)
     return html`<${Empty} title="No tags or metadata">The registration of the instance sets them.<//>`;
   return html`${
     service.Tags?.length > 0 &&
     html`<section><h2>Tags</h2>
-    <div class="card"><${Tags} tags=${service.Tags} /></div></section>`
+    <div class="card"><${Tags} tags=${service.Tags} list=${serviceAddress(peer, dc, service.Service, "instances")} /></div></section>`
   }
     <${Pairs} title="Metadata" pairs=${service.Meta} />`;
 }

@@ -29,11 +29,11 @@ function Instances({ dc, peer, name, instances }) {
       : html`<${Nothing} result=${instances} title="No instances">${name} is not registered in ${dc}.<//>`}<//>`;
 }
 
-const AllTags = ({ instances }) =>
+const AllTags = ({ dc, peer, name, instances }) =>
   html`<${Loaded} of=${instances} what="Tags">${(all) => {
     const tags = [...new Set(all.flatMap((instance) => instance.Service.Tags || []))].sort();
     return tags.length
-      ? html`<div class="card"><${Tags} tags=${tags} /></div>`
+      ? html`<div class="card"><${Tags} tags=${tags} list=${serviceAddress(peer, dc, name, "instances")} /></div>`
       : html`<${Nothing} result=${instances} title="No tags">No instance has a tag.<//>`;
   }}<//>`;
 

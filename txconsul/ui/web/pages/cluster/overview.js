@@ -1,10 +1,9 @@
 // The first page: what is wrong, since when, and what to do. It needs no leader.
 import { html } from "../../vendor/preact-htm.js";
 import { findingsOf, markOfAll, unavailableOf, useDiagnosis, useWorstOfCatalog } from "../../data/diagnosis.js";
-import { openLogin } from "../../frame/login.js";
 import { Heading, plural } from "../../parts.js";
 import { Ago } from "../../time.js";
-import { storedToken } from "../../data/token.js";
+import { openLogin, storedToken } from "../../data/token.js";
 import { Current, Sign, Tiles, isDenied, isOld, serversAddress } from "./cluster_parts.js";
 import { useConsulCatalog } from "./consul_catalog.js";
 import { Findings } from "./findings.js";
