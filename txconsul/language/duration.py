@@ -18,7 +18,7 @@ _UNITS = {"ns": 1, "us": MICROSECOND, "µs": MICROSECOND, "μs": MICROSECOND, "m
 _UNITS |= {"s": SECOND, "m": MINUTE, "h": HOUR}
 #: A number and the text before the next number, which should be a unit.
 _PART = re.compile(r"(?=\.?[0-9])([0-9]*)(?:\.([0-9]*))?([^.0-9]*)")
-_NUMBER = re.compile(r"[0-9]{1,9}(?:\.[0-9]{1,9})?")
+_NUMBER = r"[0-9]{1,9}(?:\.[0-9]{1,9})?"
 _LOW, _HIGH = -(2**63), 2**63 - 1
 #: The number of digits of _HIGH. Longer numbers are not converted, because that would take quadratic time.
 _DIGITS_MAX = 19
@@ -55,7 +55,7 @@ def parse_duration(text: str) -> int:
         if match is None or part_count > PARTS_MAX:
             raise BadDuration(f"time: invalid duration {_quote(text)}")
         if not match[3]:
-            hint = f': write "{text}s" for seconds' if _NUMBER.fullmatch(text) else ""
+            hint = f': write "{text}s" for seconds' if re.fullmatch(_NUMBER, text) else ""
             raise BadDuration(f"time: missing unit in duration {_quote(text)}{hint}")
         unit = _UNITS.get(match[3])
         if unit is None:
