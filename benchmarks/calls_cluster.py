@@ -79,7 +79,7 @@ class _DNSClient(DatagramProtocol):
 
 
 def _remove_read_checks() -> None:
-    """Undo L{txconsul.testing.read_check.check_reads}, which the import of the tests' samples has called."""
+    """Undo L{simulation.reads.read_check.check_reads}, which the import of the tests' samples has called."""
     for name, method in METHODS.items():
         if hasattr(getattr(method, "function", None), "is_checked"):
             METHODS[name] = replace(method, function=method.function.__wrapped__)

@@ -48,7 +48,6 @@ from benchmarks.secured import (
     wait_for,
 )
 from benchmarks.upgrade_costs import Cost, Workload, excessive_costs
-from txconsul import __version__
 
 DATACENTERS = PRIMARY, SECONDARY = "dc1", "dc2"
 #: How long clients use each mix of releases, once all servers are voters.
@@ -242,8 +241,7 @@ class Federation:
 
 class Clients:
     """
-    Threads that use every agent. A request may fail while its own agent restarts. It may also fail while any server
-    restarts, if its datacenter still has servers of the older release: those of 0.2.0 do not try another server.
+    Threads that use every agent. A request may fail while its own agent restarts.
 
     @ivar acknowledged: by datacenter, the unique names of all that must be stored there.
     @ivar problems: wrong responses, and the requests that must not have failed.
@@ -298,7 +296,7 @@ class Clients:
             while not self._stopping.wait(pause * random.uniform(0.5, 1.5)):
                 if agent in restarted():
                     api.close()
-                last_use, has_older = time.time(), any(server.program for server in self._federation.servers[dc])
+                last_use = time.time()
                 try:
                     action(dc, agent, api)
                 except (OSError, WrongResponse) as error:
@@ -306,9 +304,6 @@ class Clients:
                     text = f"{time.strftime('%X')} {action.__name__} at {agent.name}: {error!r}"
                     if agent in down:
                         self.outcomes.append("failed while their agent restarted")
-                    elif has_older and down.intersection(self._federation.site.servers):
-                        self.outcomes.append("failed with older servers while a server restarted")
-                        print(text)
                     else:
                         self.problems.append(text)
                 else:
@@ -406,14 +401,8 @@ def compare_servers(federation: Federation, dc: str, acknowledged: list[str]) ->
 
 
 def logged_errors(log: str) -> Iterator[str]:
-    """The lines with errors. 0.2.0 logs one if it stops during an update of its coordinates; that is left out."""
-    is_older, is_stopping = True, False
-    for line in log.splitlines():
-        if "Starting txconsul" in line:
-            is_older, is_stopping = f"txconsul {__version__} " not in line, False
-        is_stopping = is_stopping or line.endswith("agent: Stopping")
-        if _ERROR.search(line) and not (is_older and is_stopping and "Coordinate update error" in line):
-            yield line
+    """The lines with errors."""
+    return filter(_ERROR.search, log.splitlines())
 
 
 def check_costs(old: str, order: Sequence[str], logs: Path | None, is_consul: bool) -> list[str]:

@@ -24,12 +24,12 @@ from simulation.doctor.rules import DoctorRules
 from simulation.failure_report import Transcript, as_violation, logged_failures
 from simulation.invariants import InvariantViolated
 from simulation.members import datacenter_of, missing_members
+from simulation.reads.read_check import check_reads
 from txconsul.errors import DiskFailed, DiskFull
 from txconsul.net.http.http1 import Response
 from txconsul.testing.linearizability import History, Undecided, check
 from txconsul.testing.memory_agent import MemoryAgent
 from txconsul.testing.memory_cluster import MemoryCluster
-from txconsul.testing.read_check import check_reads
 
 #: How long the recovery after the faults may take.
 HEALING_SECONDS = 180.0

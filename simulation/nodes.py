@@ -17,12 +17,12 @@ from twisted.python.failure import Failure
 from simulation.doctor.rules import DoctorRules
 from simulation.failure_report import Transcript, logged_failures
 from simulation.invariants import InvariantViolated
+from simulation.reads.read_check import check_reads
 from simulation.slow_snapshots import slow_snapshots
 from txconsul.errors import TxconsulError
 from txconsul.net.http.http1 import Response
 from txconsul.testing.memory_agent import Body, MemoryAgent
 from txconsul.testing.memory_cluster import MemoryCluster
-from txconsul.testing.read_check import check_reads
 
 #: How long the catalog may differ after the last change: a check by the leader, then one by anti-entropy.
 HEALING_SECONDS = 300.0

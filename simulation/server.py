@@ -144,7 +144,12 @@ class SimulatedServer(Observer):
         consensus = self.consensus
         if consensus is None or not consensus.is_leader or self._established != consensus.term:
             return False
-        return consensus.core.can_confirm_reads(self.clock.seconds())
+        # It knows what is committed, and has recently heard from a majority. After a failed leadership transfer the
+        # lease does not hold, but reads are still served, with new heartbeats.
+        leadership, commit = consensus.core._leadership, consensus.core.log.commit
+        return (
+            leadership is not None and commit >= leadership.reads_from and self.clock.seconds() < leadership.lease_until
+        )
 
     def trace(self, text: str) -> None:
         """Add a line to the transcript."""

@@ -15,8 +15,8 @@ from hypothesis import HealthCheck, core, settings
 from hypothesis.internal.conjecture import providers
 from twisted.trial import _synctest, util
 
+from simulation.reads.read_check import check_reads
 from tests.deprecations import refuse_deprecated_calls
-from txconsul.testing.read_check import check_reads
 
 ROOT = Path(__file__).resolve().parents[1]
 #: The first seed of each search. With any other than 0, Hypothesis and clusters in memory also get new seeds.

@@ -10,6 +10,7 @@ from unittest.mock import patch
 
 from twisted.logger import globalLogPublisher
 
+from simulation.reads import read_check
 from tests.memory.census import Census
 from tests.memory.churn import Churn
 from tests.memory.cycles import garbage_cycles
@@ -17,7 +18,6 @@ from tests.memory.limits import LIMITS
 from tests.memory.scenarios import Scenario
 from txconsul.agent.garbage_collector import release_failures
 from txconsul.leader.kv import tombstones
-from txconsul.testing import read_check
 
 #: A difference of up to this many items is no leak. Larger ones are often none either, but timers and calls.
 NOISE = 1

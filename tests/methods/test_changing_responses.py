@@ -15,6 +15,7 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from simulation.reads.read_check import WITHOUT_INDEX
 from tests import seeds, slow
 from tests.methods.command_samples import IDS, INGRESS, NODE_IDS, PEER, TERMINATING, Sample, entry
 from tests.methods.following import TOKENS, Client, Server
@@ -37,7 +38,6 @@ from txconsul.state.commands import COMMANDS
 from txconsul.state.mesh import topology
 from txconsul.state.schema import service_tags
 from txconsul.steps import finish
-from txconsul.testing.read_check import WITHOUT_INDEX
 
 #: The sizes of steps, and the sizes below which a read has no steps.
 STEP_SIZES: dict[ModuleType, tuple[str, ...]] = {

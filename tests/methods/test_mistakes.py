@@ -7,11 +7,11 @@ from typing import Any
 from hypothesis import HealthCheck, Phase, given, settings
 from twisted.trial.unittest import FailTest, SynchronousTestCase
 
+from simulation.reads import read_check
 from tests import long_search, slow, tries
 from tests.methods.mistakes import MISTAKES
 from tests.methods.model_comparison import hold
 from tests.state.sequences import COMMANDS
-from txconsul.testing import read_check
 
 #: Sequences that are tried for one mistake.
 SEQUENCES = 400

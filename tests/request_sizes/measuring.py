@@ -14,9 +14,10 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from twisted.internet.protocol import Factory, Protocol
 
+from simulation.reads import read_check
 from tests.api.route_samples import AGENT_DATA, DATA, RULES, Request
 from tests.counting import LineCounter
-from txconsul.testing import MemoryCluster, memory_cluster, read_check
+from txconsul.testing import MemoryCluster, memory_cluster
 from txconsul.testing.clock import SimulatedClock
 
 ROOT = "7d1c5a0e-9a0f-4c1e-8f43-0c6d4f1f2b6a"

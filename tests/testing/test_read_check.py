@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import subprocess
-import sys
 from dataclasses import replace
 from inspect import unwrap
 from random import Random
@@ -11,7 +9,8 @@ from random import Random
 from msgspec import structs
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests import slow, tries
+from simulation.reads.read_check import WITHOUT_INDEX, UndeclaredDependency, checked
+from tests import tries
 from tests.methods.command_samples import IDS, INGRESS
 from tests.methods.following import Server
 from tests.methods.read_samples import requests
@@ -26,7 +25,6 @@ from txconsul.records.command import Command
 from txconsul.records.kv.keys import KeyRequest
 from txconsul.state.db import watches
 from txconsul.state.db.watches import table
-from txconsul.testing.read_check import WITHOUT_INDEX, UndeclaredDependency, checked
 
 
 class ReadCheckTests(SynchronousTestCase):
@@ -127,9 +125,3 @@ class ReadCheckTests(SynchronousTestCase):
         complaint = self.undeclared("Catalog.ListNodes", request, function=own_accessor)
         self.assertEqual(complaint, "Catalog.ListNodes does not declare that it depends on authorizer.accessor")
         self.assertEqual(self.undeclared("Catalog.ListNodes", request, function=own_accessor, view_index=None), "")
-
-    @slow
-    def test_notForUsers(self):
-        """Importing C{txconsul.testing.memory_cluster} does not load C{txconsul.state.recording}."""
-        script = "import sys, txconsul.testing.memory_cluster; sys.exit('txconsul.state.recording' in sys.modules)"
-        self.assertEqual(subprocess.run([sys.executable, "-c", script], check=False).returncode, 0)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from txconsul.remedies.wording import Steps
+from txconsul.remedies.wording import RemedySteps
 
 _LIST = "txconsul keyring -list"
 
@@ -16,10 +16,10 @@ def correct_gossip_key() -> str:
     )
 
 
-def spread_gossip_key() -> Steps:
+def spread_gossip_key() -> RemedySteps:
     """Return the steps for a key that only some members have."""
     install = "txconsul keyring -install KEY"
-    return Steps(
+    return RemedySteps(
         f"Find the key that not all members have with {_LIST}. Then remove it, or install it on all: {install}",
         (_LIST, install),
     )

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from txconsul.remedies.data_directory import AgentFacts, start_empty
-from txconsul.remedies.wording import Steps, manual, with_name
+from txconsul.remedies.wording import RemedySteps, manual, with_name
 
 _WITHOUT_BOOTSTRAP = "with neither bootstrap nor bootstrap_expect = 1"
 
@@ -21,14 +21,14 @@ def removal_command(name: str = "NAME", *, is_secured: bool) -> str:
     return with_name("txconsul operator remove-agent" if is_secured else "txconsul force-leave", name)
 
 
-def remove_former_server(name: str, asked: str, *, is_secured: bool) -> Steps:
+def remove_former_server(name: str, asked: str, *, is_secured: bool) -> RemedySteps:
     """
     Return the steps for a failed server that the present servers have never known, as after a restore on new servers.
 
     @param asked: the agent that remembers it. The servers would refuse C{force-leave} for an unknown name.
     """
     command = removal_command(name, is_secured=is_secured)
-    return Steps(
+    return RemedySteps(
         f"The present servers do not know {name}, so it may have data that they lack. Check their data before you "
         f"delete its directory, and see {manual('troubleshooting.md', 'Two clusters in one datacenter')} before you "
         f"start it. If it is no longer needed{'' if is_secured else f', run at {asked}'}: {command}",
@@ -36,13 +36,13 @@ def remove_former_server(name: str, asked: str, *, is_secured: bool) -> Steps:
     )
 
 
-def remove_peer(address: str, *, is_secured: bool) -> Steps:
+def remove_peer(address: str, *, is_secured: bool) -> RemedySteps:
     """Return the steps for a server that is in the Raft group, but not in the gossip pool. Its name is unknown."""
     command = f"txconsul operator raft remove-peer -address={address}"
     text = f"Start it. If it will not come back, the leader removes it, or you can: {command}"
     if is_secured:
         text += f". Its credentials stay valid until you also run '{removal_command(is_secured=True)}'."
-    return Steps(text, (command,))
+    return RemedySteps(text, (command,))
 
 
 def remove_running_server() -> str:
@@ -50,11 +50,11 @@ def remove_running_server() -> str:
     return 'To remove a running server, run "txconsul leave" there'
 
 
-def replace_lost_zone(names: Sequence[str], *, is_secured: bool) -> Steps:
+def replace_lost_zone(names: Sequence[str], *, is_secured: bool) -> RemedySteps:
     """Return the steps for a redundancy zone whose servers, C{names}, have all failed."""
     commands = tuple([removal_command(name, is_secured=is_secured) for name in names])
     start = f"Start a server in this zone. {add_server(is_secured=is_secured)}"
-    return Steps(f"{start} If the zone is no longer used: {'; '.join(commands)}", commands)
+    return RemedySteps(f"{start} If the zone is no longer used: {'; '.join(commands)}", commands)
 
 
 def add_server(*, is_secured: bool) -> str:
@@ -151,10 +151,10 @@ def rename_datacenter(name: str) -> str:
     )
 
 
-def find_missing_agent(name: str, *, is_secured: bool) -> Steps:
+def find_missing_agent(name: str, *, is_secured: bool) -> RemedySteps:
     """Return the steps for agents that have not joined since a start of the servers, a restore, or their admission."""
     command = removal_command(name, is_secured=is_secured)
-    return Steps(
+    return RemedySteps(
         "Check that each such agent runs, and reaches the servers' ports. If the servers have new addresses, set "
         f"retry_join there to one of them, and restart it. If it will not come back: {command}",
         (command,),

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import shlex
 
-from txconsul.remedies.wording import Steps
+from txconsul.remedies.wording import RemedySteps
 
 
-def lift_rate_limit(kind: str, name: str) -> Steps:
+def lift_rate_limit(kind: str, name: str) -> RemedySteps:
     """Return the steps for a config entry whose rate limit refuses requests."""
     delete = f"txconsul config delete -kind {kind} -name {shlex.quote(name)}"
-    return Steps(f"If the limit is too low, raise it, or delete it with {delete}", (delete,))
+    return RemedySteps(f"If the limit is too low, raise it, or delete it with {delete}", (delete,))
 
 
 def correct_restored_objects() -> str:

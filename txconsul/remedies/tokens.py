@@ -5,7 +5,7 @@ from __future__ import annotations
 import shlex
 from collections.abc import Sequence
 
-from txconsul.remedies.wording import Steps, manual
+from txconsul.remedies.wording import RemedySteps, manual
 
 #: The rules that a replication token needs. With fewer, intentions do not arrive, and a secondary signs nothing.
 REPLICATION_RULES = 'acl = "write" operator = "write" service_prefix "" { policy = "read" intentions = "read" }'
@@ -29,7 +29,7 @@ def _keep(kind: str, is_secured: bool) -> str:
     )
 
 
-def give_agent_token(node: str, datacenter: str, *, is_secured: bool, has_token: bool = False) -> Steps:
+def give_agent_token(node: str, datacenter: str, *, is_secured: bool, has_token: bool = False) -> RemedySteps:
     """
     Return the steps for an agent that may not write its node.
 
@@ -38,19 +38,19 @@ def give_agent_token(node: str, datacenter: str, *, is_secured: bool, has_token:
     """
     use, keep = _set_command("agent"), _keep("agent", is_secured)
     if has_token:
-        return Steps(f"Give the agent's token this permission, or the agent another token: {use}.{keep}", (use,))
+        return RemedySteps(f"Give the agent's token this permission, or the agent another token: {use}.{keep}", (use,))
     create = f"txconsul acl token create -node-identity {_identity(node, datacenter)}"
-    return Steps(f"Create a token with {create}, then run on {node or 'that agent'}: {use}.{keep}", (create, use))
+    return RemedySteps(f"Create a token with {create}, then run on {node or 'that agent'}: {use}.{keep}", (create, use))
 
 
-def give_default_token(kind: str, *, is_secured: bool) -> Steps:
+def give_default_token(kind: str, *, is_secured: bool) -> RemedySteps:
     """Return the steps for an agent whose C{default} or C{dns} token does not exist."""
     use = _set_command(kind)
     text = f"Create a token with the permissions that it needs, then run on that agent: {use}.{_keep(kind, is_secured)}"
-    return Steps(text, (use,))
+    return RemedySteps(text, (use,))
 
 
-def give_registration_token(node: str, datacenter: str, *, may_be_of_node: bool) -> Steps:
+def give_registration_token(node: str, datacenter: str, *, may_be_of_node: bool) -> RemedySteps:
     """
     Return the steps for a service or a check whose token is refused.
 
@@ -70,10 +70,10 @@ def give_registration_token(node: str, datacenter: str, *, may_be_of_node: bool)
             f" {_identity(node, datacenter)} instead, and is registered by"
             " PUT /v1/agent/check/register."
         )
-    return Steps(text, (create, register))
+    return RemedySteps(text, (create, register))
 
 
-def give_replication_token(*, is_secured: bool) -> Steps:
+def give_replication_token(*, is_secured: bool) -> RemedySteps:
     """
     Return the steps for the servers of a secondary datacenter whose replication token may be the trouble.
 
@@ -85,13 +85,13 @@ def give_replication_token(*, is_secured: bool) -> Steps:
             "They get their replication token from the primary. If one was set by hand, remove acl.tokens.replication"
             f" from their configuration, and run at each of them {clear} and then {reload}"
         )
-        return Steps(text, (clear, reload))
+        return RemedySteps(text, (clear, reload))
     use = _set_command("replication")
     text = (
         f"They need a global token whose policy has the rules {REPLICATION_RULES}. To set one, run at each of them:"
         f" {use}.{_keep('replication', is_secured)}"
     )
-    return Steps(text, (use,))
+    return RemedySteps(text, (use,))
 
 
 def replace_configured_token(kind: str) -> str:

@@ -6,7 +6,7 @@ import shlex
 from typing import NamedTuple
 
 
-class Steps(NamedTuple):
+class RemedySteps(NamedTuple):
     """The text of a remedy, and the command lines in that text, which the doctor also lists separately."""
 
     text: str

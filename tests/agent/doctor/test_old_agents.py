@@ -42,6 +42,15 @@ class OldAgentTests(SynchronousTestCase):
         self.assertEqual(self.named(), [["client1", "server2"]])
         self.assertEqual(self.logged(), {"node=client1 release=0.13.0", "node=server2 release=0.13.0"})
 
+    def test_loggedOnce(self):
+        """A change of its tags does not repeat the line."""
+        agent = self.add(OLD, server=False).agent
+        self.events.clear()
+        agent.pools.lan.do(lambda node, now: node.change_tags({**node.tags, "new": "1"}, now))
+        self.cluster.advance(5)
+        self.assertEqual(self.cluster["server1"].agent.pools.lan.core.members.get("client1").tags["new"], "1")
+        self.assertEqual(self.logged(), set())
+
     def test_supported(self):
         """Agents of 0.14.0 and of Consul are not named."""
         self.add(LAST, server=True)

@@ -7,11 +7,11 @@ from random import Random
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from simulation.reads.recording import Recording
 from tests.methods.command_samples import PEER, SERVICES
 from tests.methods.following import Server
 from txconsul.errors import InvalidRequest
 from txconsul.leader.peering import exports
-from txconsul.state.recording import Recording
 
 
 class ExportWatchTests(SynchronousTestCase):

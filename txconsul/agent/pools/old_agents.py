@@ -9,7 +9,7 @@ from txconsul.door.authorizer import Authorizer
 from txconsul.gossip.pool import GossipPool
 from txconsul.serf.members import SERVER_ROLE, Member
 from txconsul.serf.messages import MemberStatus
-from txconsul.serf.outputs import Event, EventKind, MemberEvent
+from txconsul.serf.outputs import Event, MemberEvent
 from txconsul.serf.server_members import OLDEST_RELEASE, release_of
 
 
@@ -22,6 +22,7 @@ class OldAgents:
         """Begin to log the members that join."""
         self._pools = pools
         self._datacenter = datacenter
+        self._logged: set[str] = set()
         pools.listen(self._on_event)
 
     def releases(self, authorizer: Authorizer) -> dict[str, str]:
@@ -36,13 +37,13 @@ class OldAgents:
         }
 
     def _on_event(self, pool: GossipPool, event: Event) -> None:
-        if not isinstance(event, MemberEvent) or event.kind not in (EventKind.JOIN, EventKind.UPDATE):
+        if not isinstance(event, MemberEvent):
             return
         member = event.member
-        if (release := self._old_release(pool, member)) and SERVER_ROLE in (
-            member.tags.get("role"),
-            pool.core.tags.get("role"),
-        ):
+        if not (release := self._old_release(pool, member)):
+            self._logged.discard(member.name)
+        elif member.name not in self._logged and SERVER_ROLE in (member.tags.get("role"), pool.core.tags.get("role")):
+            self._logged.add(member.name)
             self._log.warn(
                 "An agent is too old to share a cluster with this one. Upgrade it to txconsul {oldest} or later:"
                 " node={node} release={release}",

@@ -43,7 +43,7 @@ from txconsul.records.operator.entrances import (
     EntranceFailure,
 )
 from txconsul.remedies import objects, tokens
-from txconsul.remedies.wording import Steps
+from txconsul.remedies.wording import RemedySteps
 
 #: The problem of a finding whose cause is a limit.
 RATE_LIMITED = "rate-limited"
@@ -139,7 +139,7 @@ def _failing_requests(
     why, advice = _CAUSES.get(cause, ("", advice))
     token = "dns" if entrance == DNS else "default"
     is_secured = examination.reports[0].is_secured
-    steps = tokens.give_default_token(token, is_secured=is_secured) if cause == OWN_TOKEN else Steps(advice)
+    steps = tokens.give_default_token(token, is_secured=is_secured) if cause == OWN_TOKEN else RemedySteps(advice)
     why = why and f": {why.format(token=token)}"
     if reported:
         evidence = _evidence(*max(reported, key=lambda one: one[1].percentage))

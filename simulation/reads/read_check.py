@@ -1,9 +1,8 @@
 """
 Checks the declaration of each read against what it really uses. It is for the tests and simulations of txconsul itself.
 
-After L{check_reads}, each read first runs on a store that records what it touches (L{txconsul.state.recording}). It
-fails if its watch keys do not cover that, or if it is cached and uses more of a token than its permissions. Agents in
-production never load this module.
+After L{check_reads}, each read first runs on a store that records what it touches (L{simulation.reads.recording}). It
+fails if its watch keys do not cover that, or if it is cached and uses more of a token than its permissions.
 """
 
 from __future__ import annotations
@@ -16,11 +15,11 @@ from dataclasses import replace
 from functools import wraps
 from typing import Any
 
+from simulation.reads.recording import Recording
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.method_registry import Read
 from txconsul.errors import TxconsulError
 from txconsul.methods.all_methods import METHODS
-from txconsul.state.recording import Recording
 from txconsul.state.store import Store
 
 #: Reads of a state with more rows are not checked, since they would take much longer.
