@@ -80,6 +80,14 @@ class LoadingTests(SynchronousTestCase):
         stats = self.cluster.result(maybeDeferred(self.door.call, "Status.RaftStats", DCSpecificRequest(), ITSELF))
         self.assertEqual(stats, RaftStats(last_contact="never", last_index=0, last_term=0, is_starting=True))
 
+    def test_stop(self) -> None:
+        """A server that still reads its snapshot stops without an error."""
+        self.assertIsNone(self.cluster.result(self.server.stop()))
+
+    def test_leave(self) -> None:
+        """A server that still reads its snapshot can leave."""
+        self.assertEqual(self.server.ask("PUT", "/v1/agent/leave").status, 200)
+
     def test_everyMethod(self) -> None:
         """
         While a server reads its snapshot, each RPC method except C{Agent.Leave} returns a result or raises

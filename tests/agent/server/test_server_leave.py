@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from types import SimpleNamespace
 from typing import Any
 
 from twisted.internet.defer import Deferred, fail, succeed
@@ -21,9 +20,12 @@ class Group:
     def __init__(self, *ids: str, leads: bool = False) -> None:
         self.configuration = Configuration(servers=tuple(Server(id=one) for one in ids))
         self.is_leader = leads
-        self.core = SimpleNamespace(is_stopping=False)
+        self.is_stopping = False
         self.asked: list[str] = []
         self.refused: set[str] = set()
+
+    def begin_stop(self) -> None:
+        self.is_stopping = True
 
     def transfer_leadership(self) -> Deferred[None]:
         """Noted."""
@@ -56,7 +58,7 @@ class DepartingTests(SynchronousTestCase):
         for step in (ServerLeave.before_stop, ServerLeave.hand_over):
             group = Group("a", "b")
             self.successResultOf(Deferred.fromCoroutine(step(self.departing(group)[0])))
-            self.assertTrue(group.core.is_stopping)
+            self.assertTrue(group.is_stopping)
 
     def test_leader(self) -> None:
         """

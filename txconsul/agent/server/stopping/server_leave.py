@@ -48,7 +48,7 @@ class ServerLeave:
         A leader transfers leadership, so that the others need not notice its absence and wait for an election. This
         never fails.
         """
-        self._consensus.core.is_stopping = True
+        self._consensus.begin_stop()
         if self._consensus.is_leader and self._has_other_voters():
             self._log.info("Transferring leadership before this server stops")
             with suppress(TxconsulError, TimeoutError):  # the others will elect a leader without its help
@@ -69,7 +69,8 @@ class ServerLeave:
         fails: the server leaves in any case.
         """
         consensus = self._consensus
-        self.has_started = consensus.core.is_stopping = True
+        self.has_started = True
+        consensus.begin_stop()
         self._leads = consensus.is_leader
         if not self._leads or not self._has_other_voters():
             return
