@@ -5,7 +5,7 @@ from types import SimpleNamespace
 from unittest.mock import AsyncMock, MagicMock, Mock
 
 from msgspec.structs import replace
-from twisted.internet.defer import Deferred, fail, succeed
+from twisted.internet.defer import fail, succeed
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.leader.secure.founded import member
@@ -17,7 +17,8 @@ from txconsul.agent.doctor.own_problems import OwnProblems
 from txconsul.agent.doctor.problem_groups import ProblemGroups
 from txconsul.agent.doctor.problem_sender import obstacle_of
 from txconsul.agent.doctor.promotion_check import PromotionChecker
-from txconsul.agent.doctor.reporter import Reporter
+from txconsul.agent.doctor.sections.members import MemberSection
+from txconsul.agent.doctor.sections.work import WorkSection
 from txconsul.agent.doctor.token_check import permissions_of
 from txconsul.agent.timed_calls import first_result
 from txconsul.agent.timeline.events import member_events
@@ -112,29 +113,16 @@ class ReportTests(SynchronousTestCase):
     """The parts of an agent's report. The agent is C{own}, and leads a secured cluster that has admitted C{known}."""
 
     def setUp(self):
-        self.reporter = reporter = Reporter.__new__(Reporter)
-        reporter._configuration, reporter._pools = SimpleNamespace(node_name="own"), Mock()
-        reporter._server = Mock(is_admitted=lambda one: one.name == "known")
+        configuration, server = SimpleNamespace(node_name="own"), Mock(is_admitted=lambda one: one.name == "known")
+        self.members = MemberSection(configuration, server, MagicMock(), MagicMock(), None, lambda: 0)
+        self.work = WorkSection(configuration, list, {}, Mock(), Mock())
 
     def test_failedClients(self):
         """A failed client is named only to a token that may read its node. All are counted."""
-        reporter = MagicMock(clients=None, _with_raft=lambda report: report, with_public_facts=lambda report: report)
-        for owner, names in (
-            (reporter, "_find_obstacle _ping_again _flapping _not_run _entrances _unseen _warnings_of_intentions"),
-            (reporter, "_object_warnings"),
-            (reporter._disk_usage, "measure"),
-            (reporter._load, "wait_for_shortage"),
-            (reporter._datacenters, "links same_named"),
-            (reporter.links, "measure"),
-            (reporter.probes, "run"),
-            (reporter.ports, "closed_ports"),
-        ):
-            for name in names.split():
-                setattr(owner, name, AsyncMock(return_value=MagicMock()))
-        reporter.history.failed_clients = dict.fromkeys("ab", pack_time(0))
-        reporter._current_state = partial(Reporter._current_state, reporter)
-        report = self.successResultOf(Deferred.fromCoroutine(Reporter.report(reporter, permitted("node:read:b"))))
-        self.assertEqual(([one.node for one in report.failed_clients], report.failed_client_count), (["b"], 2))
+        self.members.server, self.members.pools.lan.core.members = None, {}
+        self.members.history.failed_clients = dict.fromkeys("ab", pack_time(0))
+        fields = self.members.state(Mock(authorizer=permitted("node:read:b"), servers=()))
+        self.assertEqual(([one.node for one in fields["failed_clients"]], fields["failed_client_count"]), (["b"], 2))
 
     def test_jobs(self):
         """A job's error is shown only to a token with all permissions that the job's area needs."""
@@ -147,9 +135,9 @@ class ReportTests(SynchronousTestCase):
             (JobStatus(name="other", subject="a"), ""),
         ):
             job = replace(job, last_error="secret")
-            self.assertEqual(self.reporter._readable_job(job, permitted(needed)), job)
+            self.assertEqual(self.work._readable_job(job, permitted(needed)), job)
             for _, token in without_each(needed):
-                self.assertNotIn("secret", repr(self.reporter._readable_job(job, token)))
+                self.assertNotIn("secret", repr(self.work._readable_job(job, token)))
 
     def test_refusedWrites(self):
         """A refused write of a service is shown only to a reader of all services."""
@@ -158,21 +146,21 @@ class ReportTests(SynchronousTestCase):
             ("service=a", "", False),
             ("service=a", "service_prefix:read:", True),
         ):
-            self.reporter._refused = {about: "error"}
-            self.assertEqual(about in self.reporter._refused_writes(permitted(permissions)), is_shown)
+            self.work.refused = {about: "error"}
+            self.assertEqual(about in self.work._refused_writes(permitted(permissions)), is_shown)
 
     def test_members(self):
         """Members that are not admitted or do not answer are named if they may be read. Silent servers always are."""
         names, token = ("own", "known", "a", "b"), permitted("node_prefix:read: node:deny:b")
-        core = self.reporter._pools.lan.core
+        core = self.members.pools.lan.core
         core.members = [*map(member, names)]
-        self.assertEqual([*self.reporter._unadmitted(token)], ["a"])
+        self.assertEqual([*self.members._unadmitted(token)], ["a"])
         core.swim.unanswered, core.swim.members = (
             dict.fromkeys("ab", 1),
             dict.fromkeys("ab", Mock(state=MemberState.ALIVE)),
         )
         self.assertEqual(
-            [self.reporter._silent_members(token, servers).keys() & {"a", "b"} for servers in ((), "b")],
+            [self.members._silent_members(token, servers).keys() & {"a", "b"} for servers in ((), "b")],
             [{"a"}, {"a", "b"}],
         )
 
@@ -186,7 +174,7 @@ class TokenTests(EndpointTestCase):
         for number, secret in enumerate(("operator", "agent", "recovery"), 2):
             self.served.token(secret, number, policies=(2,) if secret == "operator" else ())
         tokens = SimpleNamespace(agent="agent", recovery="recovery")
-        examiner = Examiner(Mock(is_removed=False), Mock(), Mock(), self.server, int, tokens)
+        examiner = Examiner(Mock(), Mock(), Mock(), Mock(is_removed=False), Mock(), Mock(), self.server, int, tokens)
         limited = Mock(findings=[Finding()])
         examiner._examine, examiner._diagnose_without_token = (
             AsyncMock(return_value="whole"),

@@ -13,7 +13,7 @@ from tests.agent.auto_config.intro_tokens import authorization
 from tests.agent.doctor.faults import ROOT, FaultTestCase
 from tests.agent.object_check.states import ID, State
 from tests.methods.acl.permitted import permitted
-from txconsul.agent.doctor import reporter
+from txconsul.agent.doctor.sections import stored_state
 from txconsul.agent.doctor.stored_objects import NAMED_MAX, find_object_warnings
 from txconsul.api.acl import objects
 from txconsul.door.authorizer import ALLOW_ALL
@@ -187,6 +187,6 @@ class ClusterTests(FaultTestCase):
 
     def start_with_endless_search(self):
         self.start()
-        self.patch(reporter, "find_object_warnings", lambda *arguments: ())
+        self.patch(stored_state, "find_object_warnings", lambda *arguments: ())
         run = TimeSlicer.run
         self.patch(TimeSlicer, "run", lambda slicer, steps: Deferred() if steps == () else run(slicer, steps))

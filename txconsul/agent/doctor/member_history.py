@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 from msgspec.structs import asdict, replace
@@ -28,6 +28,9 @@ from txconsul.serf.server_members import ServerParts, server_of
 from txconsul.storage.file_writer import Content, FileWriter
 from txconsul.swim.messages import MemberState
 
+if TYPE_CHECKING:
+    from txconsul.door.server_context import ServerContext
+
 #: The most servers that are remembered; the oldest is dropped.
 SERVERS_MAX = 64
 #: In the directory of the gossip pools' files.
@@ -44,6 +47,12 @@ def known_server(server: ServerParts) -> KnownServer:
         version=f"{program} {'.'.join(map(str, numbers))}",
         read_replica=server.read_replica,
     )
+
+
+def zone_tag_of(server: ServerContext | None) -> str:
+    """Return the C{redundancy_zone_tag} that is in effect; empty in a client agent."""
+    config = None if server is None else server.store.tables.autopilot.rows.get("")
+    return "" if config is None else config.zone_tag
 
 
 class _Lost(NamedTuple):
@@ -75,27 +84,27 @@ class MemberHistory:
         self,
         pool: GossipPool,
         wall_ns: Callable[[], int],
-        group: Callable[[], Sequence[Server]],
-        zone_tag: Callable[[], str],
+        server: ServerContext | None,
         directory: str,
         writer: FileWriter,
     ) -> None:
         """
         Load the removed servers that an earlier run has stored in the file.
 
-        @param group: returns the Raft group; empty in a client agent.
-        @param zone_tag: returns the C{redundancy_zone_tag} that is in effect.
+        @param server: None in a client agent.
         @param directory: the directory of the file; empty if no file is kept.
         """
         self._pool = pool
         self._wall_ns = wall_ns
-        self._group = group
-        self._zone_tag = zone_tag
+        self._server = server
         self.failed_clients: dict[str, bytes] = {}
         self._path = Path(directory, FILE_NAME) if directory else None
         self._writer = writer
         self._stored = self._read()
         self._lost = {lost.server.node: lost for lost in self._stored}
+
+    def _group(self) -> Sequence[Server]:
+        return () if self._server is None else self._server.consensus.configuration.servers
 
     def on_event(self, pool: GossipPool, event: Event) -> None:
         """
@@ -192,13 +201,13 @@ class MemberHistory:
         if server.read_replica:
             return group_size
         earlier_sizes = [lost.needed for lost in self._lost.values() if lost.is_missed and not lost.server.read_replica]
-        has_successor = group_size % 2 == 0 and group_size > max(expected, 2) and not self._zone_tag()
+        has_successor = group_size % 2 == 0 and group_size > max(expected, 2) and not zone_tag_of(self._server)
         return max([group_size - 1 if has_successor else group_size, *earlier_sizes])
 
     def _count_others(self, server: LostServer) -> int:
         """Count the other voters and standbys, or the other read replicas. A new voter has no vote at first."""
         others = [member for member in self._group() if member.id != server.id]
-        if not server.read_replica and not self._zone_tag():
+        if not server.read_replica and not zone_tag_of(self._server):
             return sum(member.suffrage == Suffrage.VOTER for member in others)
         servers = map(server_of, self._pool.core.members.servers())
         replica_ids = {one.id for one in servers if one is not None and one.read_replica}
