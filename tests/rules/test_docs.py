@@ -134,6 +134,23 @@ class LinkTests(SynchronousTestCase):
         self.none_of(wrong)
 
 
+class SizeTests(SynchronousTestCase):
+    """The manual for users, which is all of C{docs} but the internals, stays short."""
+
+    def setUp(self) -> None:
+        if not (ROOT / "README.md").is_file():
+            self.skipTest("there is no documentation beside the tests")
+        docs = ROOT / "docs"
+        manual = [page for page in docs.rglob("*.md") if not page.is_relative_to(docs / "internals")]
+        self.text = "\n".join(page.read_text("utf-8") for page in manual)
+
+    def test_words(self) -> None:
+        self.assertLessEqual(len(self.text.split()), 85_000, "cut a topic, or a fact that stands twice")
+
+    def test_links(self) -> None:
+        self.assertLessEqual(len(_LINK.findall(self.text)), 1_100, "link a page once on a page, and no everyday word")
+
+
 def without_description(parent: ast.Module | ast.ClassDef) -> Iterator[str]:
     """Yield the public classes, functions and methods whose docstring is missing, or begins with a field or "See"."""
     for node in parent.body:
