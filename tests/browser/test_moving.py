@@ -57,6 +57,28 @@ class MovingTests(BrowserTestCase):
             self.click(page)
             self.until(lambda _: "Config entries" not in self.text(), "the closed menu")
 
+    def test_tags(self) -> None:
+        """A click on a tag shows what has exactly that tag. The heading counts it, and the address has the tag."""
+        self.instance("shop", "shop-1", "prod", "a,b")
+        self.instance("shop", "shop-2", "preprod")
+        self.instance("mail", "mail", "preprod", "a")
+        self.open("dc1/services")
+        for tag, end, rows, count in (
+            ("preprod", "?tag=preprod", ["mail", "shop"], "2 matches"),
+            ("prod", "?tag=prod", ["shop"], "1 match"),
+            ("a,b", "?tag=a%2Cb", ["shop"], "1 match"),
+        ):
+            self.click(tag)
+            self.until(lambda page, end=end: page.current_url.endswith(end), end)
+            self.until(lambda _, rows=rows: self.rows() == rows, repr(rows))
+            self.sees(f"{count} · ")
+        self.choose("Tag", "Any tag")
+        self.until(lambda _: "match" not in self.text(), "the usual heading")
+        for path in ("tags", "instances/n1/shop-1/metadata"):
+            self.open(f"dc1/services/shop/{path}")
+            self.click("prod")
+            self.until(lambda _: self.rows() == ["shop-1"], "the instance")
+
     def test_palette(self) -> None:
         """The palette finds tags, the IDs of instances, and a service that is newer than its last search."""
         self.instance("shop", "Shop-7f.3", "canary")
