@@ -139,6 +139,7 @@ nav:
           - docs/internals/design.md
           - docs/internals/recipes.md
           - docs/internals/tools.md
+          - docs/internals/releases.md
           - docs/internals/http.md
           - docs/internals/dns.md
           - docs/internals/rpc.md
