@@ -1,8 +1,8 @@
 """
 Tells whether a datacenter is still the same cluster, or a new one with the same name.
 
-What counts is the origin of its data, which survives a restore on new servers. Consul and releases up to 0.5.0 have
-none. So the identity also has facts that they show, as far as their features are enabled and the token may read them.
+What counts is the origin of its data, which survives a restore on new servers. Consul's servers record none. So the
+identity also has facts that they show, as far as their features are enabled and the token may read them.
 """
 
 from __future__ import annotations

@@ -161,7 +161,7 @@ class PreparedQueryExecuteResponse(Record, frozen=True):
 
     @ivar datacenter: of the result.
     @ivar failovers: how many other targets were tried.
-    @ivar near_client: the order depends on the client's address. Consul and releases up to 0.5 never set this.
+    @ivar near_client: the order depends on the client's address. Consul never sets this.
     @ivar peer_name: the peer of the result.
     """
 

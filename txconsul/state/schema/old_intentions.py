@@ -2,7 +2,7 @@
 The intentions of a snapshot from before Consul 1.9, as the config entries that replace them.
 
 Reads use them from the restore on, until the leader has written these entries; see L{txconsul.leader.repairs}. No
-command may depend on them, because servers of release 0.3.0 do not have them.
+command may depend on them, because Consul's servers do not have them.
 
 Source: Consul's documentation of the precedence of intentions, and of the upgrade to 1.9.
 """

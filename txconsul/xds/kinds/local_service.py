@@ -132,7 +132,7 @@ def _add_exposed_path(out: Output, proxy: Proxy, path: ExposePath, cluster: str)
         target = _local_address(proxy) if is_service_port else address(_this_host(proxy), path.local_path_port)
         targets, host = _with_fallback(proxy, target), proxy.service.proxy.local_service_address
         if not is_service_port and is_ip(host) and (own := address(host, path.local_path_port)) not in targets:
-            targets.insert(0, own)  # loopback stays as a fallback, since 0.9.0 used only that
+            targets.insert(0, own)  # loopback stays as a fallback, for a path that is served only there
         # All paths of one port share a cluster, so a path with a refused address must get no listener.
         if path.path not in _PUBLIC_PAGES and _without_admin(out, proxy, f"the path {path.path}", targets) != targets:
             return
