@@ -215,6 +215,17 @@ class LoopbackTests(SynchronousTestCase):
             hosts = {one.rpc_bind.host, one.serf_lan_bind.host, one.serf_wan_bind.host, one.advertise_address}
             self.assertEqual((hosts, one.is_loopback_only), ({"127.0.0.1"}, True))
 
+    def test_runDirectory(self) -> None:
+        """A server with a relative data directory also stays on loopback under C{twistd --rundir}."""
+        (self.directory / "run").mkdir(parents=True)
+        with chdir(self.directory):
+            options = Options()
+            options.parseOptions(["--server"])
+            service = tap._AgentProcess(options, Mock())
+            os.chdir("run")
+            service.startService()
+        self.assertEqual(options.configuration.rpc_bind.host, "127.0.0.1")
+
     def test_log(self) -> None:
         """The start names the flag that lets other machines join."""
         with capturedLogs() as events:
