@@ -1,15 +1,18 @@
-"""Durable writes where the system has C{F_FULLFSYNC}, whose results are simulated."""
+"""Durable writes where the system has C{F_FULLFSYNC}, whose results are simulated, and bounded reads."""
 
 from __future__ import annotations
 
 import errno
 import fcntl
 import os
+import tracemalloc
+from io import BufferedReader, BytesIO
 from unittest.mock import patch
 
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.storage.file_system import Files
+from txconsul.system.files import read_whole
 
 
 class FullSyncTests(SynchronousTestCase):
@@ -60,3 +63,23 @@ class FullSyncTests(SynchronousTestCase):
         with open(self.mktemp(), "w+b") as file:
             Files().allocate(file.fileno(), 100)
             self.assertEqual(file.read(), bytes(100))
+
+
+class ReadWholeTests(SynchronousTestCase):
+    """Reading a file of a limited size."""
+
+    def test_smallFile(self):
+        """A small file needs little memory whatever the limit is, so that commands work under C{ulimit -v}."""
+        tracemalloc.start()
+        self.addCleanup(tracemalloc.stop)
+        read_whole(BufferedReader(BytesIO(b"value")), 128 << 20)
+        self.assertLess(tracemalloc.get_traced_memory()[1], 1 << 20)
+
+    def test_atLimit(self):
+        """A file that is as large as the limit is read whole."""
+        data = bytes(range(256)) * 1024
+        self.assertEqual(read_whole(BytesIO(data), len(data)), data)
+
+    def test_overLimit(self):
+        """One more byte is refused."""
+        self.assertRaises(OSError, read_whole, BytesIO(bytes(200_001)), 200_000)

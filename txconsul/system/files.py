@@ -20,18 +20,23 @@ if sys.platform != "win32":
 _UNSUPPORTED = frozenset({errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOSYS, errno.EINVAL, errno.ENOTTY})
 #: The largest text file that a command reads, as for an agent's configuration. Agents accept at most half of it.
 TEXT_BYTES_MAX = 16 << 20
+#: Bytes to read at once. Python allocates as many as it is asked for, before it reads.
+_PIECE_BYTES = 1 << 16
 
 
 def read_whole(file: IO[bytes], bytes_max: int = TEXT_BYTES_MAX) -> bytes:
     """
-    Read a file or a pipe to its end.
+    Read a buffered file or pipe to its end.
 
     @raise OSError: that fails, or it has more than C{bytes_max} bytes. The rest is then not read.
     """
-    data = file.read(bytes_max + 1)
-    if len(data) > bytes_max:
-        raise OSError(f"it has more than {bytes_max} bytes")
-    return data
+    data = bytearray()
+    while True:
+        data += (piece := file.read(_PIECE_BYTES))
+        if len(data) > bytes_max:
+            raise OSError(f"it has more than {bytes_max} bytes")
+        if len(piece) < _PIECE_BYTES:  # at a terminal, a further read would wait for a second Ctrl-D
+            return bytes(data)
 
 
 def sync(descriptor: int) -> None:
