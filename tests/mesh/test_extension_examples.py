@@ -223,8 +223,8 @@ class VariableTests(SharedServicesTestCase):
             {"Name": "builtin/otel-access-logging", "Required": True, "Arguments": {"Config": logs}},
             {"Name": "builtin/ext-authz", "Arguments": {"Config": checks}},
         )
-        self.assertEventually(lambda: self.upstream.get().body, mark.encode())
-        self.assertEventually(lambda: bool(collector.requests), True)
+        # Envoy does not repeat a failed export, so the requests go on until the collector has got one.
+        self.assertEventually(lambda: (self.upstream.get().body, bool(collector.requests)), (mark.encode(), True))
 
 
 def on_request(*lines: str) -> str:
