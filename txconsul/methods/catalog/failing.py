@@ -99,7 +99,7 @@ class _Counts(Struct, gc=False):
 
     @ivar example: its first instance.
     @ivar cause: the oldest of the worst; C{pause}: the oldest maintenance.
-    @ivar instance: the one that has C{cause}.
+    @ivar service_id: of the instance that has C{cause}; the lowest if a node's check is the cause for several.
     """
 
     name: str
@@ -111,7 +111,7 @@ class _Counts(Struct, gc=False):
     sidecars: int = 0
     cause: _Cause | None = None
     pause: _Cause | None = None
-    instance: NodeService | None = None
+    service_id: str = ""
 
     def add(self, instance: NodeService, cause: _Cause, only_sidecar: bool) -> None:
         """Count an instance that is not passing."""
@@ -124,8 +124,8 @@ class _Counts(Struct, gc=False):
             self.warning += 1
         else:
             self.critical += 1
-        if self.cause is None or _age(cause) < _age(self.cause):
-            self.cause, self.instance = cause, instance
+        if self.cause is None or (_age(cause), instance.id) < (_age(self.cause), self.service_id):
+            self.cause, self.service_id = cause, instance.id
 
     @property
     def status(self) -> str:
@@ -155,7 +155,7 @@ class _Counts(Struct, gc=False):
             maintenance=self.maintenance,
             sidecars=self.sidecars,
             node=cause.check.node,
-            service_id=self.instance.id if self.instance else "",
+            service_id=self.service_id,
             check=cause.check.name[:_TEXT_MAX],
             output=_shortened(cause.check.output),
             reason=self.pause.reason if self.pause else "",
