@@ -28,9 +28,9 @@ _UNAVOIDABLE = (
     # Python's, about a version of TLS or an escape that a user has written.
     r"ssl\.TLSVersion\.",
     r".*invalid (octal )?escape",
-    # txconsul's own, for a plugin or program with former names.
-    r"txconsul\.",
-    r"\S+ is now called ",
+    # Trial's, about a contract that waits for a store's threads. Its tests must also run in a SynchronousTestCase, so
+    # they cannot return a Deferred, and run the reactor as trial itself does.
+    r"reactor\.crash cannot be used",
 )
 
 
