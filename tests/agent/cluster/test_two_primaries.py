@@ -14,8 +14,8 @@ PROBLEMS = ("two-primaries", "different-primaries", "no-common-primary")
 
 def without_primary_tag(configuration, node_id, build, *, wan=False, own=tags.server_tags):
     """The tags of a server that announces no primary, as Consul's."""
-    found = own(configuration, node_id, build, wan=wan)
-    return {name: value.replace("+pd", "") for name, value in found.items() if name != "primary_dc"}
+    found = own(configuration, node_id, build, wan=wan) | {"build": "1.21.4:59b8b905"}
+    return {name: value for name, value in found.items() if name != "primary_dc"}
 
 
 class PrimaryTests(LoggingTestCase):
