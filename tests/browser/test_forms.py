@@ -112,9 +112,6 @@ class FormTests(BrowserTestCase):
             self.go(f"acls/{kind}/{id}")
             self.fill("Description", "typed")
             self.api("DELETE", f"/v1/acl/{what}/{id}")
-            if what == "token":  # which is only polled
-                self.click("Save…")
-                self.confirm()
             self.sees(f"This {what} was deleted")
             self.browser.refresh()
             self.has_text("Description", "typed")
