@@ -78,7 +78,7 @@ class FormTests(BrowserTestCase):
             for field, text in fields.items():
                 self.fill(field, text)
             self.api("DELETE", f"/v1/acl/token/{own['AccessorID']}")
-            self.named(button).click()
+            self.browser.execute_script("arguments[0].click()", self.named(button))  # the banner may move it
             if button == "Save…" and not path.startswith("config"):
                 self.confirm()
                 if not path.startswith("intentions"):  # the others show the error in their dialog
@@ -112,6 +112,9 @@ class FormTests(BrowserTestCase):
             self.go(f"acls/{kind}/{id}")
             self.fill("Description", "typed")
             self.api("DELETE", f"/v1/acl/{what}/{id}")
+            if what == "token":  # which is only polled
+                self.click("Save…")
+                self.confirm()
             self.sees(f"This {what} was deleted")
             self.browser.refresh()
             self.has_text("Description", "typed")

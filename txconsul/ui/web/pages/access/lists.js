@@ -55,9 +55,9 @@ export const isMissingToken = (error) => /^token (does not exist|has expired)/.t
 
 // The result for an object with an ID. What is no ID belongs to none: the API would call it an error.
 // An object that was deleted while it was edited is like a new one with its fields, and has "deleted": {id, expires}.
-export function useStored(dc, what, id) {
+export function useStored(dc, what, id, options) {
   const isID = /^[\da-f]{8}(-[\da-f]{4}){3}-[\da-f]{12}$/i.test(id);
-  const result = useLive(isID && url`/v1/acl/${what}/${id}?dc=${dc}`, { inForm: true });
+  const result = useLive(isID && url`/v1/acl/${what}/${id}?dc=${dc}`, { ...options, inForm: true });
   if (id === "create") return { data: {} };
   if (isID && result.data !== null && !isMissingToken(result.error)) return result;
   return { data: changesOf(`${dc} ${what} ${id}`).ifDeleted || null };
