@@ -51,7 +51,11 @@ class RestoresWorld:
     kind = "restores"
 
     def __init__(self, seed: int, servers: int | None = None) -> None:
-        """@param servers: their number, or None to let the seed choose."""
+        """
+        Build a simulated cluster from a seed.
+
+        @param servers: their number, or None to let the seed choose.
+        """
         rng = self._rng = Random(f"restores {seed}")
         self.seed, self.size, self.histories_checked = seed, servers or rng.choice((1, 3, 3)), 0
         settings = {"autopilot": {"server_stabilization_time": "1s"}}

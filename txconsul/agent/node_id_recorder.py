@@ -29,7 +29,11 @@ class NodeIDRecorder(PeriodicService):
     jobs = NoJob("the agent does not need the file while it has the setting")
 
     def __init__(self, stores: Stores, is_accepted: Callable[[], bool], clock: IReactorTime) -> None:
-        """@param is_accepted: returns whether the cluster knows this agent by the new ID."""
+        """
+        Prepare to store the configured node ID.
+
+        @param is_accepted: returns whether the cluster knows this agent by the new ID.
+        """
         super().__init__(clock, _CHECK_SECONDS, "Storing the node ID has stopped", now=False)
         self._stores = stores
         self._is_accepted = is_accepted

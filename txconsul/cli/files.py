@@ -70,7 +70,11 @@ def replacement(name: str) -> Iterator[BinaryIO]:
 
 
 def check_replaceable(name: str) -> None:
-    """@raise OSError: the name is that of a folder, a pipe, a device or an open descriptor."""
+    """
+    Check that a new file may replace what has this name.
+
+    @raise OSError: the name is that of a folder, a pipe, a device or an open descriptor.
+    """
     if is_special(name) or (os.path.isdir(name) and not os.path.islink(name)):
         raise OSError("not a regular file")
 

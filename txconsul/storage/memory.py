@@ -326,7 +326,11 @@ class MemorySnapshotStore:
     """The newest two snapshots."""
 
     def __init__(self, disk: MemoryDisk, wall: Callable[[], float] | None = None) -> None:
-        """@param wall: returns the seconds since 1970, for the third part of an ID; by default the disk's clock."""
+        """
+        Prepare to keep snapshots on a disk in memory.
+
+        @param wall: returns the seconds since 1970, for the third part of an ID; by default the disk's clock.
+        """
         self._disk = disk
         self._wall = wall or (lambda: 0.0 if disk.clock is None else disk.clock.seconds())
         self._generation = disk.generation

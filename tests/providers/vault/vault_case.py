@@ -23,7 +23,11 @@ class VaultCase(SynchronousTestCase):
     """Every test also shows that no secret is in the log or in an error."""
 
     def start(self, servers: int = 1, clients: int = 0, vault: dict[str, Any] | None = None, **more: Any) -> None:
-        """@param vault: changes of the settings of a cluster that starts with Vault; None for the built-in CA."""
+        """
+        Start a cluster.
+
+        @param vault: changes of the settings of a cluster that starts with Vault; None for the built-in CA.
+        """
         self.log: list[str] = []
         self.services = (f"/v1/agent/connect/ca/leaf/web{number}" for number in count())
         globalLogPublisher.addObserver(self._record)

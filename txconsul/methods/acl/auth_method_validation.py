@@ -22,7 +22,11 @@ INVALID = "Invalid Auth Method"
 
 
 def check_method_name(name: str) -> None:
-    """@raise InvalidRequest: the name is not valid for an auth method."""
+    """
+    Validate the name of an auth method.
+
+    @raise InvalidRequest: the name is not valid for an auth method.
+    """
     if not name:
         raise InvalidRequest(f"{INVALID}: no Name is set")
     if not is_auth_method(name):
@@ -30,7 +34,11 @@ def check_method_name(name: str) -> None:
 
 
 def check_token_settings(method: ACLAuthMethod, *, is_secondary: bool) -> None:
-    """@raise InvalidRequest: the lifetime or the locality of the method's tokens is not valid in its datacenter."""
+    """
+    Validate an auth method's settings for its tokens.
+
+    @raise InvalidRequest: the lifetime or the locality of the method's tokens is not valid in its datacenter.
+    """
     ttl = method.max_token_ttl
     if ttl and ttl < TTL_MIN:
         raise InvalidRequest(f"MaxTokenTTL {format_duration(ttl)} cannot be less than {format_duration(TTL_MIN)}")
@@ -49,7 +57,11 @@ def format_token_name(method: ACLAuthMethod, variables: Mapping[str, str]) -> st
 
 
 def check_token_name_format(method: ACLAuthMethod, variables: Iterable[str]) -> None:
-    """@raise InvalidRequest: C{TokenNameFormat} cannot be filled in with the variables of the method's logins."""
+    """
+    Validate the format of the names of an auth method's tokens.
+
+    @raise InvalidRequest: C{TokenNameFormat} cannot be filled in with the variables of the method's logins.
+    """
     with invalid_as(f"{INVALID}: invalid TokenNameFormat"):
         format_token_name(method, dict.fromkeys(variables, "fake"))
 
@@ -61,7 +73,11 @@ class _Leeways(Record, frozen=True):
 
 
 def check_leeways(method: ACLAuthMethod) -> None:
-    """@raise BadRequest: a leeway is so small that it must be meant in seconds."""
+    """
+    Validate the leeways of an auth method.
+
+    @raise BadRequest: a leeway is so small that it must be meant in seconds.
+    """
     leeways = read_config(_Leeways, method.config).settings
     for field, value in to_builtins(leeways).items():
         if 0 < value < MILLISECOND:

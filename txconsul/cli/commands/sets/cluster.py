@@ -32,7 +32,11 @@ class DatacenterClient:
     """
 
     def __init__(self, client: APIClient, name: str = "") -> None:
-        """@param name: of the datacenter; empty for that of the client."""
+        """
+        Prepare to send requests to one datacenter.
+
+        @param name: of the datacenter; empty for that of the client.
+        """
         self._client = client
         self._params = {"dc": name} if name else {}
         self.filtered: set[str] = set()

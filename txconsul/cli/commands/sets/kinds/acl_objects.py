@@ -47,7 +47,11 @@ class ACLKind(SetKind):
         return content | {"Name": name, "Description": with_mark(content.get("Description", ""), mark)}
 
     def require_name(self, name: str, in_fields: str) -> None:
-        """@raise Failed: a file's fields have another name than the file."""
+        """
+        Compare the name in a file with the file's own name.
+
+        @raise Failed: a file's fields have another name than the file.
+        """
         if in_fields and in_fields.lower() != name.lower():
             raise Failed(f'Name is "{in_fields}", but the file is that of the {self.TYPE} {name}')
 
