@@ -153,6 +153,29 @@ class OneServerTests(SynchronousTestCase):
         entries = json.loads(self.terminal.output("kv export"))
         self.assertEqual(["expires_at" in entry for entry in entries], [False, True, False])
 
+    def test_namesComeBack(self):
+        """Keys that are not UTF-8 keep their names and values through an export and an import."""
+        self.patch(kv_requests, "_PAGE_KEYS", 2)
+        values = dict(zip(["a\ufffd", "a\udcfe", "a\udcff", "b", "c\udce2\udc82"], "12345", strict=True))
+        for key, value in values.items():
+            self.terminal.output(f"kv put {key} {value}")
+        exported = self.terminal.output("kv export")
+        self.assertEqual(self.terminal.run(f"kv import -prefix=copy {shlex.quote(exported)}").status, 0)
+        self.assertEqual({key: self.terminal.output(f"kv get copy/{key}").strip() for key in values}, values)
+
+    def test_nameChangedDuringExport(self):
+        """A key that is not UTF-8 is exported also if it is written after the export has read the times."""
+        list_entries = kv_requests.list_entries
+
+        def list_after_write(client, prefix):
+            self.terminal.output("kv put -ttl=1h a\udcff 2")
+            return list_entries(client, prefix)
+
+        self.terminal.output("kv put a\udcff 1")
+        self.patch(kv_requests, "list_entries", list_after_write)
+        (entry,) = json.loads(self.terminal.output("kv export"))
+        self.assertEqual((entry["key_base64"], entry["value"], "expires_at" in entry), ("Yf8=", "Mg==", True))
+
     def test_importOfExpiringKey(self):
         """An imported key expires at the time of the exported one."""
         for line in ("a 1", "-ttl=1m -flags=7 b 2", "c 3"):

@@ -413,6 +413,29 @@ class ExportImportTests(SynchronousTestCase):
         outcome = invoke("kv", "import", "-", agent=agent, stdin=exported)
         self.assertEqual(outcome.out.decode().splitlines(), [f"Imported: {name}" for name in names])
 
+    def test_unknownName(self) -> None:
+        """At an agent that does not tell the bytes of names, an export fails at a key that is not UTF-8."""
+        real, other = entry("a\ufffd"), entry("a\ufffd", CreateIndex=8)
+        for entries, found, status in (
+            ([real], [real], 0),
+            ([other], [], 1),
+            ([other], [real], 1),
+            ([real, real], [real], 1),
+        ):
+            key = answer(listed(*found), 200 if found else 404)
+            agent = FakeAgent({"GET /v1/kv/?recurse=": answer(listed(*entries)), "GET /v1/kv/a%EF%BF%BD": key})
+            outcome = invoke("kv", "export", agent=agent)
+            self.assertEqual((outcome.status, 'the key "a\ufffd"' in outcome.err), (status, bool(status)), outcome.err)
+
+    def test_editedName(self) -> None:
+        """Nothing is imported if an entry's C{key_base64} is malformed, or names another key than its C{key}."""
+        for encoded in ("Yf8=", "***"):
+            agent = FakeAgent({})
+            text = json.dumps([{"key": "a"}, {"key": "b\ufffd", "key_base64": encoded}])
+            outcome = invoke("kv", "import", text, agent=agent)
+            self.assertEqual((outcome.status, agent.requests), (1, []))
+            self.assertIn("key_base64", outcome.err)
+
     def test_prefix(self) -> None:
         """-prefix and key are joined with one slash; a key that ends with one keeps it."""
         agent = FakeAgent({"PUT /v1/kv/under/x": answer("true"), "PUT /v1/kv/under/d/": answer("true")})

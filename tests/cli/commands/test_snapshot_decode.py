@@ -52,3 +52,8 @@ class DecodeTests(SnapshotCommandTestCase):
         request = pack("new") + pack({"Entry": {"Name": "a", "Hash": b"\xff\xff"}})
         file = self.file(archive_of(state_of((Command.CONFIG_ENTRY, request))))
         self.assertEqual(self.decoded(file, "ConfigEntry"), [{"Entry": {"Name": "a", "Hash": "//8="}}])
+
+    def test_keyThatIsNotUTF8(self):
+        """The bytes of a key's name are shown in base64 if JSON cannot hold them."""
+        file = self.file(archive_of(state_of(*((Command.KVS, {"Key": key}) for key in (b"a", b"a\xff")))))
+        self.assertEqual([entry.get("KeyBase64") for entry in self.decoded(file, "KVS")], [None, "Yf8="])

@@ -140,10 +140,12 @@ class ShownKey(Record, frozen=True):
     """
     A key as a page shows it.
 
+    @ivar key_base64: the key's bytes, if JSON shows it with U+FFFD, which may stand for bytes that are not UTF-8.
     @ivar expires_at: in ms since 1970; 0 for never.
     """
 
     key: Text = b""
+    key_base64: Annotated[bytes | None, OMIT_JSON] = None
     flags: Uint = 0
     session: Annotated[str, OMIT_JSON] = ""
     lock_index: Uint = 0

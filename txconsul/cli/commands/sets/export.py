@@ -15,9 +15,9 @@ from txconsul.cli.commands.sets.cluster import find_datacenters
 from txconsul.cli.commands.sets.directory import SETTINGS_FILE, check_settings
 from txconsul.cli.commands.sets.objects import OF_THE_CLUSTER, SetFile, SetObject, SetScope
 from txconsul.cli.commands.sets.preparation import DENIED, denied_lists, read_stored
-from txconsul.cli.commands.sets.report import RunProgress, counted, one_line
+from txconsul.cli.commands.sets.report import counted, one_line
 from txconsul.cli.http_flags import CLIENT_FLAGS, DATACENTER_FLAG, TENANCY_FLAGS
-from txconsul.cli.kv_requests import ExpiryTimes, KeyAndValue
+from txconsul.cli.kv_requests import KeyAndValue, KeyDetails
 from txconsul.errors import TxconsulError
 from txconsul.language.go.flags import STRING, Flag
 from txconsul.net.os_errors import system_error
@@ -82,11 +82,11 @@ def run(call: Call) -> None:
 
 
 def _expiring_keys(call: Call, client: APIClient, prefix: str, stored: Iterable[SetObject]) -> list[str]:
-    times = ExpiryTimes(client, prefix)
+    details = KeyDetails(client, prefix)
     keys = [KeyAndValue(one.name, b"", modify_index=one.stored["ModifyIndex"]) for one in stored if one.type == "key"]
-    expiring = [entry.key for entry in times.add_to(keys) if entry.expires_at]
-    if times.error:
-        call.print_error(f"Warning: keys that expire may become permanent: {times.error}")
+    expiring = [entry.key for entry in details.with_times(keys) if entry.expires_at]
+    if details.error:
+        call.print_error(f"Warning: keys that expire may become permanent: {details.error}")
     return expiring
 
 
@@ -96,6 +96,8 @@ def _export(root: Path, stored: SetObject, owner: str, key_prefix: str) -> None:
         raise Failed(stored.reserved)
     if stored.mark.owner not in ("", owner):
         raise Failed(f"it belongs to the set {stored.mark.owner}")
+    if stored.type == "key" and "\ufffd" in stored.name and not stored.mark.owner:
+        raise Failed("its name is not UTF-8, or has the character U+FFFD")
     kind = stored.kind
     name, data = kind.to_file(stored, key_prefix)
     parts = name.split("/")

@@ -33,8 +33,6 @@ from txconsul.state.snapshot import STORED
 _RECORDS: dict[int, type[Record]] = {
     **{number: table.record for number, table in STORED.items() if not table.is_message},
     Command.REGISTER: RegisterRequest,
-    Command.KVS: DirEntry,
-    Command.TOMBSTONE: DirEntry,
     Command.INTENTION: Intention,
     Command.FEDERATION_STATE: FederationStateRequest,
 }
@@ -51,8 +49,9 @@ def run(call: Call) -> None:
           {"Data":{"Index":23, ...},"Type":"SnapshotHeader"}
           {"Data":{"Key":"app/one", ...},"Type":"KVS"}
 
-      Values of keys are in base64, as in the HTTP API. Beware: a snapshot contains
-      secrets, such as tokens and the private keys of the mesh's CA.
+      Values of keys are in base64, as in the HTTP API. A key that is not UTF-8 has
+      its bytes in KeyBase64. Beware: a snapshot contains secrets, such as tokens
+      and the private keys of the mesh's CA.
 
       FILE may also be a state.bin in a server's data directory, with its meta.json
       in the same folder.
@@ -71,6 +70,7 @@ def _readers() -> dict[int, Callable[[object], object]]:
     """By record type, the function from a decoded value to what is shown."""
     readers: dict[int, Callable[[object], object]] = {number: from_wire(record) for number, record in _RECORDS.items()}
     readers |= {number: partial(_read_message, table.record) for number, table in STORED.items() if table.is_message}
+    readers[Command.KVS] = readers[Command.TOMBSTONE] = _read_key
     readers[Command.COORDINATE_BATCH_UPDATE] = _read_coordinates
     readers[Command.SERVICE_VIRTUAL_IP] = _virtual_ip_reader(ServiceVirtualIP)
     readers[Command.FREE_VIRTUAL_IP] = _virtual_ip_reader(FreeVirtualIP)
@@ -83,6 +83,14 @@ def _read_message(record: type[Record], value: object) -> Record:
     if type(value) is not bytes:
         raise BadMessage("expected a protobuf message")
     return coder(record).decode(value)
+
+
+def _read_key(value: object) -> object:
+    """Decode a key. If JSON shows its name with U+FFFD, add the name's bytes, as a page of keys does."""
+    entry: DirEntry = from_wire(DirEntry)(value)
+    if "\ufffd" not in entry.key.decode("utf-8", "replace"):
+        return entry
+    return {**json.to_json(DirEntry)(entry), "KeyBase64": b64encode(entry.key).decode()}
 
 
 def _read_metadata(value: object) -> SystemMetadataEntry:
