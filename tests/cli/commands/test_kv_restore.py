@@ -9,8 +9,8 @@ from types import SimpleNamespace
 
 from tests.cli.invoking import answer
 from tests.cli.snapshot_files import SnapshotCommandTestCase, archive_of, state_of
+from txconsul.cli.commands import progress
 from txconsul.cli.commands.kv import restore
-from txconsul.cli.commands.snapshot import object_problems
 from txconsul.cli.dispatch import dispatch
 from txconsul.cli.kv_requests import OPERATIONS_MAX
 from txconsul.client.keys.semaphore_layout import SEMAPHORE_FLAGS
@@ -196,7 +196,7 @@ class RequestTests(KVRestoreTestCase):
 
     def test_progress(self):
         """Progress is shown only if standard error is a terminal."""
-        self.patch(object_problems, "_PROGRESS_SECONDS", 0)
+        self.patch(progress, "_SECONDS", 0)
         words = ["kv", "restore", self.file(archive_of(state_of(key("a")))), ""]
         for is_terminal in (False, True):
             errors = type("Stream", (BytesIO,), {"isatty": lambda _, result=is_terminal: result})()

@@ -19,7 +19,7 @@ from tests.cli.commands.sets.set_case import (
     rule,
     splitter,
 )
-from txconsul.cli.commands.sets import report
+from txconsul.cli.commands import progress
 from txconsul.cli.dispatch import dispatch
 from txconsul.cli.interrupts import Interrupted
 from txconsul.cli.kv_requests import OPERATIONS_MAX
@@ -134,7 +134,7 @@ class OutputTests(SetTestCase):
 
     def test_progress(self):
         """Only a terminal is told of the progress."""
-        self.patch(report, "_PROGRESS_SECONDS", 0)
+        self.patch(progress, "_SECONDS", 0)
         self.assertIn(b"Checking changes: 0 of 1\n", self.on_terminal()[1])
         self.assertNotIn("Checking", self.apply({"keys/a": ""}))
 

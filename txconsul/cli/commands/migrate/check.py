@@ -7,8 +7,9 @@ from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING, BinaryIO
 
 from txconsul.cli.command_call import FORMAT_FLAG, Call, Failed, command
+from txconsul.cli.commands.progress import ProgressLines
 from txconsul.cli.commands.snapshot.file import open_download, open_snapshot
-from txconsul.cli.commands.snapshot.object_problems import ProgressLines, format_problems, wrap
+from txconsul.cli.commands.snapshot.object_problems import format_problems, wrap
 from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS
 from txconsul.errors import Corrupt
 from txconsul.language.go.flags import LIST, Flag
@@ -83,16 +84,16 @@ def _check(call: Call, state: BinaryIO) -> tuple[list[ObjectProblem], list[str]]
     from txconsul.agent.object_check.snapshot_file import load_state, problems_of_state
     from txconsul.cli.commands.migrate.configuration_files import bootstrap_problems, check_files
 
-    paths, progress = [*call.flags["config-dir"], *call.flags["config-file"]], ProgressLines(call)
+    paths, progress = [*call.flags["config-dir"], *call.flags["config-file"]], ProgressLines(call, always=True)
     configuration, problems = check_files(paths) if paths else (None, [])
     try:
-        store = load_state(state, progress.show)
+        store = load_state(state, progress.show_check)
     except Corrupt as error:
         action = "If it is from Consul Enterprise or a later release, move the data through the HTTP API."
         refusal = ObjectProblem(kind="snapshot", effect=FAILS, cause=f"It cannot be restored: {error}", action=action)
         return [refusal, *problems], []
     problems += bootstrap_problems(configuration, len(store.catalog.service_nodes(SERVERS_SERVICE)[1]))
-    problems += problems_of_state(store, configuration, progress.show)
+    problems += problems_of_state(store, configuration, progress.show_check)
     return sorted(problems, key=lambda problem: problem.effect != FAILS), [*_notes(store, bool(paths))]
 
 

@@ -11,6 +11,7 @@ from pathlib import Path
 
 from txconsul.cli.api_client import APIClient, ApiError
 from txconsul.cli.command_call import Call, Failed, command, failing
+from txconsul.cli.commands.progress import ProgressLines
 from txconsul.cli.commands.sets.cluster import find_datacenters
 from txconsul.cli.commands.sets.directory import SETTINGS_FILE, check_settings
 from txconsul.cli.commands.sets.objects import OF_THE_CLUSTER, SetFile, SetObject, SetScope
@@ -49,7 +50,7 @@ def run(call: Call) -> None:
     check_settings(name, key_prefix)
     if not call.rest or not call.rest[0]:
         raise Failed("Must specify the directory for the set")
-    root, progress, client = Path(call.rest[0]), RunProgress(call), call.client()
+    root, progress, client = Path(call.rest[0]), ProgressLines(call).print, call.client()
     try:
         if os.path.lexists(root) and os.listdir(root):
             raise Failed(f"{root} is not empty")

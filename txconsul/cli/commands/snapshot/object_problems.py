@@ -3,18 +3,16 @@
 from __future__ import annotations
 
 import textwrap
-import time
 from collections.abc import Iterator, Sequence
 from typing import BinaryIO
 
 from txconsul.cli.command_call import Call
+from txconsul.cli.commands.progress import ProgressLines
 from txconsul.cli.commands.snapshot.file import open_archive
 from txconsul.records.operator.object_problems import FAILS, ObjectProblem
 
 #: The most names that the text shows for one cause.
 _NAMES_MAX = 5
-#: Seconds between two lines about the progress.
-_PROGRESS_SECONDS = 2.0
 
 
 def warnings_after_restore(call: Call, file: BinaryIO, own_primary: str) -> list[str]:
@@ -26,7 +24,7 @@ def warnings_after_restore(call: Call, file: BinaryIO, own_primary: str) -> list
     from txconsul.agent.object_check.snapshot_file import load_state, problems_of_state
     from txconsul.leader.takeover import stored_role
 
-    show = ProgressLines(call).show if call.shows_progress else lambda kind, done, total: None
+    show = ProgressLines(call).show_check
     try:
         file.seek(0)
         with open_archive(file) as (_, state):
@@ -44,24 +42,6 @@ def warnings_after_restore(call: Call, file: BinaryIO, own_primary: str) -> list
             f' only when all servers have primary_datacenter = "{own_primary}" in their configuration.'
         )
     return warnings
-
-
-class ProgressLines:
-    """Writes a line to standard error now and then."""
-
-    def __init__(self, call: Call) -> None:
-        self._call = call
-        self._last = time.monotonic()
-
-    def show(self, kind: str, done: int, total: int) -> None:
-        """Write a line if one is due; see L{txconsul.agent.object_check.check.Progress}."""
-        self.print(f"Checking {kind} {done} of {total}" if kind else f"Loading the snapshot: {done} %")
-
-    def print(self, text: str) -> None:
-        """Write this line if one is due."""
-        if time.monotonic() - self._last >= _PROGRESS_SECONDS:
-            self._last = time.monotonic()
-            self._call.print_error(text)
 
 
 def format_problems(problems: Sequence[ObjectProblem]) -> Iterator[str]:
