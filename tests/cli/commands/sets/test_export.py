@@ -27,11 +27,7 @@ class ExportTests(SetTestCase):
 
     def fill(self):
         self.put("config", defaults("../.web"))
-        self.ask(
-            "POST",
-            "connect/intentions",
-            {"SourceName": "a", "DestinationName": "*", "Action": "deny", "Meta": {"a": "b"}},
-        )
+        self.put("connect/intentions/exact?source=a&destination=*", {"Action": "deny"})
         self.put("acl/policy", {"Name": "team/app", "Rules": reads("a/").replace("\n", "\r\n")})
         self.put("acl/role", {"Name": "ci", "Policies": [{"Name": "team/app"}], "Description": "José"})
         self.put("acl/auth-method", {"Name": "ci", "Type": "jwt", "Config": method()["Config"]})
@@ -47,11 +43,34 @@ class ExportTests(SetTestCase):
         self.assertEqual(output.count("only its mark changes"), 6)
         self.assertIn(b"0 changes, 6 unchanged", self.command("apply", "-prune", str(self.directory)).out)
 
+    def create_intention(self, **fields):
+        self.ask("POST", "connect/intentions", {"SourceName": "a", "DestinationName": "b", "Action": "deny"} | fields)
+
+    def test_intentionWithID(self):
+        """A dry run says that intentions of the older API lose their IDs, by which a program may know them."""
+        self.create_intention()
+        self.export()
+        output = self.command("apply", "-adopt", "-dry-run", str(self.directory)).out.decode()
+        self.assertIn("adopt service-intentions b\n    its intentions lose their IDs\nSet", output)
+
+    def test_intentionWithMeta(self):
+        """An intention with C{Meta} is left out, since adopting it would drop that."""
+        self.create_intention(Meta={"ticket": "7"})
+        message = "Left out: service-intentions b: one of its intentions has Meta, which a file cannot say\n"
+        self.assertEqual(self.export(), (set(), message))
+
     def test_private(self):
         """Only their owner may read the files and folders."""
         self.fill()
         self.export()
         self.assertEqual({stat.S_IMODE(path.stat().st_mode) for path in self.parent.rglob("*")}, {0o600, 0o700})
+
+    def test_nameThatIsNotUTF8(self):
+        """A key that is not UTF-8 is named, and gets no file with another name."""
+        self.put("kv/shop/a%FF", b"")
+        files, messages = self.export()
+        self.assertEqual(files, set())
+        self.assertIn("is not UTF-8", messages)
 
     def test_names(self):
         """Keys whose names cannot be files are named, and none leads out of the directory."""

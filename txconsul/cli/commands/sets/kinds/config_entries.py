@@ -39,6 +39,8 @@ from txconsul.steps import finish
 
 #: How often a write is tried while the servers change only the entry's status.
 _TRIES = 10
+#: What only the older API for intentions can store, and its name for users.
+_LOST = (("LegacyID", "IDs"), ("LegacyMeta", "Meta"))
 
 
 class ConfigEntryKind(SetKind):
@@ -71,6 +73,8 @@ class ConfigEntryKind(SetKind):
     def to_file(self, stored: SetObject, key_prefix: str) -> tuple[str, bytes]:
         if stored.type == InlineCertificateConfigEntry.KIND:
             raise Failed("it has a private key")
+        if _any_source_has(stored.stored, "LegacyMeta"):
+            raise Failed("one of its intentions has Meta, which a file cannot say")
         if unknown := _decode(stored.stored)[1]:
             raise Failed(f"this release does not know its field {unknown[0]}")
         name = quote(stored.name, safe="")
@@ -92,7 +96,8 @@ class ConfigEntryKind(SetKind):
             entry = _without_legacy_fields(entry.normalize())
         content = _content(entry)
         mark = read_mark((entry.meta or {}).get(META_KEY, ""), kind, entry.entry_name, content)
-        return SetObject(self, kind, entry.entry_name, content, "", stored, mark)
+        losses = [f"its intentions lose their {what}" for field, what in _LOST if _any_source_has(stored, field)]
+        return SetObject(self, kind, entry.entry_name, content, "", stored, mark, losses=tuple(losses))
 
     def permissions(self, target: SetObject, access: str) -> Iterable[NeededPermission]:
         resource = KINDS[target.type].READ if access == "read" else KINDS[target.type].WRITE
@@ -158,6 +163,10 @@ def _list(datacenter: DatacenterClient, kind: str) -> list[dict[str, Any]] | Non
 def _decode(stored: Mapping[str, Any]) -> tuple[ConfigEntry, list[str]]:
     """Return the record of a stored entry, and the fields that only the servers' release knows."""
     return from_mapping(KINDS[stored["Kind"]], {name: value for name, value in stored.items() if name != "Status"})
+
+
+def _any_source_has(stored: Mapping[str, Any], field: str) -> bool:
+    return any(source and source.get(field) for source in stored.get("Sources") or ())
 
 
 def _without_legacy_fields(entry: ConfigEntry) -> ConfigEntry:
