@@ -127,6 +127,13 @@ class CommandTests(SynchronousTestCase):
         self.assertFalse(os.path.exists(path))
         self.assertEqual(self.value("exit"), b"-1")
 
+    def test_otherLocale(self) -> None:
+        """A program gets its words as UTF-8, also from an agent in a locale with Latin-1."""
+        self.patch(os, "fsdecode", lambda data: data.decode("latin-1"))
+        for spec in ({"Args": ["echo", "ü€"]}, {"Command": "ü€"}):
+            self.ask(spec)
+            self.assertEqual(self.programs[-1].words[-1].encode("latin-1"), "ü€".encode())
+
     def test_cannotStart(self) -> None:
         """A program that cannot be started has the exit code 255."""
         self.problem = CannotStartProgram("no such program")

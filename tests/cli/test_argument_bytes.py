@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
+from unittest.mock import Mock, patch
 
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -30,6 +31,7 @@ class BytesTests(SynchronousTestCase):
             ("intention", "create", "a", LATIN1),
             ("lock", f"-name={LATIN1}", "a", "true"),
             ("lock", LATIN1, "true"),
+            ("connect", "uvicorn", "-service=a", f"-tag={LATIN1}", "--", "main:app"),
             ("exec", "echo", LATIN1),
             ("exec", f"-prefix={LATIN1}", "true"),
         ):
@@ -49,3 +51,13 @@ class LocaleTests(SynchronousTestCase):
         environment["PYTHONPATH"] = os.path.dirname(os.path.dirname(program.__file__))
         words = [sys.executable, "-m", "txconsul", "kv", "get", "-detailed=ü".encode()]
         self.assertIn('"ü"'.encode(), subprocess.run(words, env=environment, capture_output=True).stderr)
+
+    def test_uvicorn(self):
+        """C{connect uvicorn}, which stays in the locale's encoding, registers the flags that were typed as UTF-8."""
+        self.patch(os, "fsencode", lambda word: word.encode("latin-1"))
+        typed, uvicorn = "ü".encode().decode("latin-1"), Mock()
+        flags = [f"-{name}={typed}" for name in ("service", "id", "tag", "meta=a", "expose", "check")]
+        with patch.dict(sys.modules, {"txconsul.client.web.uvicorn": uvicorn}):
+            invoke("connect", "uvicorn", *flags, "--", typed, agent=FakeAgent({}))
+        words, instance = uvicorn.run_command_line.call_args
+        self.assertEqual((words, repr(instance).count("'ü'")), (([typed],), len(flags)))

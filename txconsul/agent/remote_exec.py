@@ -150,7 +150,7 @@ class RemoteExec(Service):
         script_path = ""
         try:
             script_path = await self._worker.run(_write_script, spec.script) if spec.script else ""
-            args = list(spec.args or ()) or _shell_arguments(script_path or spec.command)
+            args = [*map(_as_typed, spec.args or ())] or _shell_arguments(script_path or _as_typed(spec.command))
             self._log.info("running remote exec job: args={args}", args=ascii(args))
             pieces = Pieces(self._clock)
             program = self._start(args, pieces)
@@ -212,6 +212,11 @@ def _key(*parts: str) -> bytes:
     """Join the parts of a key. Empty parts and dots are removed."""
     joined = posixpath.normpath("/".join([part for part in parts if part]))
     return joined.encode("utf-8", "surrogateescape")
+
+
+def _as_typed(word: str) -> str:
+    """Return the string that Python passes to a program as the word's UTF-8, in any locale."""
+    return os.fsdecode(word.encode())
 
 
 def _shell_arguments(line: str) -> Sequence[str]:

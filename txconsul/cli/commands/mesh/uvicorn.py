@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import os
+from typing import Any
 
+from txconsul.cli.argument_bytes import require_utf8
 from txconsul.cli.arguments import PROGRAM
 from txconsul.cli.command_call import Call, Failed, command
 from txconsul.cli.http_flags import CLIENT_FLAGS
@@ -49,8 +51,11 @@ def run(call: Call) -> int:
 
       For a WSGI application, such as one of Flask, add --interface wsgi.
     """
-    service = call.required_flag("service")
-    pairs = [text.partition("=") for text in call.flags["meta"] or ()]
+    service = _text(call.required_flag("service"))
+    instance: dict[str, Any] = {name: _text(call.flags[name]) for name in ("address", "id", "check")}
+    tags, meta, expose = ([*map(_text, call.flags[name] or ())] for name in ("tag", "meta", "expose"))
+    instance.update(tags=tags, expose=expose, expose_port=call.flags["expose-port"])
+    pairs = [text.partition("=") for text in meta]
     if not all(name and equals for name, equals, _ in pairs):
         raise Failed("-meta needs KEY=VALUE")
     if not call.rest:
@@ -65,8 +70,6 @@ def run(call: Call) -> int:
     os.environ.update({variable: call.flags[flag] for flag, variable in _VARIABLES.items() if call.flags[flag]})
     if call.flags["token-file"] and os.environ.get(_VARIABLES["token"]) != call.settings().token:
         os.environ.pop(_VARIABLES["token"], None)  # workers must not find two tokens
-    instance = {"address": call.flags["address"], "id": call.flags["id"], "tags": call.flags["tag"] or ()}
-    instance.update(expose_port=call.flags["expose-port"], expose=call.flags["expose"] or (), check=call.flags["check"])
     try:
         run_command_line(call.rest, service=service, meta={name: value for name, _, value in pairs}, **instance)
     except (UnsafeServer, CannotExpose) as error:
@@ -74,3 +77,10 @@ def run(call: Call) -> int:
     except SystemExit as end:
         return end.code if isinstance(end.code, int) else int(end.code is not None)
     return 0
+
+
+def _text(word: str) -> str:
+    """Read a flag as UTF-8, since this command does not run in Python's UTF-8 mode. @raise Failed: it is not."""
+    text = os.fsencode(word).decode("utf-8", "surrogateescape")
+    require_utf8(text)
+    return text
