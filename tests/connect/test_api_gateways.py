@@ -14,6 +14,7 @@ from txconsul.codec.config_entry import entry_from
 from txconsul.connect.api_gateways import binding_changes
 from txconsul.errors import InvalidRequest
 from txconsul.language.go.time import pack_time
+from txconsul.steps import finish
 
 WEB = {"Name": "web", "Port": 80, "Protocol": "http", "Hostname": "*.example"}
 RAW = {"Name": "raw", "Port": 81, "Protocol": "tcp"}
@@ -81,14 +82,14 @@ class State:
     def settle(self) -> int:
         """Write the computed entries once. @return: the number of changes."""
         self.now += 1
-        changes = [*binding_changes(self, protocol, pack_time(self.now))]
+        changes = finish(binding_changes(self, protocol, pack_time(self.now)))
         for change in changes:
             key = change.entry.KIND, change.entry.entry_name
             if change.op == "delete-cas":
                 del self.entries[key]
             else:
                 self.entries[key] = change.entry
-        assert not [*binding_changes(self, protocol, pack_time(self.now + 1))]
+        assert not finish(binding_changes(self, protocol, pack_time(self.now + 1)))
         return len(changes)
 
     def said(self, kind: str, name: str) -> dict[str, str]:

@@ -4,17 +4,20 @@ from __future__ import annotations
 
 from typing import Any
 
+from twisted.internet.defer import fail
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.counting import at_most_lines
+from tests.counting import LineCounter, at_most_lines
 from tests.methods.serving import Served
 from txconsul.codec.config_entry import entry_from
-from txconsul.errors import DiskFull
+from txconsul.door.long_reads import STEP_ROWS
+from txconsul.errors import DiskFull, InvalidRequest
 from txconsul.language.go.time import pack_time
 from txconsul.leader.mesh.api_gateways import APIGateways
 from txconsul.leader.state_watcher import RETRY_SECONDS
 from txconsul.records.command import Command
 from txconsul.records.config_entry.requests import ConfigEntryRequest
+from txconsul.scheduling.time_slices import TimeSlicer
 from txconsul.state.commands import encode_command
 
 GATEWAY = {"Kind": "api-gateway", "Name": "gw", "Listeners": [{"Name": "raw", "Port": 1, "Protocol": "tcp"}]}
@@ -85,6 +88,78 @@ class APIGatewayTests(SynchronousTestCase):
         self.write({"Kind": "service-defaults", "Name": "other", "Protocol": "http"})
         with at_most_lines(100):
             self.clock.pump([0] * 5)
+
+    def slow_down(self) -> None:
+        """Let each step of long work take a turn of its own, one second after the previous one."""
+        self.served.context.slices = TimeSlicer(self.clock, 0.0, 1.0)
+
+    def test_manyRoutes(self) -> None:
+        """The work for one more route is spread over turns: none has a tenth of it."""
+        self.write(GATEWAY)
+        for number in range(100):
+            self.write({**ROUTE, "Name": f"r{number}", "Services": [{"Name": f"db{number}"}]})
+        self.clock.pump([0] * 5)
+        self.slow_down()
+        self.write(ROUTE)
+        counter, turns = LineCounter(), []
+        while self.clock.getDelayedCalls():
+            before = counter.lines
+            with counter.counting():
+                self.clock.advance(1)
+            turns.append(counter.lines - before)
+        self.assertIn("r", self.bound())
+        self.assertLess(max(turns), sum(turns) / 10)
+
+    def test_writeBetweenSteps(self) -> None:
+        """A change of a service's protocol takes effect, between whichever two steps of the work it is written."""
+        self.write(GATEWAY)
+        self.write(ROUTE)
+        self.slow_down()
+        for steps in range(12):
+            self.write({"Kind": "service-defaults", "Name": "db", "Protocol": "tcp"})
+            self.clock.pump([1] * 40)
+            self.write({"Kind": "service-defaults", "Name": "db", "Protocol": "tcp", "Meta": {"a": "b"}})
+            self.clock.pump([1] * steps)
+            self.write({"Kind": "service-defaults", "Name": "db", "Protocol": "http"})
+            self.clock.pump([1] * 40)
+            self.assertEqual(self.bound(), [], steps)
+
+    def test_oneMoment(self) -> None:
+        """A route stays bound if it moves to another service while the work runs, and its old one becomes unfit."""
+        self.write(GATEWAY)
+        self.write({**ROUTE, "Name": "first", "Parents": [{"Name": "other"}], "Services": [{"Name": "other"}]})
+        self.write(ROUTE)
+        self.clock.pump([0] * 5)
+        self.slow_down()
+        self.write(GATEWAY | {"Meta": {"a": "b"}})
+        self.clock.advance(0)
+        self.write({**ROUTE, "Services": [{"Name": "new"}]})
+        self.write({"Kind": "service-defaults", "Name": "db", "Protocol": "http"})
+        for _ in range(40):
+            self.clock.advance(1)
+            self.assertEqual(self.bound(), ["r"])
+
+    def test_stopBetweenSteps(self) -> None:
+        """The work ends when leadership is lost."""
+        self.slow_down()
+        self.write(GATEWAY)
+        self.clock.advance(0)
+        self.duty.stopService()
+        self.assertEqual((self.clock.getDelayedCalls(), self.bound()), ([], None))
+
+    def test_refusedStatus(self) -> None:
+        """Routes are bound although the status of one cannot be written, also if the writes need several batches."""
+        propose = self.consensus.propose
+        self.write(GATEWAY)
+        for number in range(STEP_ROWS):
+            self.write({**ROUTE, "Name": f"r{number}"})
+
+        def refuse_one(data, request):
+            return fail(InvalidRequest("no")) if request.entry.name == "r0" else propose(data, request)
+
+        self.patch(self.consensus, "propose", refuse_one)
+        self.clock.pump([0] * 5)
+        self.assertEqual(len(self.bound()), STEP_ROWS)
 
     def test_fullDisk(self) -> None:
         """A failed write is retried."""
