@@ -76,6 +76,17 @@ class Authorizer(Struct, eq=False, gc=False):
     def require(self, verb: str, resource: str, name: str | bytes = "") -> None:
         """@raise PermissionDenied: the token lacks this permission."""
 
+    def require_write_to(self, purpose: str, resource: str) -> None:
+        """
+        Require a write permission that only some requests need. The refusal says what it is needed for.
+
+        @param purpose: follows the words "It is needed to".
+        """
+        try:
+            self.require("write", resource)
+        except PermissionDenied as error:
+            raise PermissionDenied(f"{error}. It is needed to {purpose}") from None
+
     def reads_every(self, resource: str) -> bool:
         """Whether the token may read every resource of a type that has names."""
         return self.decision is None or resource in self.decision.readable_types

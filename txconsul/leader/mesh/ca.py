@@ -44,6 +44,7 @@ from txconsul.providers.builtin_ca import BuiltinCA, provider_state
 from txconsul.providers.ca_context import CAUnavailable
 from txconsul.providers.ca_providers import CAPlugins, CAProviders
 from txconsul.providers.plugin_calls import PluginTimedOut
+from txconsul.providers.vault.settings import ConnectionSettings, read_settings
 from txconsul.providers.verified_ca import VerifiedExternalCA, current_intermediate
 from txconsul.records.command import Command
 from txconsul.records.mesh.ca import CAConfiguration, CARequest, CARoot
@@ -115,6 +116,7 @@ class CertificateAuthority(Service):
             now=now,
             report=lambda error: provider_job.succeeded() if error is None else provider_job.failed(error),
         )
+        self._has_token_dirs = bool(plugins.credential_directories)
         self._state = CAState(store, propose, providers, changes)
         self._signer = LeafSigner(
             self._state,
@@ -275,6 +277,12 @@ class CertificateAuthority(Service):
         elif not _has_same_settings(configuration, present):
             await self._state.change(CARequest(op="set-config", config=replace(configuration, modify_index=0)))
         self._maintain_provider()
+
+    def could_disclose_file(self, requested: CAConfiguration) -> bool:
+        if self._has_token_dirs:
+            return False
+        login = _login_with_files(requested)
+        return login is not None and login != _login_with_files(self._state.stored_configuration())
 
     def configure(self, requested: CAConfiguration) -> Deferred[None]:
         return self._state.changing.run(self._configure, requested)
@@ -481,6 +489,17 @@ class CertificateAuthority(Service):
     async def _sign_intermediate(self, provider: ICAProvider, csr: str) -> str:
         pem: str = await provider.sign_intermediate(*read_intermediate_request(csr, self._state.trust_domain()))
         return pem
+
+
+def _login_with_files(configuration: CAConfiguration | None) -> ConnectionSettings | None:
+    """Return how the servers reach Vault and log in; None if the configuration is invalid or sends no file."""
+    if configuration is None or configuration.provider != "vault":
+        return None
+    try:  # what is invalid for a secondary is invalid for a primary too
+        connection = read_settings(with_api_names("vault", configuration.config) or {}, False, {}).connection
+    except ValueError:
+        return None
+    return connection if connection.login is not None and connection.login.files else None
 
 
 def _has_same_settings(first: CAConfiguration, second: CAConfiguration) -> bool:

@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING
 from txconsul.door import pending_writes
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.pending_writes import CheckOwner, PendingWrites
-from txconsul.errors import PermissionDenied
 from txconsul.records.catalog.nodes import Node
 from txconsul.records.catalog.prepared_queries import PreparedQuery
 from txconsul.records.catalog.services import NodeService
@@ -47,11 +46,7 @@ def require_for_mesh_gateway(authorizer: Authorizer, service: NodeService, store
     if service.kind.lower() != _MESH_GATEWAY or service.service == _MESH_GATEWAY:  # Consul's index ignores the case
         return
     if stored is None or (stored.kind, stored.service) != (service.kind, service.service):
-        try:
-            authorizer.require("write", "mesh")
-        except PermissionDenied as error:
-            reason = f'It is needed to register a mesh gateway under another name than "{_MESH_GATEWAY}"'
-            raise PermissionDenied(f"{error}. {reason}") from None
+        authorizer.require_write_to(f'register a mesh gateway under another name than "{_MESH_GATEWAY}"', "mesh")
 
 
 class WritePermissions:

@@ -113,7 +113,10 @@ def configuration(server: ServerContext, request: DCSpecificRequest, authorizer:
 def set_configuration(server: ServerContext, request: CARequest, authorizer: Authorizer) -> Deferred[None]:
     """Change the configuration of the authority; see L{MeshAuthority.configure}."""
     authorizer.require("write", "operator")
-    return server.authority.configure(request.config or CAConfiguration())
+    requested = request.config or CAConfiguration()
+    if server.authority.could_disclose_file(requested):
+        authorizer.require_write_to("change a login to Vault that sends a file, unless servers have token_dirs", "acl")
+    return server.authority.configure(requested)
 
 
 @server("ConnectCA.Sign", CASignRequest, Rule.WRITE, reply=IssuedCert)

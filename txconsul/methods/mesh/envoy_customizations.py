@@ -17,7 +17,6 @@ from msgspec.structs import replace
 
 from txconsul.connect.envoy_variables import is_harmless, is_harmless_json
 from txconsul.door.authorizer import Authorizer
-from txconsul.errors import PermissionDenied
 from txconsul.methods.mesh.central_config import merge_service
 from txconsul.methods.unapplied_writes import proposed_services
 from txconsul.records.catalog.services import AccessLogsConfig, EnvoyExtension, NodeService
@@ -180,10 +179,7 @@ def _identity(service: NodeService) -> tuple[str, str]:
 def require_for_changes(authorizer: Authorizer, new: Customizations, earlier: Sequence[Customizations]) -> None:
     """@raise PermissionDenied: something is in none of the earlier versions, and the token lacks C{mesh:write}."""
     if not authorizer.may("write", "mesh") and (changed := first_change(new, earlier)):
-        try:
-            authorizer.require("write", "mesh")
-        except PermissionDenied as error:
-            raise PermissionDenied(f"{error}. It is needed to set or change {changed:.100}") from None
+        authorizer.require_write_to(f"set or change {changed:.100}", "mesh")
 
 
 def first_change(new: Customizations, earlier: Sequence[Customizations]) -> str:
