@@ -21,8 +21,9 @@ class RateLimitTests(MeshTestCase):
 
     def test_routes(self) -> None:
         """
-        With the manual's rate limits, too many requests for C{/login} get 429 while other paths pass, and requests that
-        an intention denies do not use up the limit. A limit for the whole instance applies until it is removed.
+        With the manual's rate limits, too many requests for C{/login} get 429, however they spell its slash. Other
+        paths pass, and requests that an intention denies do not use up the limit. A limit for the whole instance
+        applies until it is removed.
         """
         self.cluster.write(*examples("traffic.md", "Rate limits").entries())
         only_get = [{"Action": "allow", "HTTP": {"Methods": ["GET"]}}]
@@ -31,7 +32,7 @@ class RateLimitTests(MeshTestCase):
         )
         billing = self.cluster.service("billing")
         upstream = self.cluster.service("web", upstreams=["billing"]).upstreams["billing"]
-        billing.envoy.wait_for_config("/reports/")
+        billing.envoy.wait_for_config("route_1")
         self.assertEventually(lambda: upstream.get("/").status, 200)
         self.assertEqual({upstream.request("POST", "/login").status for _ in range(10)}, {403})
         self.assertEqual([upstream.get("/login").status for _ in range(3)], [200] * 3)
@@ -41,6 +42,9 @@ class RateLimitTests(MeshTestCase):
         refused = billing.envoy.stats(r"http_local_rate_limit\.rate_limited")
         self.assertEqual([name for name in refused if refused[name]], ["route_0.http_local_rate_limit.rate_limited"])
         self.assertEventually(lambda: upstream.get("/login").status, 200)
+
+        for path in ("//login", "/%2Flogin?a=1", "//reports/1", "/reports%2f1"):
+            self.assertEventually(lambda path=path: 429 in [upstream.get(path).status for _ in range(5)], True)
 
         entry = {"Kind": "service-defaults", "Name": "billing", "Protocol": "http"}
         self.cluster.write(**entry, RateLimits={"InstanceLevel": {"RequestsPerSecond": 1}})

@@ -18,6 +18,7 @@ from txconsul.records.config_entry.rate_limits import (
     rate_problem,
 )
 from txconsul.xds.builders.filters import envoy_filter
+from txconsul.xds.builders.restricted_paths import restricted_path
 from txconsul.xds.builders.routes import ANY_PATH, path_match
 from txconsul.xds.envoy_protobuf import Message, declare, duration, typed
 from txconsul.xds.output import Output
@@ -58,7 +59,8 @@ def limited_routes(out: Output, limits: InstanceLevelRateLimits, action: Message
             continue
         limit = typed("LocalRateLimit", stat_prefix=f"route_{at}", **_bucket(route))
         by_filter = {f"envoy.filters.{_FILTER}": limit}
-        routes.append({"match": path_match(route), "route": action, "typed_per_filter_config": by_filter})
+        match = restricted_path(route) or path_match(route)  # a RouteMatch has safe_regex, like a StringMatcher
+        routes.append({"match": match, "route": action, "typed_per_filter_config": by_filter})
     return [*routes, {"match": ANY_PATH, "route": action}]
 
 

@@ -1,5 +1,5 @@
 """
-Matches the paths of permissions that restrict requests, however a caller spells their slashes.
+Matches the paths of permissions and rate limits that restrict requests, however a caller spells their slashes.
 
 Envoy keeps double and escaped slashes, which some APIs need. But many services take C{/v1//admin} and C{/v1%2Fadmin}
 for C{/v1/admin}, so a denial of that path must cover them.
@@ -13,6 +13,7 @@ import re
 
 from txconsul.connect.envoy_regex import LENGTH_MAX
 from txconsul.records.config_entry.intentions import IntentionHTTPPermission
+from txconsul.records.config_entry.rate_limits import InstanceLevelRouteRateLimits
 
 SLASH = "(?:/|%2[fF])"
 _RUN_OF_SLASHES = re.compile(f"({SLASH}+)")
@@ -29,8 +30,8 @@ class AnySlashes(dict[str, object]):
         super().__init__(safe_regex={"regex": slashes_pattern(self.path, SLASH) + rest})
 
 
-def restricted_path(http: IntentionHTTPPermission | None) -> AnySlashes | None:
-    """Return the matcher for all spellings of a permission's path; None if the literal matcher covers them."""
+def restricted_path(http: IntentionHTTPPermission | InstanceLevelRouteRateLimits | None) -> AnySlashes | None:
+    """Return the matcher for all spellings of a restricted path; None if the literal matcher covers them."""
     if http is None or (not http.path_exact and http.path_prefix in ("", "/")):
         return None
     return AnySlashes(http.path_exact or http.path_prefix, is_prefix=not http.path_exact)
