@@ -16,6 +16,7 @@ from tests.providers.vault.mock_vault import ROOT_TOKEN, MockVault
 from tests.transports.mesh_gateway.datacenters import SECRET, FederationTestCase
 from txconsul.leader.mesh import ca
 from txconsul.leader.takeover import PrimaryAgreement
+from txconsul.providers.auth_methods import AuthMethods
 from txconsul.testing import MemoryCluster
 from txconsul.testing.memory_agent import BEGAN_UTC
 
@@ -346,6 +347,28 @@ class FirstWriteTests(PromotionTestCase):
         ]
         responses = [*map(self.cluster.result, requests)]
         self.assertEqual([one.text for one in responses if one.status != 200], [])
+
+    def test_login(self):
+        """A login for a global token waits while a former primary is promoted again, also if its provider is remote."""
+        identify = AuthMethods.identify
+        self.patch(AuthMethods, "identify", lambda *given: deferLater(self.cluster.clock, 0.01, identify, *given))
+        self.begin(acl=acl(enable_token_replication=True))
+        server = self.cluster["dc2-server1"]
+        method = {"Name": "m", "Type": "jwt", "TokenLocality": "global", "Config": {"JWTValidationPubKeys": [PUBLIC]}}
+        method["Config"]["JWTSupportedAlgs"] = ["ES256"]
+        login = {"AuthMethod": "m", "BearerToken": jwt.encode({"nbf": 1, "exp": 2**32}, KEY, "ES256")}
+        self.slow_down_promotion()
+        for step, primary in enumerate(("dc2", "dc1", "dc2")):
+            self.cluster.advance(20)
+            self.cluster.result(server.stop())
+            server.configuration["primary_datacenter"] = primary
+            server.start()
+            self.leader()
+            if step == 0:
+                self.done(server, "PUT", "acl/auth-method", method)
+                self.done(server, "PUT", "acl/binding-rule", {"AuthMethod": "m", "BindType": "node", "BindName": "a"})
+        response = ask(server, "POST", "acl/login", login, "")
+        self.assertEqual(response.status, 200, response.text)
 
 
 class VaultTests(PromotionTestCase):

@@ -12,7 +12,7 @@ from msgspec.structs import asdict
 
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.method_registry import Rows, Rule, read, server
-from txconsul.methods.acl.login import find_method, store_token, token_for
+from txconsul.methods.acl.login import find_method, require_settled_promotion, store_token, token_for
 from txconsul.methods.acl.oidc_metadata import key_of, mark_as_used, refuse_if_used
 from txconsul.methods.acl.redirects import require_acls, require_tokens
 from txconsul.records.acl.oidc import OIDC, ACLOIDCAuthURLRequest, ACLOIDCCallbackRequest, ACLOIDCToken, OIDCMethodStub
@@ -62,6 +62,7 @@ async def auth_url(server: ServerContext, request: ACLOIDCAuthURLRequest, author
 async def callback(server: ServerContext, request: ACLOIDCCallbackRequest, authorizer: Authorizer) -> ACLOIDCToken:
     """Create a token for the user that the provider identifies. A login that is refused writes nothing."""
     method = find_method(server, request.auth.auth_method)
+    require_settled_promotion(server, method)
     flow, key = await server.acl.methods.browser_login(method), await key_of(server, method)
     login = flow.read_state(key, request.auth)
     refuse_if_used(server, login)
