@@ -89,6 +89,17 @@ class OwnObjectsTests(OperatedTestCase):
         token = self.ask(self.client, "GET", "/v1/acl/token/self", token=self.state().cluster.replication_token).json()
         self.assertEqual([link["Name"] for link in token["Policies"]], ["txconsul-replication"])
 
+    def test_replicationPolicyByHand(self):
+        """A replication token stays if it has another policy of that name, as after a repair in an earlier release."""
+        self.acl("policy", "update", "-id", REPLICATION_POLICY_ID, "-name", "renamed")
+        self.acl("policy", "create", "-name", "txconsul-replication", "-rules", 'acl = "write"')
+        secret = self.state().cluster.replication_token
+        self.acl(
+            "token", "update", "-accessor-id", self.accessor(secret), "-append-policy-name", "txconsul-replication"
+        )
+        self.lose_policy(REPLICATION_POLICY_ID)
+        self.assertEqual(self.state().cluster.replication_token, secret)
+
     def test_lostDNSPolicy(self):
         """The policy for DNS stays lost until the manual's command creates it."""
         self.lose_policy(DNS_POLICY_ID)
