@@ -1,4 +1,4 @@
-"""Looking for the processes of a group."""
+"""Facts about this process, and looking for the processes of a group."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import psutil
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.system import IS_LINUX
-from txconsul.system.processes import has_running_member
+from txconsul.system.processes import has_running_member, initial_environment, own_memory
 
 
 class RunningMemberTests(SynchronousTestCase):
@@ -22,3 +22,17 @@ class RunningMemberTests(SynchronousTestCase):
         os.makedirs(folder := self.mktemp())
         self.patch(psutil, "PROCFS_PATH", folder)
         self.assertFalse(has_running_member(os.getpgrp()))
+
+
+class OwnProcessTests(SynchronousTestCase):
+    """Facts about this process."""
+
+    if not IS_LINUX:
+        skip = "only Linux has PID namespaces"
+
+    def test_otherNamespace(self):
+        """In a PID namespace without its own /proc, where the process's ID is another, its facts are still found."""
+        variables = initial_environment()
+        self.patch(os, "getpid", lambda: 2**22 + 1)  # above the highest ID
+        self.assertEqual(initial_environment(), variables)
+        self.assertGreater(own_memory()[0], 0)
