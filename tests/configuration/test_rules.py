@@ -17,6 +17,7 @@ from txconsul.configuration.schema import CONFIGURATION, keys
 from txconsul.configuration.sections.kv_replication import replications_of
 from txconsul.configuration.start_validation import validate_tls
 from txconsul.configuration.tls import CIPHER_SUITES
+from txconsul.language.credentials import without_password
 from txconsul.records.catalog.services import Locality
 
 
@@ -39,6 +40,12 @@ class ValueTests(ConfigurationTestCase):
         self.assertEqual((loaded.raft.election_timeout, loaded.raft.snapshot_threshold), (5.0, 16384))
         self.assertEqual((loaded.dns.soa.refresh, loaded.dns.max_stale), (3600, 315_360_000.0))
         self.assertEqual(loaded.warnings, ())
+
+    def test_dashboardWithoutPassword(self) -> None:
+        """An C{@} behind the port of a dashboard's URL ends no password, also if the port has a placeholder."""
+        for url in ("https://h:{{Port}}/d?m=a@b", "http://h:30{{ Datacenter }}?m=a@b", "http://h:5601#/d/a@b"):
+            loaded = self.load(f'-hcl=ui_config {{ dashboard_url_templates {{ service = "{url}" }} }}')
+            self.assertEqual(without_password(loaded.ui.dashboard_url_templates["service"]), url)
 
     def test_noCallTimeout(self) -> None:
         """An C{rpc_client_timeout} of 0 or less stands for one hour, so that calls do not all time out."""
@@ -308,6 +315,7 @@ class RuleTests(ConfigurationTestCase):
             ),
             ("server = true\nraft_logstore { wal { segment_size_mb = 2000 } }", "cannot be greater than 1024 (1GiB)"),
             ('ui_config { dashboard_url_templates { a = "x" } }', "values must be a valid http or https URL"),
+            ('ui_config { dashboard_url_templates { a = "http://u:a/b@x" } }', "Write a / in a password as %2F"),
             ('ui_config { metrics_proxy { base_url = "http://[x" } }', "must be a valid http or https URL"),
             ('ui_config { metrics_provider_options_json = "{" }', "a string containing a valid JSON object"),
             ('advertise_addr_wan = " 0.0.0.0"', "Advertise WAN address cannot be 0.0.0.0, :: or [::]"),
