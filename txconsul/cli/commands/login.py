@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import os
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
 
 from txconsul.cli.arguments import ONLY_FLAGS
 from txconsul.cli.command_call import Call, Failed, command, failing
@@ -18,6 +20,20 @@ from txconsul.system.special_files import is_special
 _CALLBACK_ADDRESS = "localhost:8550"
 #: Appended to the name of a token's file: the file with the URL of the logout at the OIDC provider.
 _LOGOUT_SUFFIX = ".oidc-logout"
+
+
+@contextmanager
+def _folder_of(name: str) -> Iterator[None]:
+    """Create the missing folders of a file, and remove them again if the block fails."""
+    missing = [folder for folder in Path(name).parents if not os.path.lexists(folder)]
+    try:
+        os.makedirs(os.path.dirname(name) or os.curdir, 0o755, exist_ok=True)
+        yield
+    except BaseException:
+        for folder in missing:
+            with suppress(OSError):
+                folder.rmdir()
+        raise
 
 
 def _remove(name: str) -> None:
@@ -59,8 +75,7 @@ def login(call: Call) -> None:
         call.required_flag(name, f"Missing required '-{name}' flag")
     sink = call.flags["token-sink-file"]
     try:
-        os.makedirs(os.path.dirname(sink) or os.curdir, 0o755, exist_ok=True)
-        with output_file(call, sink) as file:
+        with _folder_of(sink), output_file(call, sink) as file:
             token = _log_in_with_browser(call) if call.flags["type"] == "oidc" else _log_in_with_bearer_token(call)
             file.write(token["SecretID"].encode())
         if is_special(sink):
