@@ -138,6 +138,12 @@ class InstallTests(SynchronousTestCase):
         self.assertFalse(os.path.exists(self.fish))
         self.assertEqual(self.run_("-autocomplete-uninstall").count("not installed"), 3)
 
+    def test_modeOfNewFile(self) -> None:
+        """The new file for fish gets the permissions that the umask leaves."""
+        self.addCleanup(os.umask, os.umask(0o027))
+        self.run_("-autocomplete-install")
+        self.assertEqual(os.stat(self.fish).st_mode & 0o777, 0o640)
+
     def test_update(self) -> None:
         """The line of an earlier release, with which bash completed no file names, is replaced."""
         self.run_("-autocomplete-install")

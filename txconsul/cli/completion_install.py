@@ -16,6 +16,7 @@ from typing import BinaryIO
 from txconsul.cli.command_call import write_line
 from txconsul.cli.files import check_replaceable, replacement
 from txconsul.net.os_errors import system_error
+from txconsul.system.umask import mode_by_umask
 
 INSTALL, UNINSTALL = "autocomplete-install", "autocomplete-uninstall"
 
@@ -121,4 +122,6 @@ def _write(path: str, data: bytes) -> None:
     with replacement(path) as file:
         if os.path.exists(path):
             shutil.copymode(path, file.name)
+        else:
+            os.chmod(file.name, mode_by_umask() & 0o666)
         file.write(data)
