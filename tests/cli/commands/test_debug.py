@@ -18,7 +18,7 @@ from txconsul.cli.interrupts import Interrupted
 from txconsul.net.http.errors import TransportFailed
 
 MONITOR = "GET /v1/agent/monitor?loglevel=INFO"
-ENDED = b"\nRemote side ended the monitor! This usually means that the\nremote side has exited or crashed.\n"
+ENDED = b"\nRemote side ended the monitor! The agent has exited, or the token may no longer read its log.\n"
 
 
 class Pieces:

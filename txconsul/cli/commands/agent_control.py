@@ -39,7 +39,7 @@ def info(call: Call) -> None:
             call.print(f"\t{key} = {value}")
 
 
-_MONITOR_ENDED = "\nRemote side ended the monitor! This usually means that the\nremote side has exited or crashed."
+_MONITOR_ENDED = "\nRemote side ended the monitor! The agent has exited, or the token may no longer read its log."
 
 
 @command(
