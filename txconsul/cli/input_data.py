@@ -13,7 +13,7 @@ from contextlib import AbstractContextManager, nullcontext
 from io import BytesIO
 from typing import BinaryIO
 
-from txconsul.cli.command_call import Failed
+from txconsul.cli.command_call import Failed, failing
 from txconsul.cli.go_error_messages import to_bytes
 from txconsul.language.text_file_decoding import BadText, decode_text
 from txconsul.net.os_errors import file_error, system_error
@@ -108,10 +108,8 @@ def text_from(data: bytes, name: str) -> str:
     @param name: the name of the source, for the error message.
     @raise Failed: it is not text.
     """
-    try:
+    with failing("", BadText):
         return decode_text(data, name)
-    except BadText as error:
-        raise Failed(str(error)) from None
 
 
 def decode_json(text: str, warn: Callable[[str], object] | None = None) -> object:
@@ -123,7 +121,5 @@ def decode_json(text: str, warn: Callable[[str], object] | None = None) -> objec
     """
     from txconsul.language.jsontext import BadJSONText, parse_json
 
-    try:
+    with failing("", BadJSONText):
         return parse_json(text, warn)
-    except BadJSONText as error:
-        raise Failed(str(error)) from None

@@ -7,7 +7,7 @@ from contextlib import contextmanager, suppress
 from itertools import combinations
 
 from txconsul.cli.arguments import MANY, Arguments
-from txconsul.cli.command_call import Call, Failed, command
+from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.command_table import SHOW_HELP
 from txconsul.cli.commands.env import emptied_token, shell_quoted
 from txconsul.cli.interrupts import Interrupted, interruptible, sleep
@@ -56,10 +56,8 @@ def _new_demo(call: Call, datacenters: int = 2, servers: int = 3, clients: int =
 @contextmanager
 def _running_demo(call: Call) -> Iterator[DemoCluster]:
     """Find the demo of another terminal, and turn its errors into those of the command."""
-    try:
+    with failing("", ClusterError):
         yield DemoCluster.find(call.environment.get(VARIABLE, ""))
-    except ClusterError as error:
-        raise Failed(str(error)) from None
 
 
 def _programs(targets: list[str], demo: DemoCluster) -> list[str]:

@@ -13,14 +13,14 @@ from dataclasses import dataclass
 
 from txconsul.cli.api_client import APIClient, ApiError, APIResponse
 from txconsul.cli.arguments import Arguments
-from txconsul.cli.command_call import Call, Failed, command, failing
+from txconsul.cli.command_call import Call, Failed, command, failing, failing_on_os_error
 from txconsul.cli.commands.operator.raft import peers_table
 from txconsul.cli.files import check_replaceable, replacement
 from txconsul.cli.http_flags import CLIENT_FLAGS
 from txconsul.cli.interrupts import Interrupted, interruptible, sleep
 from txconsul.language.duration import SECOND, format_duration
 from txconsul.language.go.flags import BOOL, DURATION, LIST, STRING, Flag
-from txconsul.net.os_errors import file_error, system_error
+from txconsul.net.os_errors import file_error
 
 #: What can be recorded; by default all.
 TARGETS = ("metrics", "logs", "pprof", "host", "agent", "members")
@@ -198,12 +198,10 @@ def pack(folder: str, name: str) -> None:
 
     @raise Failed: the archive cannot be written. Then the folder stays.
     """
-    try:
+    with failing_on_os_error("Archive creation failed"):
         with replacement(name) as file, tarfile.open(name, "w:gz", file) as archive:
             archive.add(folder, os.path.basename(os.path.normpath(folder)))
         shutil.rmtree(folder)
-    except OSError as error:
-        raise Failed(f"Archive creation failed: {system_error(error)}") from None
 
 
 #: Responses that do not change: target, path and parameters.

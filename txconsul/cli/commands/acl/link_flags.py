@@ -6,12 +6,11 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from txconsul.cli.api_client import APIClient
-from txconsul.cli.command_call import Call, Failed
+from txconsul.cli.command_call import Call, Failed, failing, failing_on_os_error
 from txconsul.cli.commands.acl.object_requests import ACLObjectKind, Item
 from txconsul.cli.go_error_messages import go_quoted
 from txconsul.cli.input_data import read_text
 from txconsul.language.go.flags import LIST, STRING, Flag
-from txconsul.net.os_errors import file_error
 
 POLICY_FLAGS = (
     Flag("policy-id", LIST, "ID of a policy; its beginning is enough. May be repeated."),
@@ -176,12 +175,8 @@ def _templates_in_file(name: str) -> list[Item]:
     from txconsul.language.hcl.scanner import HCLError
     from txconsul.language.hcl.values import parse
 
-    try:
+    with failing_on_os_error("Failed to read file", name), failing(name, HCLError):
         document: Mapping[str, object] = parse(read_text(name))
-    except OSError as error:
-        raise Failed(f"Failed to read file: {file_error(error, name)}") from None
-    except HCLError as error:
-        raise Failed(f"{name}: {error}") from None
     templates = []
     for block in _as_list(document.get("TemplatedPolicy")):
         for template, bodies in block.items():

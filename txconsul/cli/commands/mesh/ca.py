@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import json
 
-from txconsul.cli.command_call import Call, Failed, command
+from txconsul.cli.command_call import Call, Failed, command, failing, failing_on_os_error
 from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS, SERVER_WRITE_FLAGS
 from txconsul.cli.input_data import decode_json, read_text
 from txconsul.language.go.flags import BOOL, STRING, Flag
-from txconsul.net.os_errors import file_error
 from txconsul.remedies.mesh import skip_cross_signing
 
 _PATH = "/v1/connect/ca/configuration"
@@ -54,12 +53,8 @@ def set_config(call: Call) -> None:
     """
     client = call.client("Error initializing client: ")
     name = call.required_flag("config-file", "The -config-file flag is required")
-    try:
+    with failing_on_os_error("Error reading config file", name), failing("Error parsing config file", Failed):
         config = decode_json(read_text(name), call.print_error)
-    except OSError as error:
-        raise Failed(f"Error reading config file: {file_error(error, name)}") from None
-    except Failed as error:
-        raise Failed(f"Error parsing config file: {error}") from None
     if not isinstance(config, dict):
         raise Failed("Error parsing config file: it holds no object")
     is_forced = call.flags["force-without-cross-signing"]

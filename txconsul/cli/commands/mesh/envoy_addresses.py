@@ -6,14 +6,13 @@ import os
 import socket
 from collections.abc import Mapping
 
-from txconsul.cli.command_call import Call, Failed, failing
+from txconsul.cli.command_call import Call, Failed, failing, failing_on_os_error
 from txconsul.cli.commands.mesh.envoy_environment import envoy_environment
 from txconsul.cli.commands.mesh.own_agent import OwnAgent, wants_dual_stack
 from txconsul.language.go.flags import INT, STRING, Flag
 from txconsul.language.host_port import PORT_MAX, split_address
 from txconsul.language.ip_addresses import LOOPBACK_IPV6
 from txconsul.language.pem import certificate_blocks
-from txconsul.net.os_errors import system_error
 from txconsul.system.files import read_whole
 from txconsul.xds.bootstrap.admin_pages import PAGES
 from txconsul.xds.bootstrap.metrics import SINKS
@@ -114,11 +113,8 @@ def _read_authority(flag: str, file: str, folder: str) -> str:
     paths = [file] if file else sorted(os.path.join(top, name) for top, _, names in os.walk(folder) for name in names)
     certificates = []
     for path in paths:
-        try:
-            with open(path, "rb") as opened:
-                certificates += certificate_blocks(read_whole(opened))  # the file may also have keys
-        except OSError as error:
-            raise Failed(f"{what}: {system_error(error)}") from None
+        with failing_on_os_error(what), open(path, "rb") as opened:
+            certificates += certificate_blocks(read_whole(opened))  # the file may also have keys
     if not certificates:
         raise Failed(f"{what}: there is no certificate in this {'file' if file else 'folder'}")
     return b"".join(certificates).decode()

@@ -7,7 +7,7 @@ import shutil
 import subprocess
 from collections.abc import Mapping
 
-from txconsul.cli.command_call import Failed
+from txconsul.cli.command_call import Failed, failing_on_os_error
 from txconsul.cli.commands.mesh.redirection_rules import (
     NFT_DUAL_TABLE,
     NFT_TABLE,
@@ -17,7 +17,6 @@ from txconsul.cli.commands.mesh.redirection_rules import (
     nft_removal,
     nft_script,
 )
-from txconsul.net.os_errors import system_error
 
 IPTABLES, NFTABLES = "iptables", "nftables"
 #: The program of each firewall, the preferred one first.
@@ -121,12 +120,10 @@ class Firewall:
         command = [self._require(program), *arguments]
         if self._namespace:
             command = [self._require("nsenter"), f"--net={self._namespace}", "--", *command]
-        try:
+        with failing_on_os_error(f"cannot run {command[0]}"):
             ended = subprocess.run(
                 command, input=script, env=self._environment, capture_output=True, text=True, errors="surrogateescape"
             )
-        except OSError as error:
-            raise Failed(f"cannot run {command[0]}: {system_error(error)}") from None
         if ended.returncode == 0:
             return ended.stdout
         message = f"{' '.join(command)} failed with status {ended.returncode}: {ended.stderr.strip()}"

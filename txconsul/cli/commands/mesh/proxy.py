@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from txconsul.cli.arguments import ONLY_FLAGS
-from txconsul.cli.command_call import Call, Failed, command
+from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.commands.mesh.own_agent import wants_dual_stack
 from txconsul.cli.commands.mesh.sidecar_registration import SIDECAR_FLAGS, proxy_id
 from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_WRITE_FLAGS
@@ -59,10 +59,8 @@ def run(call: Call) -> int:
         raise Failed(f"Invalid log level: {call.flags['log-level']}. Valid log levels are {', '.join(LEVELS)}")
     id, settings = proxy_id(call), None
     if not id:
-        try:
+        with failing("", InvalidRequest):
             settings = _settings_of_flags(call)
-        except InvalidRequest as error:
-            raise Failed(str(error)) from None
     if call.flags["register"] and (settings is None or settings.public is None):
         raise Failed("-register may only be specified with -service and -listen")
     if id:

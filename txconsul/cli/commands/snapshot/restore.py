@@ -10,14 +10,14 @@ from typing import BinaryIO
 
 from txconsul.agent.snapshots.archive_names import ArchiveNames
 from txconsul.cli.api_client import APIClient, APIResponse
-from txconsul.cli.command_call import Call, Failed, command
+from txconsul.cli.command_call import Call, Failed, command, failing_on_os_error
 from txconsul.cli.commands.snapshot.file import GZIP_MAGIC, backups_before_empty_cluster, datacenter_of, file_argument
 from txconsul.cli.commands.snapshot.object_problems import warnings_after_restore
 from txconsul.cli.files import is_seekable, temporary_file
 from txconsul.cli.go_error_messages import go_quoted
 from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_WRITE_FLAGS
 from txconsul.language.go.flags import BOOL, Flag
-from txconsul.net.os_errors import file_error, system_error
+from txconsul.net.os_errors import system_error
 
 #: Bytes of a snapshot to send at once.
 _CHUNK_BYTES = 1 << 18
@@ -50,19 +50,17 @@ def run(call: Call) -> None:
     name = file_argument(call)
     client = call.client()
     warnings: list[str] = []
-    try:
-        with _open(name, copies_pipe=not call.flags["force"]) as file:
-            headers = {"Content-Type": "application/octet-stream"}
-            if is_seekable(file):  # a pipe is sent in chunks
-                # Before the restore, so that a script can read the restored catalog before the agents change it.
-                warnings = _check(call, client, file)
-                headers["Content-Length"] = str(file.seek(0, os.SEEK_END))
-                file.seek(0)
-            error_prefix = "Error restoring snapshot"
-            sent = client.call("PUT", "/v1/snapshot", body=_chunks(file), headers=headers, error_prefix=error_prefix)
-            warnings[:0] = _notices(sent)
-    except OSError as error:
-        raise Failed(f"Error opening snapshot file: {file_error(error, name)}") from None
+    copies_pipe = not call.flags["force"]
+    with failing_on_os_error("Error opening snapshot file", name), _open(name, copies_pipe=copies_pipe) as file:
+        headers = {"Content-Type": "application/octet-stream"}
+        if is_seekable(file):  # a pipe is sent in chunks
+            # Before the restore, so that a script can read the restored catalog before the agents change it.
+            warnings = _check(call, client, file)
+            headers["Content-Length"] = str(file.seek(0, os.SEEK_END))
+            file.seek(0)
+        error_prefix = "Error restoring snapshot"
+        sent = client.call("PUT", "/v1/snapshot", body=_chunks(file), headers=headers, error_prefix=error_prefix)
+        warnings[:0] = _notices(sent)
     call.print("Restored snapshot")
     for warning in warnings:
         call.print_error(warning)

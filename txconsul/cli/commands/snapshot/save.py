@@ -5,13 +5,12 @@ from __future__ import annotations
 import os
 
 from txconsul.cli.api_client import APIClient
-from txconsul.cli.command_call import Call, Failed, command
+from txconsul.cli.command_call import Call, command, failing_on_os_error
 from txconsul.cli.commands.snapshot.file import file_argument, verify_snapshot
 from txconsul.cli.files import output_file
 from txconsul.cli.go_error_messages import go_quoted
 from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS
 from txconsul.language.go.flags import OPTIONAL_STRING, Flag
-from txconsul.net.os_errors import file_error
 from txconsul.system.special_files import is_special
 
 #: Bytes of a snapshot to read and write at once.
@@ -56,15 +55,12 @@ def save(call: Call) -> None:
         call.warn_ignored("for a pipe or device", "append-filename")
         words = []
     name = _file_name(client, file, words, call.flags["datacenter"])
-    try:
-        with output_file(call, name) as archive:
-            response = client.call("GET", "/v1/snapshot", error_prefix="Error saving snapshot")
-            while piece := response.read(_CHUNK_BYTES):
-                archive.write(piece)
-            archive.flush()
-            expiring = verify_snapshot(archive.name)
-    except OSError as error:
-        raise Failed(f"Error writing snapshot file: {file_error(error, name)}") from None
+    with failing_on_os_error("Error writing snapshot file", name), output_file(call, name) as archive:
+        response = client.call("GET", "/v1/snapshot", error_prefix="Error saving snapshot")
+        while piece := response.read(_CHUNK_BYTES):
+            archive.write(piece)
+        archive.flush()
+        expiring = verify_snapshot(archive.name)
     call.print(f"Saved and verified snapshot to index {response.index}")
     if expiring:
         call.print_error(f"Warning: {expiring} keys in this snapshot expire. A server of Consul would keep them.")

@@ -26,7 +26,7 @@ from cryptography.hazmat.primitives.serialization import (
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 from OpenSSL import crypto
 
-from txconsul.cli.command_call import Failed, failing
+from txconsul.cli.command_call import Failed, failing, failing_on_os_error
 from txconsul.language.pem import plain_pem
 from txconsul.net.os_errors import file_error
 from txconsul.system.files import read_whole
@@ -185,11 +185,8 @@ def read_authority(ca: str, key: str) -> SigningAuthority:
 
 
 def _read_file(name: str, error_prefix: str) -> bytes:
-    try:
-        with open(os.fsencode(name), "rb") as file:
-            return plain_pem(read_whole(file))
-    except OSError as error:
-        raise Failed(f"{error_prefix}: {file_error(error, name)}") from None
+    with failing_on_os_error(error_prefix, name), open(os.fsencode(name), "rb") as file:
+        return plain_pem(read_whole(file))
 
 
 def save(pair: Pair, certificate: str, key: str) -> None:
