@@ -40,7 +40,7 @@ from txconsul.leader.takeover import PrimaryAgreement
 from txconsul.metrics.jobs import Job
 from txconsul.metrics.metrics import Gauge
 from txconsul.records.command import Command
-from txconsul.records.operator.autopilot import SystemMetadataEntry, SystemMetadataRequest
+from txconsul.records.operator.autopilot import metadata_request
 from txconsul.records.operator.replication_sources import PendingDeletions, SourceConfirmation
 from txconsul.remedies.datacenters import (
     accept_new_primary,
@@ -82,8 +82,7 @@ _ALL_TOKENS = 2**63 - 1
 
 def _write(server: ServerContext, key: str, value: str | None) -> Deferred[object]:
     """Set an entry of the system metadata, or delete it."""
-    op, entry = "delete" if value is None else "upsert", SystemMetadataEntry(key=key, value=value or "")
-    request = SystemMetadataRequest(datacenter=server.status.datacenter, op=op, entry=entry)
+    request = metadata_request("delete" if value is None else "upsert", key, value or "", server.status.datacenter)
     return server.term.propose(Command.SYSTEM_METADATA, request)
 
 

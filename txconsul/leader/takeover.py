@@ -28,7 +28,7 @@ from txconsul.leader.cluster_identity import ClusterIdentity, stored_identity
 from txconsul.metrics.jobs import Job
 from txconsul.records.acl.builtin_policies import ANONYMOUS_SECRET
 from txconsul.records.command import Command
-from txconsul.records.operator.autopilot import SystemMetadataEntry, SystemMetadataRequest
+from txconsul.records.operator.autopilot import metadata_request
 from txconsul.records.raft.log import Server
 from txconsul.scheduling.alarm import Alarm
 from txconsul.serf.messages import MemberStatus
@@ -141,9 +141,7 @@ class PrimaryAgreement:
         await self._write(primary_identity_key(self.datacenter), msgspec.json.encode(identity).decode())
 
     async def _write(self, key: str, value: str) -> None:
-        entry = SystemMetadataEntry(key=key, value=value)
-        request = SystemMetadataRequest(datacenter=self.datacenter, op="upsert", entry=entry)
-        await self._term().propose(Command.SYSTEM_METADATA, request)
+        await self._term().propose(Command.SYSTEM_METADATA, metadata_request("upsert", key, value, self.datacenter))
 
     def disagreement(self) -> str:
         """Return a message naming the voters that dispute whether this datacenter is the primary; empty if none do."""

@@ -12,7 +12,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
 
-from txconsul.records.operator.autopilot import SystemMetadataEntry, SystemMetadataRequest
+from txconsul.records.operator.autopilot import SystemMetadataRequest, metadata_request
 from txconsul.state.store import Store
 
 #: The count is stored again when it has grown by so many seconds.
@@ -75,17 +75,13 @@ class ObservedWaits:
         if not keys and stored is None:
             return
         if keys and (stored is None or self._count - stored >= STORE_SECONDS):
-            yield _request("upsert", self._key, count)
-        yield from (_request("upsert", key, count) for key in keys if key not in rows)
+            yield metadata_request("upsert", self._key, count)
+        yield from (metadata_request("upsert", key, count) for key in keys if key not in rows)
         prefix = f"{self._key}/"
-        yield from (_request("delete", key) for key in rows if key.startswith(prefix) and key not in keys)
+        yield from (metadata_request("delete", key) for key in rows if key.startswith(prefix) and key not in keys)
         if not keys:
-            yield _request("delete", self._key)
+            yield metadata_request("delete", self._key)
 
     def _stored(self, key: str) -> float | None:
         entry = self._store.tables.metadata.rows.get(key)
         return None if entry is None else float(entry.value)
-
-
-def _request(op: str, key: str, value: str = "") -> SystemMetadataRequest:
-    return SystemMetadataRequest(op=op, entry=SystemMetadataEntry(key=key, value=value))

@@ -16,7 +16,7 @@ from txconsul.language.duration import SECOND
 from txconsul.records.acl.objects import ACLAuthMethod
 from txconsul.records.acl.oidc import PendingLogin
 from txconsul.records.command import Command
-from txconsul.records.operator.autopilot import OIDC_KEY, SystemMetadataEntry, SystemMetadataRequest
+from txconsul.records.operator.autopilot import OIDC_KEY, metadata_request
 
 if TYPE_CHECKING:
     from txconsul.door.server_context import ServerContext
@@ -30,9 +30,7 @@ _DELETIONS_MAX = 16
 
 
 def _write(server: ServerContext, op: str, key: str, value: str = "") -> Deferred[object]:
-    entry = SystemMetadataEntry(key=key, value=value)
-    request = SystemMetadataRequest(datacenter=server.status.datacenter, op=op, entry=entry)
-    return server.propose(Command.SYSTEM_METADATA, request)
+    return server.propose(Command.SYSTEM_METADATA, metadata_request(op, key, value, server.status.datacenter))
 
 
 async def ensure_key(server: ServerContext) -> str:

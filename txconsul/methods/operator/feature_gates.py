@@ -15,7 +15,7 @@ from txconsul.door.method_registry import Rows, Rule, read, server
 from txconsul.errors import InvalidRequest
 from txconsul.language.go.quote import quote
 from txconsul.records.command import Command
-from txconsul.records.operator.autopilot import SystemMetadataEntry, SystemMetadataRequest
+from txconsul.records.operator.autopilot import SystemMetadataEntry, SystemMetadataRequest, metadata_request
 from txconsul.records.operator.feature_gates import (
     ALWAYS_ENABLED,
     GATES,
@@ -45,7 +45,7 @@ def stored_gates(store: Store) -> dict[str, SystemMetadataEntry]:
 def gate_write(name: str, enabled: bool, source: str) -> SystemMetadataRequest:
     """The command that sets a gate."""
     value = f"{source}-{'enabled' if enabled else 'disabled'}"
-    return SystemMetadataRequest(op="upsert", entry=SystemMetadataEntry(key=f"{_KEY}/{name}", value=value))
+    return metadata_request("upsert", f"{_KEY}/{name}", value)
 
 
 def log_lack_of_effect(name: str, enabled: bool) -> None:

@@ -96,3 +96,8 @@ class SystemMetadataRequest(WriteRequest, frozen=True):
 
     entry: SystemMetadataEntry | None = None
     op: str = ""
+
+
+def metadata_request(op: str, key: str, value: str = "", datacenter: str = "") -> SystemMetadataRequest:
+    """Return the request to C{upsert} or to C{delete} one key."""
+    return SystemMetadataRequest(datacenter=datacenter, op=op, entry=SystemMetadataEntry(key=key, value=value))
