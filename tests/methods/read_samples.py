@@ -146,7 +146,6 @@ FIELDS: dict[str, list[Fields]] = {
     "Peering.Stored": _each("name", "", PEER),
     "Peering.TrustBundleListByService": _with(_WEB, {"kind": "mesh-gateway"}),
     "Peering.TrustBundleRead": [{"name": PEER}],
-    "Peering.Trusted": _ONE,
     "PreparedQuery.Get": [{"query_id": IDS[0]}],
     "PreparedQuery.List": _ONE,
     "Session.Get": [{"session_id": IDS[0]}],

@@ -32,12 +32,11 @@ from txconsul.records.peering import (
     PeeringQuery,
     PeeringTrustBundle,
     PeeringWriteRequest,
-    PeerTrust,
     TrustBundleListByServiceRequest,
 )
 from txconsul.records.query import ITSELF, Context
 from txconsul.state.db.watches import Key, table
-from txconsul.state.mesh.exported_services import EXPORTED, peers_by_service
+from txconsul.state.mesh.exported_services import EXPORTED
 from txconsul.state.schema.names import BUNDLES
 
 if TYPE_CHECKING:
@@ -122,37 +121,6 @@ def stored_peerings(store: Store, request: PeeringQuery, authorizer: Authorizer)
         return store.peerings.index, store.peerings.all()
     existing = store.peerings.by_name(request.name)
     return store.peerings.index, [] if existing is None else [existing]
-
-
-@read(
-    "Peering.Trusted",
-    DCSpecificRequest,
-    lambda request: (table("peering-trust-bundles"), *EXPORTED),
-    reply=Rows("Peers", PeerTrust),
-)
-def trust_bundles(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -> tuple[int, list[PeerTrust]]:
-    """
-    Return the trust bundles of all peers, and the services that are exported to each, if the token may read imported
-    services. Only client agents of earlier versions of txconsul call this.
-    """
-    bundles, exports = store.tables.trust_bundles.rows, peers_by_service(store)
-    if not authorizer.for_imported().may("read", "service"):
-        bundles = {}
-    bundles_by_peer = [
-        PeerTrust(
-            name=bundle.peer_name,
-            trust_domain=bundle.trust_domain,
-            root_pems=bundle.root_pems,
-            services=tuple(
-                authorizer.filter_readable(
-                    [name for name in sorted(exports) if bundle.peer_name in exports[name]], acl_filters.service_name
-                )
-            ),
-        )
-        for _, bundle in sorted(bundles.items())
-    ]
-    index = store.tables.index("peering-trust-bundles")
-    return max(index, store.config_entries.index, store.catalog.services_index()), bundles_by_peer
 
 
 @read(

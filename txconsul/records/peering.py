@@ -102,13 +102,11 @@ class PeerTrust(Record, frozen=True):
     The data about a peer that proxies need.
 
     @ivar trust_domain, root_pems: of its services.
-    @ivar services: the services of this cluster that are exported to it.
     """
 
     name: str = ""
     trust_domain: str = ""
     root_pems: tuple[str, ...] = msgspec.field(name="RootPEMs", default=())
-    services: tuple[str, ...] = ()
 
 
 # ---- secrets ----
