@@ -35,33 +35,23 @@ class _Count(Struct):
 class RequestCounting:
     """Counts the requests to an L{Application<txconsul.http.server.Application>}."""
 
-    def __init__(
-        self,
-        path_of: Callable[[bytes], str],
-        thread_seconds: Callable[[], float] = time.thread_time,
-        process_seconds: Callable[[], float] = time.process_time,
-    ) -> None:
-        """
-        @param path_of: returns the path of the route for a request's target.
-        @param thread_seconds: CPU time of this thread; C{process_seconds}: of the process.
-        """
+    def __init__(self, path_of: Callable[[bytes], str]) -> None:
+        """@param path_of: returns the path of the route for a request's target."""
         self._path_of = path_of
-        self._thread_seconds = thread_seconds
-        self._process_seconds = process_seconds
-        self._started = process_seconds()
+        self._started = time.process_time()
         self._counts: dict[tuple[str, str], _Count] = {}
 
     def wrap_application(self, application: Application) -> Application:
         """Wrap an application, so that its requests are counted."""
 
         def handle(request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
-            started = self._thread_seconds()
+            started = time.thread_time()
             try:
                 return application(request)
             finally:
                 count = self._count_of(request)
                 count.requests += 1
-                count.seconds += self._thread_seconds() - started
+                count.seconds += time.thread_time() - started
 
         return handle
 
@@ -85,7 +75,7 @@ class RequestCounting:
                 self._count_of(request).blocking += 1
         return RequestCounts(
             seconds=seconds,
-            cpu_time=int((self._process_seconds() - self._started) * SECOND),
+            cpu_time=int((time.process_time() - self._started) * SECOND),
             requests=tuple(
                 [
                     RequestCount(

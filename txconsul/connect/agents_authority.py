@@ -25,6 +25,7 @@ from txconsul.connect.certificate_parsing import (
     BadCertificate,
     PrivateKey,
     extension,
+    is_authority,
     key_id,
     read_certificate,
     read_key,
@@ -291,14 +292,14 @@ def chain_problem(chain: Sequence[x509.Certificate], roots: Collection[str], nam
         return "it has no certificate"
     leaf = chain[0]
     try:
-        authorities = [other for other in chain[1:] if _is_authority(other) and _is_valid(other, now)]
+        authorities = [other for other in chain[1:] if is_authority(other) and _is_valid(other, now)]
         if not _leads_to_root(leaf, authorities, roots):
             if any(fingerprint(other) in roots and not _is_valid(other, now) for other in chain[1:]):
                 return "the certificate of its CA has expired or is not yet valid: check the clocks"
             return "its certificate is not from the expected CA"
         names = extension(leaf, x509.SubjectAlternativeName)
         hosts = names.get_values_for_type(x509.DNSName) if names else ()
-        if _is_authority(leaf) or name.lower() not in map(str.lower, hosts):
+        if is_authority(leaf) or name.lower() not in map(str.lower, hosts):
             return f"its certificate is not valid for {name}"
     except (BadCertificate, *_UNVERIFIABLE):
         return "its certificate is malformed"
@@ -322,11 +323,6 @@ def _leads_to_root(leaf: x509.Certificate, authorities: list[x509.Certificate], 
             authorities.remove(issuer)
             reached_certificates.append(issuer)
     return False
-
-
-def _is_authority(certificate: x509.Certificate) -> bool:
-    constraints = extension(certificate, x509.BasicConstraints)
-    return constraints is not None and constraints.ca
 
 
 def _is_valid(certificate: x509.Certificate, now: float) -> bool:

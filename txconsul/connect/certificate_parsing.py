@@ -126,6 +126,12 @@ def extension(certificate: x509.Certificate | x509.CertificateSigningRequest, ki
         raise BadCertificate(f"x509: malformed extensions: {error}") from None
 
 
+def is_authority(certificate: x509.Certificate) -> bool:
+    """Return whether a certificate is that of a CA."""
+    constraints = extension(certificate, x509.BasicConstraints)
+    return constraints is not None and constraints.ca
+
+
 def uris_of(holder: x509.Certificate | x509.CertificateSigningRequest) -> list[str]:
     """
     The URIs among the alternative names.

@@ -14,7 +14,7 @@ from cryptography.hazmat.primitives.asymmetric.types import PublicKeyTypes
 from txconsul.connect.certificate_parsing import (
     BadCertificate,
     PrivateKey,
-    extension,
+    is_authority,
     nanoseconds,
     read_certificate,
     read_request,
@@ -58,8 +58,7 @@ def check_intermediate(pem: str, root: str, key: PrivateKey | PublicKeyTypes, id
     @raise BadCertificate: it is not what was requested.
     """
     certificate = read_certificate(pem)
-    constraints = extension(certificate, x509.BasicConstraints)
-    if constraints is None or not constraints.ca:
+    if not is_authority(certificate):
         raise BadCertificate("intermediate is not a CA certificate")
     uris = uris_of(certificate)
     if len(uris) != 1:

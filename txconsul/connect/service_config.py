@@ -109,7 +109,7 @@ def _upstream_configs(
     configured = (None if own is None else own.upstream_config) or UpstreamConfiguration()
     proxy_defaults = proxy_defaults or ProxyConfigEntry()
     overrides = {
-        _peered_name(override.peer, override.name): override
+        PeeredServiceName(peer=override.peer, service_name=ServiceName(name=override.name)): override
         for override in configured.overrides or ()
         if override is not None and override.name
     }
@@ -143,10 +143,6 @@ def _upstream_configs(
 
 def _protocol_config(name: str) -> dict[str, str]:
     return {"protocol": name} if name else {}
-
-
-def _peered_name(peer: str, name: str) -> PeeredServiceName:
-    return PeeredServiceName(peer=peer, service_name=ServiceName(name=name))
 
 
 def _upstream_config_map(upstream: UpstreamConfig, gateway: MeshGatewayConfig) -> dict[str, object]:

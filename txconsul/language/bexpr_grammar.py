@@ -14,7 +14,6 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 from enum import Enum
-from typing import TypeVar
 
 import msgspec
 
@@ -30,8 +29,6 @@ MATCHES_MAX = 512
 GROUPS_MAX = 2 * MATCHES_MAX
 #: Parts of one selector, and C{not}s in a row.
 SELECTOR_PARTS_MAX = NEGATIONS_MAX = 32
-
-T = TypeVar("T")
 
 
 class BadExpression(InvalidRequest):

@@ -13,7 +13,14 @@ from cryptography.hazmat.primitives.asymmetric.types import PublicKeyTypes
 from cryptography.hazmat.primitives.serialization import Encoding
 from zope.interface import implementer
 
-from txconsul.connect.certificate_parsing import UNREADABLE, BadCertificate, extension, read_certificate, signing_key_id
+from txconsul.connect.certificate_parsing import (
+    UNREADABLE,
+    BadCertificate,
+    extension,
+    is_authority,
+    read_certificate,
+    signing_key_id,
+)
 from txconsul.errors import InvalidRequest
 from txconsul.interfaces import ICAProvider, IExternalCAProvider
 from txconsul.language.ip_addresses import unmapped
@@ -106,14 +113,14 @@ class VerifiedCA:
     def _read_authority(self, pem: object) -> x509.Certificate:
         certificate, *others = self._read_unexpired(pem)
         _require(not others, "it is more than one certificate")
-        _require(_is_authority(certificate), "it is not a CA certificate")
+        _require(is_authority(certificate), "it is not a CA certificate")
         _require(bool(signing_key_id(certificate)), "it has no subject key identifier")
         return certificate
 
     def _verify_leaf(self, pem: object, public: PublicKeyTypes, names: x509.SubjectAlternativeName) -> str:
         with self._verifying("certificate"):
             chain = self._read_unexpired(pem)
-            _require(not _is_authority(chain[0]), "it is a CA certificate")
+            _require(not is_authority(chain[0]), "it is a CA certificate")
             _verify_subject(chain[0], public, names)
             _verify_chain(chain, self._root)
             return _encode(chain)
@@ -129,7 +136,7 @@ class VerifiedExternalCA(VerifiedCA):
         pem = await self._wait("root")
         with self._verifying("root certificate"):
             first, *issuers = _parse(pem)
-            _require(all(map(_is_authority, issuers)), "an issuer is not a CA")
+            _require(all(map(is_authority, issuers)), "an issuer is not a CA")
             return _encode([self._read_authority(_encode([first])), *issuers])
 
     async def refresh(self) -> None:
@@ -163,11 +170,6 @@ def _encode(chain: list[x509.Certificate]) -> str:
     return "".join(certificate.public_bytes(Encoding.PEM).decode() for certificate in chain)
 
 
-def _is_authority(certificate: x509.Certificate) -> bool:
-    constraints = extension(certificate, x509.BasicConstraints)
-    return constraints is not None and constraints.ca
-
-
 def _verify_subject(
     certificate: x509.Certificate, public: PublicKeyTypes, names: x509.SubjectAlternativeName | None
 ) -> None:
@@ -187,7 +189,7 @@ def _verify_chain(chain: list[x509.Certificate], root: str) -> None:
     try:
         for certificate, issuer in pairwise([*chain, read_certificate(root)]):
             if certificate != issuer:  # a chain may include the root
-                _require(_is_authority(issuer), "an issuer is not a CA")
+                _require(is_authority(issuer), "an issuer is not a CA")
                 certificate.verify_directly_issued_by(issuer)
     except (InvalidSignature, ValueError):
         raise BadCertificate("it is not issued under the active root") from None

@@ -437,20 +437,19 @@ def _reads(
     prepare: Prepare[R],
     render: Render[ReadResponse[V]] = _render,
     tenancy: Tenancy = BOTH,
-    meta_on_error: bool = True,
     cached: bool = False,
     rename: Rename[R] | None = None,
 ) -> dict[str, Action]:
     """
-    Return the actions of a route that has only C{GET}, which calls a read method.
+    Return the actions of a route that has only C{GET}, which calls a read method. An error response also has the
+    headers of a read, such as C{X-Consul-Index}.
 
     @param prepare: makes the request record from the target.
     @param tenancy: which of Consul Enterprise's C{?ns} and C{?partition} are refused, instead of ignored.
-    @param meta_on_error: whether an error response also has the headers of a read, such as C{X-Consul-Index}.
     @param cached: whether C{?cached} uses the agent's cache.
     @param rename: copies a request record for another name at the end of the path, which is faster than C{prepare}.
     """
-    return {"GET": reads(method, prepare, render, tenancy, meta_on_error, cached=cached, rename=rename)}
+    return {"GET": reads(method, prepare, render, tenancy, meta_on_error=True, cached=cached, rename=rename)}
 
 
 class NoStreamingServer(Unavailable):

@@ -15,7 +15,7 @@ with status 409 if 16 roots are trusted already. With C{?distrust}, the earlier 
 from __future__ import annotations
 
 from txconsul.api.actions import API, IGNORED, RouteCall
-from txconsul.api.route_definition import Route, calls, datacenter, decode_path, of_datacenter, reads
+from txconsul.api.route_definition import Route, calls, datacenter, of_datacenter, reads, required_name
 from txconsul.errors import BadRequest
 from txconsul.http.request import Request
 from txconsul.methods.secure import agents
@@ -23,9 +23,8 @@ from txconsul.records.secure.operator import RemoveAgentRequest, RotateAuthority
 
 
 def _remove_request(api: API, call: RouteCall, request: Request) -> RemoveAgentRequest:
-    if not call.path_suffix:
-        raise BadRequest("Missing node name")
-    return RemoveAgentRequest(datacenter=datacenter(api, call.target), name=decode_path(call.path_suffix))
+    name = required_name(call.path_suffix, "node name")
+    return RemoveAgentRequest(datacenter=datacenter(api, call.target), name=name)
 
 
 def _rotate_request(api: API, call: RouteCall, request: Request) -> RotateAuthorityRequest:

@@ -3,11 +3,17 @@
 from __future__ import annotations
 
 from txconsul.api.actions import API, IGNORED, RouteCall
-from txconsul.api.responses import json_value
-from txconsul.api.route_definition import Route, calls, datacenter, decode_path, of_datacenter, read_body, reads
-from txconsul.errors import BadRequest
+from txconsul.api.route_definition import (
+    Route,
+    calls,
+    datacenter,
+    of_datacenter,
+    read_body,
+    reads,
+    render_true,
+    required_name,
+)
 from txconsul.http.request import Request
-from txconsul.http.response import HTTPResponse
 from txconsul.methods.secure import invitations
 from txconsul.records.secure.invitation import InvitationBody, InvitationDeleteRequest, InvitationRequest
 
@@ -28,17 +34,12 @@ def _create_request(api: API, call: RouteCall, request: Request) -> InvitationRe
 
 
 def _delete_request(api: API, call: RouteCall, request: Request) -> InvitationDeleteRequest:
-    if not call.path_suffix:
-        raise BadRequest("Missing invitation ID")
-    return InvitationDeleteRequest(datacenter=datacenter(api, call.target), id=decode_path(call.path_suffix))
-
-
-def _render_deleted(api: API, call: RouteCall, _: object) -> HTTPResponse:
-    return json_value(api.settings, True, call.pretty)
+    id = required_name(call.path_suffix, "invitation ID")
+    return InvitationDeleteRequest(datacenter=datacenter(api, call.target), id=id)
 
 
 ROUTES = [
     Route(b"/v1/invitation", {"PUT": calls(invitations.create, _create_request, tenancy=IGNORED)}),
     Route(b"/v1/invitations", {"GET": reads(invitations.list_, of_datacenter, tenancy=IGNORED)}),
-    Route(b"/v1/invitation/", {"DELETE": calls(invitations.delete, _delete_request, _render_deleted, tenancy=IGNORED)}),
+    Route(b"/v1/invitation/", {"DELETE": calls(invitations.delete, _delete_request, render_true, tenancy=IGNORED)}),
 ]

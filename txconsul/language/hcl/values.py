@@ -126,7 +126,7 @@ def _as_dict(into: dict[str, object], items: list[Item], where: str) -> dict[str
 def _merge(old: object, node: Node, name: str) -> object:
     """Return the value of a repeated key. C{old} is the earlier value, or None."""
     if isinstance(node, Token):
-        value = _token_value(node, name)
+        value = _token_value(node)
         if old is None or type(old) is type(value):
             return value
         return _convert_like(old, node, value, name)
@@ -173,11 +173,11 @@ def _list_values(node: Elements, name: str) -> list[object]:
         elif isinstance(element, Elements):
             elements.append(_list_values(element, element_path))
         else:
-            elements.append(_token_value(element, element_path))
+            elements.append(_token_value(element))
     return elements
 
 
-def _token_value(token: Token, name: str) -> object:
+def _token_value(token: Token) -> object:
     if token.kind in ("STRING", "HEREDOC"):
         return text_of(token)
     if token.kind == "BOOL":

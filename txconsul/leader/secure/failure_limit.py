@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from ipaddress import IPv6Address, ip_address, ip_network
+from ipaddress import IPv6Address, ip_network
 
+from txconsul.language.ip_addresses import parse_ip
 from txconsul.records.secure.setup import SetupRefused
 
 #: So many failures may come at once.
@@ -53,9 +54,8 @@ class FailureLimit:
 
 
 def _network_of(address: str) -> str:
-    try:
-        parsed = ip_address(address.partition("%")[0])
-    except ValueError:
+    parsed = parse_ip(address.partition("%")[0])
+    if parsed is None:
         return address
     if isinstance(parsed, IPv6Address):
         return str(parsed.ipv4_mapped or ip_network((parsed, 64), strict=False))

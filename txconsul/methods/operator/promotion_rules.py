@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time
-from txconsul.methods.operator.doctor.wording import format_age, join_names, plain_error
+from txconsul.methods.operator.doctor.wording import counted, format_age, join_names, plain_error
 from txconsul.records.operator.jobs import JobStatus
 from txconsul.records.operator.promotion import BLOCKER, LOSS, NOTE, PromotionCheck, PromotionFinding
 from txconsul.remedies.datacenters import get_management_token, promote, replicate_tokens
@@ -157,10 +157,6 @@ def _finding(severity: str, problem: str, text: str) -> PromotionFinding:
     return PromotionFinding(problem=problem, severity=severity, text=text)
 
 
-def _count(number: int, noun: str) -> str:
-    return f"{number} {noun}{'' if number == 1 else 's'}"
-
-
 def _check_voters(facts: PromotionFacts) -> Iterator[PromotionFinding]:
     if not facts.has_leader:
         yield _finding(BLOCKER, "no-leader", f"{facts.datacenter} has no leader. Run txconsul doctor.")
@@ -238,14 +234,14 @@ def _check_tokens(facts: PromotionFacts) -> Iterator[PromotionFinding]:
         return
     if extra := acls.in_primary.extra_tokens:
         text = (
-            f"Deletions may be missing: {facts.datacenter} would accept {_count(len(extra), 'global token')} that "
+            f"Deletions may be missing: {facts.datacenter} would accept {counted(len(extra), 'global token')} that "
             f"{facts.primary} has deleted or never had: {join_names(extra)}. Review them after the promotion."
         )
         yield _finding(LOSS, "missing-deletions", text)
     if (missing := acls.in_primary.missing_tokens) and not acls.replicates_tokens:
-        yield _tokens_not_replicated(facts.primary, _count(missing, "global token"))
+        yield _tokens_not_replicated(facts.primary, counted(missing, "global token"))
     elif missing:
-        text = f"{_count(missing, 'global token')} of {facts.primary} would be lost: not replicated yet."
+        text = f"{counted(missing, 'global token')} of {facts.primary} would be lost: not replicated yet."
         yield _finding(LOSS, "unreplicated-tokens", text)
 
 
@@ -259,7 +255,7 @@ def _check_auth_methods(facts: PromotionFacts) -> Iterator[PromotionFinding]:
     elif listed.auth_methods:
         text = (
             f"Auth methods are never replicated. These of {facts.primary} would be lost, with "
-            f"{_count(listed.binding_rules, 'binding rule')}: {join_names(listed.auth_methods)}. "
+            f"{counted(listed.binding_rules, 'binding rule')}: {join_names(listed.auth_methods)}. "
         )
         yield _finding(LOSS, "auth-methods", text + advice)
 

@@ -34,7 +34,7 @@ CHECK_CHANGED, CHECK_FLAPPING = "check-changed", "check-flapping"
 #: The severities of events, besides those of findings.
 GOOD, INFO = "ok", "info"
 #: The groups of events. Each has its own limit, so that many events of one do not replace those of another.
-LEADERS, RESTORES, FINDINGS, SERVERS, MEMBERS, CHECKS = GROUPS = (
+LEADERS, RESTORES, FINDINGS, SERVERS, MEMBERS, CHECKS = (
     "leaders",
     "restores",
     "findings",

@@ -79,13 +79,11 @@ class SimulatedHosts(_TestCase):
             self.assertLess(reactor.seconds(), end, f"this did not happen: {what}")
             await self._sleep(0.001)
 
-    async def _result_or_failure(
-        self, deferred: Deferred[T], what: str, seconds: float = PATIENCE_SECONDS
-    ) -> T | Failure:
+    async def _result_or_failure(self, deferred: Deferred[T], what: str) -> T | Failure:
         self.assertIsInstance(deferred, Deferred)
         outcomes: list[T | Failure] = []
         deferred.addBoth(outcomes.append)
-        await self._until(lambda: outcomes, what, seconds)
+        await self._until(lambda: outcomes, what)
         return outcomes[0]
 
     async def _result(self, deferred: Deferred[T], what: str) -> T:

@@ -86,9 +86,9 @@ def _check_patch(patch: Patch, debug: bool) -> None:
     assert resource is not None
     if patch.path in ("", "/"):
         raise _Wrong(f"non-empty, non-root Path is required;\n{_format_field_names(resource, debug)}")
-    field, type_ = _field_at(resource, patch.path, debug)
+    type_ = _type_at(resource, patch.path, debug)
     if patch.op == "add":
-        _check_value(type_, patch.value, field, debug)
+        _check_value(type_, patch.value, debug)
 
 
 def _check_choice(field: str, value: str, known: Iterable[str]) -> None:
@@ -98,8 +98,8 @@ def _check_choice(field: str, value: str, known: Iterable[str]) -> None:
         raise _Wrong(f"invalid {field} {quote(value)}; supported values: {', '.join(known)}")
 
 
-def _field_at(resource: MessageType, path: str, debug: bool) -> tuple[str, str]:
-    """Return the name and type of the field at a path; the type is empty if it is not listed here."""
+def _type_at(resource: MessageType, path: str, debug: bool) -> str:
+    """Return the type of the field at a path; it is empty if it is not listed here."""
     *parents, last = path.lstrip("/").split("/")
     parent_type: MessageType | None = resource
     for name in parents:
@@ -117,7 +117,7 @@ def _field_at(resource: MessageType, path: str, debug: bool) -> tuple[str, str]:
             )
         # Google's wrapper types for numbers and booleans are messages with a value
         parent_type = MessageType(type_, {"value": type_}) if type_ in _SCALARS else message(type_)
-    return last, _type_of(parent_type, last, debug)
+    return _type_of(parent_type, last, debug)
 
 
 _SCALARS = ("string", "number", "bool", "enum")
@@ -145,7 +145,7 @@ def _format_field_names(holder: MessageType, debug: bool) -> str:
     return f"available {holder.name} fields:\n" + "".join(f"{name}\n" for name in listed_names) + hint
 
 
-def _check_value(type_: str, value: object, field: str, debug: bool) -> None:
+def _check_value(type_: str, value: object, debug: bool) -> None:
     """Raise L{_Wrong} if a patch's value does not fit the type of its field."""
     if value is None:
         raise _Wrong(
