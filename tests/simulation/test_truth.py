@@ -78,6 +78,13 @@ class TruthTests(SynchronousTestCase):
             world.round(lambda: world.while_cut_off(world.restore))
         self.assertRight(world)
 
+    def test_longCutOff(self):
+        """Keys are right after a client agent was cut off for so long that its blocking queries have failed."""
+        with TruthWorld(3, "^kv/shop/a$|^web.service.consul") as world:
+            world.round(lambda: world.write(("PUT", "kv/shop/a", "0")))
+            world.round(lambda: world.while_cut_off(partial(world.write, ("PUT", "kv/shop/a", "1")), 60))
+        self.assertRight(world)
+
     def test_restoreAtReplicaFirst(self):
         """Watches and the cache follow a restore that reaches their subscription before the leader has it."""
         with TruthWorld(0, "^health/service/web$|^web.service.consul") as world:

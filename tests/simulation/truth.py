@@ -158,6 +158,8 @@ class TruthWorld:
         self.is_joined = False
         #: Whether a blocking query that returns nothing new is sent again, as a watch does.
         self._polls_again = False
+        #: Whether the client agent was cut off during this round.
+        self._was_cut_off = False
         self._exit = ExitStack()
 
     # ---- start and stop ----
@@ -349,11 +351,12 @@ class TruthWorld:
         for verification in verifications:
             verification.callback(None)
 
-    def while_cut_off(self, change):
-        """Make a change while the client agent reaches no server."""
+    def while_cut_off(self, change, seconds=None):
+        """Make a change while the client agent reaches no server. @param seconds: by default a random time."""
+        self._was_cut_off = True
         self.cluster.part([self.client.name], [agent.name for agent in self.cluster.servers])
         self.cluster.result(maybeDeferred(change))
-        self.cluster.advance(self.rng.choice((1, 60)))
+        self.cluster.advance(seconds or self.rng.choice((1, 60)))
         self.cluster.mend()
         self.cluster.advance(130)  # for gossip, and for the pauses after failed fetches
 
@@ -411,7 +414,7 @@ class TruthWorld:
     def round(self, change):
         """Make a change and check all reads. @param change: a function, which may return a Deferred."""
         cluster = self.cluster
-        self._changes, self._states = [], [self._copy()]
+        self._changes, self._states, self._was_cut_off = [], [self._copy()], False
         waiting = {
             read: self._block(read, before) for read, before in self._responses.items() if read.mode in _BLOCKING
         }
@@ -495,6 +498,8 @@ class TruthWorld:
             return
         if results and isinstance(results[0], Failure):
             results[0].raiseException()
+        if results and results[0].status == 500 and read.agent is self.client and self._was_cut_off:
+            return  # a query fails when its agent has lost all servers
         self.compared["blocking"] += 1
         old, new = self._answer(read, before), self._expected(read, self._states[-1])
         is_of_acls = all(" acl/" in change for change in self._changes)
