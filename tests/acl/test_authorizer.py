@@ -13,6 +13,7 @@ from tests.acl.strategies import NAMES, QUESTIONS, valid_rules
 from txconsul.acl import authorizer_cache
 from txconsul.acl.authorizer import PolicyAuthorizer, authorizer
 from txconsul.acl.authorizer_cache import AuthorizerCache
+from txconsul.acl.policy_merge import with_names_of
 from txconsul.acl.resource_types import NAMED, Policy
 from txconsul.acl.rules import read_rules, read_stored
 from txconsul.basics.sized_cache import Budget, SizedCache
@@ -221,6 +222,29 @@ class KeptTests(SynchronousTestCase):
         self.assertLess(tokens.size, 1.5 * first)
         used.clear()
         self.assertEqual(tokens.size, 0)
+
+    def test_smallPolicies(self) -> None:
+        """A token with few rules gets no base, which would double its memory."""
+        self.patch(authorizer_cache, "_BASE_CHARACTERS_MIN", 100)
+        tokens = SizedCache("tokens", Budget())
+        cache = AuthorizerCache(tokens)
+        _used = cache.of((ACLPolicy(rules='key "a" { policy = "read" }'),), default=False)
+        self.assertEqual(tokens.size // authorizer_cache._AUTHORIZER_BYTES, 1)
+
+    def test_onlyOwnNamesCopied(self) -> None:
+        """Of a shared policy, a token copies only the rules for the names in its own policies."""
+        own = read_rules('key "a" { policy = "deny" }')
+        shared = read_rules('key "a" { policy = "read" } key "b" { policy = "read" }')
+        (copied,) = with_names_of([own], [shared])
+        self.assertEqual([rule.name for rule in copied.rules["key"]], ["a"])
+
+    def test_namesWithRules(self) -> None:
+        """The names with a rule contain the shared ones and the token's own, and no others."""
+        large = ACLPolicy(rules='key "shared" { policy = "read" }' + " " * 5000)
+        small = ACLPolicy(rules='key "own" { policy = "read" }')
+        layered = AuthorizerCache(SizedCache("tokens", Budget())).of((large, small), default=False)
+        names, _ = layered.names_with_rules("key")
+        self.assertEqual([name for name in ("shared", "own", "other") if name in names], ["shared", "own"])
 
     def test_ownRuleWins(self) -> None:
         """A shared rule does not count below a prefix if the token has a stronger one for the same name."""

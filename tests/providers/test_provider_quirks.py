@@ -300,6 +300,11 @@ class PublishedKeysTests(QuirkTestCase):
         self.cluster.advance(KEYS_SECONDS_MIN)
         self.provider.paths.clear()
 
+    def test_malformedToken(self):
+        """A token without a readable header causes no request for the keys."""
+        self.assertIsNone(self.result(self.method._published.verify(f"{ISSUER}/keys", "no.jwt.token", ())))
+        self.assertEqual(self.provider.paths, [])
+
     def test_lifetime(self):
         """A withdrawn key is accepted until the end of its lifetime, and not afterwards."""
         for header, seconds in (

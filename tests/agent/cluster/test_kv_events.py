@@ -85,6 +85,19 @@ class EventsTests(SynchronousTestCase):
         first, second = self.put("a", "b")
         self.assertEqual(after(follower, first[0]), [second])
 
+    def test_followerCatchesUp(self) -> None:
+        """A follower that is briefly behind a reader's index does not ask the leader."""
+        follower = next(server for server in self.cluster.servers if not server.agent.server.consensus.is_leader)
+        delay = self.patch(follower.agent.server.machine.observer, "applied", lambda index: None)
+        ((index, _),) = self.put("a")
+        waiting = follower.request("GET", f"{EVENTS}?from={index}&wait=5s")
+        self.cluster.advance(1)
+        delay.restore()
+        self.put("b")
+        self.assertEqual(self.cluster.result(waiting).status, 200)
+        others = [server.agent.server.door for server in self.cluster.servers if server is not follower]
+        self.assertEqual([door.asked["KVS.Events"] for door in others], [0, 0])
+
     def test_wrongClock(self) -> None:
         """A clock that is a year ahead deletes no events, also after a restart."""
         written, server = self.put("a"), self.cluster["server3"]

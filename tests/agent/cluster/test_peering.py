@@ -188,6 +188,16 @@ class PeeringTests(TwoClusters):
                 self.ask("dc2-server1", "GET", "health/service/web?peer=one")[0]["Service"]["SocketPath"], path
             )
 
+    def test_newSocketPathWithOlderServer(self) -> None:
+        """An imported instance keeps its socket path while a server of its datacenter would ignore the change."""
+        self.share()
+        self.patch(self.cluster.leader("dc2").agent.server.leader, "servers_before", lambda release: ["old.dc2"])
+        for path in ("/run/1.sock", "/run/2.sock"):
+            self.ask("server1", "PUT", "agent/service/register", {"Name": "web", "SocketPath": path})
+            self.cluster.advance(2)
+        (imported,) = self.ask("dc2-server1", "GET", "health/service/web?peer=one")
+        self.assertEqual(imported["Service"]["SocketPath"], "/run/1.sock")
+
     def test_invalidText(self) -> None:
         """A service with text that is not UTF-8, which RPC can carry, does not hold up the others."""
         self.share()

@@ -7,6 +7,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.agent.cluster.connected import Connected
 from tests.cli.invoking import invoke
+from txconsul.acl.recovery_token import warning_about_recovery
 from txconsul.agent.tokens.agent_tokens import AgentTokens
 from txconsul.testing import MemoryCluster
 
@@ -31,6 +32,10 @@ class SharedSecretTests(SynchronousTestCase):
         tokens = AgentTokens()
         tokens.set("agent_recovery", "")
         self.assertEqual(tokens.warnings_about("agent_recovery"), [])
+
+    def test_emptyInConfiguration(self):
+        """Tokens that a configuration leaves empty share no secret."""
+        self.assertEqual(warning_about_recovery({"agent_recovery": "", "agent": ""}), "")
 
     def test_stored(self):
         """A start and a reload log a warning if the configured recovery token has the secret of a stored token."""

@@ -24,6 +24,12 @@ class LoginTests(ACLTestCase):
         for config in ({"ClockSkewLeeway": 60}, {"clockskewleeway": 60.0}, {"ClockSkewLeeway": "60"}):
             self.refused(400, text, "PUT", "/v1/acl/auth-method", {"Name": "ci", "Type": "word", "Config": config})
 
+    def test_usableLeeway(self) -> None:
+        """A leeway of a millisecond, and those that are not positive, reach the auth method's own check."""
+        config = {"ClockSkewLeeway": 1_000_000, "ExpirationLeeway": 0, "NotBeforeLeeway": -1}
+        method = {"Name": "ci", "Type": "word", "Config": config}
+        self.assertIn("nothing is to be configured", self.it.say("PUT", "/v1/acl/auth-method", method)[1])
+
     def bind(self, **more: Any) -> Any:
         """Write a binding rule."""
         return self.it.done("PUT", "/v1/acl/binding-rule", {"AuthMethod": "m", **more})

@@ -256,6 +256,7 @@ class TokenTests(FoundedTestCase):
             lambda: self.change_cluster(forgotten=(ForgottenDatacenter(name="dc2", generation=1),)),
             lambda: self.change_cluster(authority=replace(self.writer.cluster.authority, removed_keys=("key",))),
             lambda: self.delete_token(self.writer.cluster.global_dns_token),
+            lambda: self.delete_token(self.writer.cluster.replication_token),
         ):
             old = self.writer.cluster.global_tokens
             self.server.changes_role = lambda: True

@@ -41,6 +41,10 @@ class FailureLimitTests(SynchronousTestCase):
         self.assertEqual(self.guesses(f"fd00::{number}" for number in range(50)), BURST)
         self.assertEqual(self.guesses(["fd00:0:0:1::1"]), 1)
 
+    def test_otherSources(self):
+        """Sources that are not IP addresses each have their own limit."""
+        self.assertEqual(self.guesses(["one", "other"] * 50), 2 * BURST)
+
     def test_manyAddresses(self):
         """Past the limit of the table, further addresses share one count until there is room again."""
         self.patch(failure_limit, "ADDRESSES_MAX", 20)

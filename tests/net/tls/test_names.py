@@ -2,10 +2,11 @@
 
 import re
 from ipaddress import ip_address
+from types import SimpleNamespace
 
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes
-from OpenSSL import crypto
+from OpenSSL import _util, crypto
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import ROOT
@@ -87,6 +88,14 @@ class OlderJavaTests(NameTests):
         if is_readable(pem):
             self.skipTest("this release of cryptography reads the certificates of older Java")
         self.assertFalse(has_name(crypto.load_certificate(crypto.FILETYPE_PEM, pem), "server.dc1.consul"))
+
+    def test_nameNotSet(self):
+        """If OpenSSL fails to take the wanted name, it would compare none. So the certificate is not valid."""
+        pem = as_older_java(SERVER[0])
+        if is_readable(pem):
+            self.skipTest("this release of cryptography reads the certificates of older Java")
+        self.patch(_util, "lib", SimpleNamespace(**vars(_util.lib) | {"X509_STORE_set1_param": lambda *_: 0}))
+        self.assertFalse(has_name(crypto.load_certificate(crypto.FILETYPE_PEM, pem), "other"))
 
     def test_issued(self):
         """The name of a certificate that a CA has issued matches without that CA."""
