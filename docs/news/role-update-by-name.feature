@@ -1,1 +1,0 @@
-`acl role update -name` finds the role without `-id`.
