@@ -12,7 +12,14 @@ from twisted.trial.reporter import TextReporter
 
 from tests.real.process import ProcessTestCase, until
 from tests.released import additions
-from tests.released.agents import SECURED_HOSTS, ConfiguredServer, FederatedServer, PlainServer, SecuredAgents
+from tests.released.agents import (
+    DELETED_ACCESSOR,
+    SECURED_HOSTS,
+    ConfiguredServer,
+    FederatedServer,
+    PlainServer,
+    SecuredAgents,
+)
 from tests.released.offered import record_names
 from tests.released.releases import DATA, pack, read_requests, releases, unpack, write_requests
 from tests.released.responses import with_response
@@ -66,7 +73,7 @@ class Recording(ProcessTestCase):
         pack(self.data, self.folder / "configured.tar.gz")
 
     def secured(self) -> None:
-        """Start a secured server, and invite a client agent with a service of the mesh."""
+        """Start a secured server, invite a client agent with a service of the mesh, and delete a management token."""
         agents = SecuredAgents(self)
         agents.start("server", "-secure")
         agents.expect("server", "PUT", "/v1/kv/kept", b"^true$", b"secured")
@@ -88,6 +95,10 @@ class Recording(ProcessTestCase):
             ),
             lambda: "the client agent has not stored its cache",
         )
+        token = {"AccessorID": DELETED_ACCESSOR, "Policies": [{"Name": "global-management"}]}
+        agents.expect("server", "PUT", "/v1/acl/token", b"SecretID", token)
+        agents.command("snapshot", "save", str(self.data / "before-deletion.snap"))
+        agents.command("acl", "token", "delete", "-accessor-id", DELETED_ACCESSOR)
         for process in reversed(agents.processes):
             self.stopped(process)
         pack(self.data, self.folder / "secured.tar.gz")

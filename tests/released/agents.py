@@ -29,6 +29,8 @@ from txconsul.state.descent import primary_identity_key
 
 SECURED_HOSTS = {"server": "127.0.28.20", "client": "127.0.28.21"}
 FEDERATED_HOSTS = {"dc1": "127.0.28.30", "dc2": "127.0.28.31"}
+#: A management token that the secured cluster has deleted.
+DELETED_ACCESSOR = "2c7e1f04-6b39-4d58-8a20-9f3e5b1d7c46"
 _FEDERATED_TOKEN = "7b0c5d1e-3f52-4c86-9a17-5e2d8c4b6f02"
 #: The ports of the plain server. No recorded response has one of these numbers, and Linux assigns only higher ones.
 PORTS = {

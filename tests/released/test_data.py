@@ -7,7 +7,14 @@ from pathlib import Path
 from typing import Any
 
 from tests.real.process import ProcessTestCase, until
-from tests.released.agents import SECURED_HOSTS, ConfiguredServer, FederatedServer, PlainServer, SecuredAgents
+from tests.released.agents import (
+    DELETED_ACCESSOR,
+    SECURED_HOSTS,
+    ConfiguredServer,
+    FederatedServer,
+    PlainServer,
+    SecuredAgents,
+)
 from tests.released.releases import DATA, for_each, read_requests, releases, unpack
 from tests.released.responses import differences
 
@@ -97,6 +104,19 @@ class SecuredDataTests(ProcessTestCase):
         agents.expect("client", "GET", "/v1/agent/connect/ca/leaf/till", b"BEGIN CERTIFICATE")
         for name in SECURED_HOSTS:
             agents.expect("server", "GET", "/v1/operator/agents", f'"Name":"{name}"'.encode())
+
+
+@for_each(releases(since=(0, 15, 0)))
+class DeletionNoteTests(ProcessTestCase):
+    """A secured server that has deleted a management token."""
+
+    def check_restore(self, release: Path) -> None:
+        """A restore of a snapshot from before the deletion does not bring the token back."""
+        unpack(release / "secured.tar.gz", self.data)
+        agents = SecuredAgents(self)
+        agents.start("server")
+        agents.command("snapshot", "restore", str(self.data / "before-deletion.snap"))
+        self.assertNotIn(DELETED_ACCESSOR, agents.command("acl", "token", "list"))
 
 
 @for_each(releases(since=(0, 10, 0)))
