@@ -125,6 +125,8 @@ def _apply_deregister(store: Store, index: int, request: DeregisterRequest) -> N
     # A peer is another cluster, whose imported services have a catalog of their own. No name means the local one.
     registrations = store.of_peer(request.peer_name).registrations
     if request.service_id:
+        if request.with_node:
+            store.failure_times.note_removal_with_node(index, request.node, request.service_id)
         registrations.delete_service(index, request.node, request.service_id)
     elif request.check_id:
         registrations.delete_check(index, request.node, request.check_id)

@@ -9,6 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow
 from tests.agent.cluster.secured import ROOT, ask
+from txconsul.methods.catalog import large_removals
 from txconsul.testing import MemoryAgent, MemoryCluster
 
 ROUTE = "txconsul/health/failing"
@@ -102,6 +103,13 @@ class FailingTests(SynchronousTestCase):
         self.register("a", "Billing")
         self.put("catalog/deregister", {"Node": "a", "ServiceID": "Billing"})
         self.assertEqual(self.lost(), [("mail", "client1")])
+
+    def test_lostWithLargeNode(self) -> None:
+        """The services of a node are also listed if the leader removes it with many commands."""
+        self.patch(large_removals, "ROWS_MAX", 1)
+        self.lose_client()
+        for server in self.cluster.servers:
+            self.assertEqual(self.lost(query="stale", agent=server), [("billing", "client1"), ("mail", "client1")])
 
     def test_lostWithoutPermission(self) -> None:
         """A lost service is listed only for a token that may read it and its node."""

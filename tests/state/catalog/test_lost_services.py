@@ -3,10 +3,12 @@
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.language.duration import SECOND
-from txconsul.records.catalog.nodes import RegisterRequest
+from txconsul.records.catalog.nodes import DeregisterRequest, RegisterRequest
 from txconsul.records.catalog.services import NodeService
+from txconsul.records.command import Command
 from txconsul.records.health import SERF_HEALTH, HealthCheck
 from txconsul.state.catalog.lost_services import KEPT_SECONDS, LOSSES_MAX
+from txconsul.state.commands import COMMANDS
 from txconsul.state.store import Store
 
 
@@ -38,6 +40,35 @@ class LossTests(SynchronousTestCase):
         self.writer.delete_node(4, "a")
         self.writer.delete_node(5, "b")
         self.assertEqual(self.end_batch(9), [(5, "mail", "b"), (4, "billing", "a")])
+
+    def remove_part(self, index, node, name):
+        """Apply the command that removes one instance of a large node before that node."""
+        request = DeregisterRequest(node=node, service_id=name, with_node=True)
+        COMMANDS[Command.DEREGISTER].function(self.store, index, request)
+
+    def test_largeNode(self):
+        """The instances that the leader removes before their large node are lost with it."""
+        self.register(1, "A", "billing", "mail", "web")
+        self.register(2, "b", "shop")
+        self.remove_part(3, "a", "billing")
+        self.assertEqual(self.end_batch(3), [(3, "billing", "A")])
+        self.writer.delete_node(4, "b")
+        self.remove_part(5, "a", "mail")
+        self.writer.delete_node(6, "a")
+        self.assertEqual(self.end_batch(6), [(6, "web", "A"), (5, "mail", "A"), (4, "shop", "b"), (3, "billing", "A")])
+
+    def test_largeExternalNode(self):
+        """The services of a large node without an agent are not lost either."""
+        self.register(1, "a", "billing", has_agent=False)
+        self.remove_part(2, "a", "billing")
+        self.assertEqual(self.end_batch(2), [])
+
+    def test_partAlreadyRemoved(self):
+        """An instance that was deregistered just before its part was applied is not lost."""
+        self.register(1, "a", "billing")
+        self.writer.delete_service(2, "a", "billing")
+        self.remove_part(3, "a", "billing")
+        self.assertEqual(self.end_batch(3), [])
 
     def test_externalNode(self):
         """A node without an agent is removed only on purpose, so its services are not lost."""

@@ -7,6 +7,7 @@ would stall every server. So the leader first removes such rows with a command f
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING
 
 from txconsul.records.base import Record
@@ -45,11 +46,12 @@ def before_deregistration(store: Store, request: DeregisterRequest) -> Commands:
     # Sessions go first, since one check may end them all. Checks go last, or a failing service would seem healthy.
     if node in tables.sessions_by_node:
         return _destroy_session_commands(tables.sessions_by_node.unsorted_keys(node))
+    part = partial(DeregisterRequest, datacenter=request.datacenter, node=request.node, with_node=True)
     if node in tables.services_by_node:
         services = [tables.services.rows[key] for key in tables.services_by_node.unsorted_keys(node)[:BATCH_COMMANDS]]
-        return [_deregister_command(request, service_id=service.id) for service in services]
+        return [(Command.DEREGISTER, part(service_id=service.id)) for service in services]
     checks = [tables.checks.rows[key] for key in tables.checks_by_node.unsorted_keys(node)[:BATCH_COMMANDS]]
-    return [_deregister_command(request, check_id=check.check_id) for check in checks]
+    return [(Command.DEREGISTER, part(check_id=check.check_id)) for check in checks]
 
 
 def before_registration(store: Store, request: RegisterRequest) -> Commands:
@@ -81,8 +83,3 @@ def _destroy_session_commands(session_ids: list[str]) -> Commands:
     return [
         (Command.SESSION, SessionRequest(op="destroy", session=Session(id=id))) for id in session_ids[:BATCH_COMMANDS]
     ]
-
-
-def _deregister_command(request: DeregisterRequest, service_id: str = "", check_id: str = "") -> tuple[Command, Record]:
-    part = DeregisterRequest(datacenter=request.datacenter, node=request.node, service_id=service_id, check_id=check_id)
-    return Command.DEREGISTER, part

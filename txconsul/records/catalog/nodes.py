@@ -128,12 +128,17 @@ class RegisterRequest(Record, frozen=True):
 
 
 class DeregisterRequest(WriteRequest, frozen=True):
-    """Deregister a service, a check or, if neither is given, a node with all its services and checks."""
+    """
+    Deregister a service, a check or, if neither is given, a node with all its services and checks.
+
+    @ivar with_node: the leader has split this off the removal of a large node. It has no effect on the state.
+    """
 
     check_id: str = ""
     node: str = ""
     peer_name: str = ""
     service_id: str = ""
+    with_node: Annotated[bool, OMIT_JSON, OMIT_WIRE] = False
 
 
 _service_node = copier(

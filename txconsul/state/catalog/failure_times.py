@@ -17,7 +17,8 @@ from math import inf
 from txconsul.records.catalog.external_checks import PROBE_ID
 from txconsul.records.health import PASSING
 from txconsul.state.catalog.check_history import CheckHistory
-from txconsul.state.catalog.lost_services import Loss, update_losses
+from txconsul.state.catalog.external_nodes import has_agent
+from txconsul.state.catalog.lost_services import Loss, Removal, update_losses
 from txconsul.state.db import watches
 from txconsul.state.schema.tables import Pair, Tables
 
@@ -46,6 +47,14 @@ class FailureTimes:
         #: The same moments on the monotonic clock: when this server has applied the entries, or a later new target.
         self._applied: dict[Pair, float] = {}
         self._first_applied = inf
+        #: The instances that the present batch has removed before their large nodes.
+        self._parts: list[Removal] = []
+
+    def note_removal_with_node(self, index: int, node: str, id: str) -> None:
+        """Note that an entry is about to remove an instance, as a part of the removal of a large node."""
+        tables, name = self._tables, node.lower()
+        if (instance := tables.services.rows.get((name, id.lower()))) is not None and has_agent(tables, name):
+            self._parts.append(Removal(index, tables.nodes.rows[name].node, instance))
 
     def note(self, index: int, time_of: Callable[[int], Since], now: float) -> None:
         """
@@ -63,7 +72,7 @@ class FailureTimes:
             self._first_applied = now
             tables.note(watches.table("checks"))  # cached responses lack this time
         session_index = 0  # a check that follows a session keeps its own index
-        losses, services, affects_losses = self.losses, tables.services, False
+        losses, services, affects_losses = self.losses, tables.services, bool(self._parts)
         for table, key, before, after in tables.journal:
             if table is checks:
                 if after is None:
@@ -92,7 +101,8 @@ class FailureTimes:
             elif losses and table is services and after is not None and after.service.lower() in losses:
                 affects_losses = True
         if affects_losses or (losses and next(reversed(losses.values())).has_expired(time_of(index)[0])):
-            self.losses = update_losses(losses, tables, index, time_of)
+            self.losses = update_losses(losses, self._parts, tables, index, time_of)
+            self._parts.clear()
 
     def since(self, check: Pair) -> Since | None:
         """When a failing check got its status; None if that is not known."""

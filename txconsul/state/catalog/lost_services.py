@@ -6,10 +6,11 @@ Like L{txconsul.state.catalog.failure_times}, this is no part of the replicated 
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
 from txconsul.language.duration import SECOND
+from txconsul.records.catalog.services import NodeService
 from txconsul.records.health import SERF_HEALTH
 from txconsul.state.catalog.registrations import NODE_EXTINCTION
 from txconsul.state.db import watches
@@ -31,18 +32,37 @@ class Loss(NamedTuple):
         return now - self.time > KEPT_SECONDS * SECOND
 
 
+class Removal(NamedTuple):
+    """An instance that the log entry with this index has removed, since the node of its agent was removed."""
+
+    entry: int
+    node: str
+    instance: NodeService
+
+
 def update_losses(
-    losses: dict[str, Loss], tables: Tables, index: int, time_of: Callable[[int], tuple[int, bool]]
+    losses: dict[str, Loss],
+    parts: list[Removal],
+    tables: Tables,
+    index: int,
+    time_of: Callable[[int], tuple[int, bool]],
 ) -> dict[str, Loss]:
     """
     Return the losses after a batch of entries, by the service's name in lower case, the newest first.
 
     @param losses: those before the batch, whose changes are still in the journal.
+    @param parts: what the batch has removed of large nodes, by a command for each instance.
     @param index: of the batch's last entry.
     """
     now = time_of(index)[0]
+    removals = sorted([*_removals_in_journal(tables, index), *parts], key=lambda removal: -removal.entry)
+    new = [
+        (instance.service.lower(), Loss(time_of(entry)[0], instance.service, node))
+        for entry, node, instance in removals
+        if instance.kind != "connect-proxy"
+    ]
     updated: dict[str, Loss] = {}
-    for name, loss in [*_losses_in_journal(tables, index, time_of), *losses.items()]:
+    for name, loss in [*new, *losses.items()]:
         if not loss.has_expired(now) and name not in tables.services_by_name and len(updated) < LOSSES_MAX:
             updated.setdefault(name, loss)
     if updated != losses:
@@ -50,11 +70,8 @@ def update_losses(
     return updated
 
 
-def _losses_in_journal(
-    tables: Tables, index: int, time_of: Callable[[int], tuple[int, bool]]
-) -> list[tuple[str, Loss]]:
-    """Return the instances that one command has removed together with an agent's node, the newest first."""
-    found = []
+def _removals_in_journal(tables: Tables, index: int) -> Iterator[Removal]:
+    """Yield the instances that one command has removed together with an agent's node, the newest first."""
     removed: dict[str, str] = {}  # the nodes that the present command has removed
     with_agent: set[str] = set()
     # Backwards, since a command removes the instances, then the checks, then the node, and then sets its index.
@@ -68,6 +85,5 @@ def _losses_in_journal(
             removed[key] = before.node
         elif table is tables.checks and key[0] in removed and before.check_id == SERF_HEALTH:
             with_agent.add(key[0])
-        elif table is tables.services and key[0] in with_agent and before.kind != "connect-proxy":
-            found.append((before.service.lower(), Loss(time_of(index)[0], before.service, removed[key[0]])))
-    return found
+        elif table is tables.services and key[0] in with_agent:
+            yield Removal(index, removed[key[0]], before)
