@@ -89,8 +89,8 @@ class OwnObjectsTests(OperatedTestCase):
         token = self.ask(self.client, "GET", "/v1/acl/token/self", token=self.state().cluster.replication_token).json()
         self.assertEqual([link["Name"] for link in token["Policies"]], ["txconsul-replication"])
 
-    def test_replicationPolicyByHand(self):
-        """A replication token stays if it has another policy of that name, as after a repair in an earlier release."""
+    def recreate_replication_policy(self):
+        """Give the replication token a narrower policy of that name with another ID, and return the token's secret."""
         self.acl("policy", "update", "-id", REPLICATION_POLICY_ID, "-name", "renamed")
         self.acl("policy", "create", "-name", "txconsul-replication", "-rules", 'acl = "write"')
         secret = self.state().cluster.replication_token
@@ -98,7 +98,19 @@ class OwnObjectsTests(OperatedTestCase):
             "token", "update", "-accessor-id", self.accessor(secret), "-append-policy-name", "txconsul-replication"
         )
         self.lose_policy(REPLICATION_POLICY_ID)
+        return secret
+
+    def test_replicationPolicyByHand(self):
+        """A replication token stays if it has another policy of that name, as after a repair in an earlier release."""
+        secret = self.recreate_replication_policy()
         self.assertEqual(self.state().cluster.replication_token, secret)
+
+    def test_replacementKeepsPolicyByHand(self):
+        """The next replication token gets that policy too, and not the wider default."""
+        self.acl("token", "delete", "-accessor-id", self.accessor(self.recreate_replication_policy()))
+        self.cluster.advance(1)
+        token = self.ask(self.client, "GET", "/v1/acl/token/self", token=self.state().cluster.replication_token).json()
+        self.assertEqual([link["Name"] for link in token["Policies"]], ["txconsul-replication"])
 
     def test_lostDNSPolicy(self):
         """The policy for DNS stays lost until the manual's command creates it."""
