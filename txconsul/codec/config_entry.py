@@ -9,9 +9,10 @@ Source: docs/internals/wire/rpc.md, section 3; docs/internals/wire/raft.md, sect
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import Any
 
 from txconsul.codec.gomsgpack import BadMessage, Name, from_wire, pack, pack_single, to_wire, unpack, unpack_first
-from txconsul.errors import InvalidRequest, several
+from txconsul.errors import BadRequest, InvalidRequest, several
 from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.config_entry.kinds import KINDS, record_of
 from txconsul.records.config_entry.requests import ConfigEntryRequest
@@ -23,8 +24,8 @@ from txconsul.steps import Steps
 PACKED_TWICE = "proxy-defaults"
 #: This kind has a map whose keys are records.
 _BY_SERVICE = "bound-api-gateway"
-
-
+#: JSON values that are visited in one step.
+_STEP_VALUES = 2000
 #: The only kind with floats; they have 32 bits.
 _SINGLE = "service-splitter"
 
@@ -128,6 +129,26 @@ def entry_from(raw: object) -> ConfigEntry:
 def entry_steps(raw: object) -> Steps[ConfigEntry]:
     """Convert an entry like L{entry_from}, but in small steps, for entries that may be large."""
     return _reject_unknown(*(yield from mapping_steps(*_kind_and_fields(raw))))
+
+
+def all_as_floats(parsed: object) -> Steps[object]:
+    """Replace all integers in parsed JSON by floats, which Consul stores where no type is declared."""
+    root_holder, count = [parsed], 0
+    containers: list[Any] = [root_holder]
+    while containers:
+        container = containers.pop()
+        for key, value in container.items() if type(container) is dict else enumerate(container):
+            if type(value) is int:
+                try:
+                    container[key] = float(value)
+                except OverflowError:
+                    raise BadRequest("json: cannot unmarshal number into Go value of type float64") from None
+            elif type(value) is dict or type(value) is list:
+                containers.append(value)
+            count += 1
+            if not count % _STEP_VALUES:
+                yield
+    return root_holder[0]
 
 
 def _kind_and_fields(raw: object) -> tuple[type[ConfigEntry], dict[str, object]]:

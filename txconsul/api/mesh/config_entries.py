@@ -28,7 +28,7 @@ from txconsul.api.route_definition import (
 )
 from txconsul.api.write_warnings import render_with_warnings
 from txconsul.codec import json
-from txconsul.codec.config_entry import entry_steps
+from txconsul.codec.config_entry import all_as_floats, entry_steps
 from txconsul.door.method_registry import call_method
 from txconsul.door.read_responses import ReadResponse
 from txconsul.errors import BadRequest, InvalidRequest, NotFound
@@ -48,9 +48,6 @@ from txconsul.records.config_entry.requests import (
     ConfigEntryRequest,
 )
 from txconsul.steps import Steps
-
-#: JSON values that are visited in one step.
-_STEP_VALUES = 2000
 
 
 def _with_cas_index(entry: ConfigEntry, target: RequestTarget) -> tuple[ConfigEntry, str]:
@@ -79,7 +76,7 @@ def decode_entry(body: bytes) -> Steps[ConfigEntry]:
     try:
         parsed = json.parse(body)
         yield
-        return (yield from entry_steps((yield from _all_as_floats(parsed))))
+        return (yield from entry_steps((yield from all_as_floats(parsed))))
     except BadRequest as error:
         raise BadRequest(f"Request decoding failed: {error}") from None
 
@@ -113,26 +110,6 @@ def _written_entry_warnings(entry: ConfigEntry, default_protocol: str | None) ->
         entry = entry.normalize()
     yield
     return (yield from entry_warnings(entry, default_protocol)) + write_warnings(entry)
-
-
-def _all_as_floats(parsed: object) -> Steps[object]:
-    """Replace all integers in parsed JSON by floats, which Consul stores where no type is declared."""
-    root_holder, count = [parsed], 0
-    containers: list[Any] = [root_holder]
-    while containers:
-        container = containers.pop()
-        for key, value in container.items() if type(container) is dict else enumerate(container):
-            if type(value) is int:
-                try:
-                    container[key] = float(value)
-                except OverflowError:
-                    raise BadRequest("json: cannot unmarshal number into Go value of type float64") from None
-            elif type(value) is dict or type(value) is list:
-                containers.append(value)
-            count += 1
-            if not count % _STEP_VALUES:
-                yield
-    return root_holder[0]
 
 
 def _delete_request(api: API, call: RouteCall, request: Request) -> ConfigEntryRequest:

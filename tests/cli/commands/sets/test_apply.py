@@ -162,6 +162,18 @@ class OwnershipTests(HandTestCase):
             self.assertIn("only its mark changes", self.apply(FILES | {file: self.edit(file)}))
             self.apply(FILES)
 
+    def test_roundedNumber(self):
+        """A number that the servers round is no change by hand."""
+        for number in (2**53 + 1, -(2**63) - 1, 12345678901234567891, 10**22 + 1, 1e19):
+            files = entries({"Kind": "proxy-defaults", "Name": "global", "Config": {"a": {"b": [number]}}})
+            self.apply(files)
+            self.assertSettled(files)
+
+    def test_numberAsText(self):
+        """A large number in a field for text keeps all its digits."""
+        self.apply(entries({"Kind": "service-defaults", "Name": "web", "Meta": {"id": 2**53 + 1}}))
+        self.assertEqual(self.get("config/service-defaults/web")["Meta"]["id"], str(2**53 + 1))
+
     def test_overwritten(self):
         """A key that has lost its mark stops the run until its file agrees, and is not taken over then."""
         self.apply({"keys/a": "1"})

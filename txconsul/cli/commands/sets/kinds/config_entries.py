@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from typing import Any
@@ -27,7 +28,8 @@ from txconsul.cli.commands.sets.objects import (
     SetScope,
 )
 from txconsul.codec.apipath import api_path
-from txconsul.codec.config_entry import entry_from
+from txconsul.codec.config_entry import all_as_floats, entry_from
+from txconsul.codec.json import encode
 from txconsul.connect.envoy_validation import validate_entry
 from txconsul.errors import InvalidRequest, RequestRefused
 from txconsul.records.config_entry.base import ConfigEntry, check_meta, refuse
@@ -178,7 +180,8 @@ def _without_legacy_fields(entry: ConfigEntry) -> ConfigEntry:
 
 def _content(entry: ConfigEntry) -> dict[str, Any]:
     meta = {name: value for name, value in (entry.meta or {}).items() if name != META_KEY}
-    fields = content_of(replace(entry, meta=meta))
+    # An agent rounds integers above 2**53 when it decodes the entry.
+    fields = json.loads(encode(finish(all_as_floats(content_of(replace(entry, meta=meta))))))
     return {"Kind": entry.KIND} | ({"Name": fields["Name"]} if "Name" in fields else {}) | fields
 
 
