@@ -47,6 +47,12 @@ class ValueTests(ConfigurationTestCase):
             loaded = self.load(f'-hcl=ui_config {{ dashboard_url_templates {{ service = "{url}" }} }}')
             self.assertEqual(without_password(loaded.ui.dashboard_url_templates["service"]), url)
 
+    def test_dashboardOfOtherScheme(self) -> None:
+        """The error for an invalid URL blames its password only if that is the cause."""
+        with self.assertRaises(ConfigurationError) as raised:
+            self.load('-hcl=ui_config { dashboard_url_templates { a = "ftp://u:p@x" } }')
+        self.assertNotIn("%2F", str(raised.exception))
+
     def test_noCallTimeout(self) -> None:
         """An C{rpc_client_timeout} of 0 or less stands for one hour, so that calls do not all time out."""
         for text in ("0s", "-1s"):
