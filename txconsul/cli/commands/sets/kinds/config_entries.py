@@ -181,7 +181,7 @@ def _without_legacy_fields(entry: ConfigEntry) -> ConfigEntry:
 def _content(entry: ConfigEntry) -> dict[str, Any]:
     meta = {name: value for name, value in (entry.meta or {}).items() if name != META_KEY}
     # An agent rounds integers above 2**53 when it decodes the entry.
-    fields = json.loads(encode(finish(all_as_floats(content_of(replace(entry, meta=meta))))))
+    fields: dict[str, Any] = json.loads(encode(finish(all_as_floats(content_of(replace(entry, meta=meta))))))
     return {"Kind": entry.KIND} | ({"Name": fields["Name"]} if "Name" in fields else {}) | fields
 
 
