@@ -113,7 +113,7 @@ class Failing(Record, frozen=True):
     What is not passing in a datacenter, the worst first. The numbers do not depend on the limit.
 
     @ivar checks: only if the request names a service or a node.
-    @ivar instances: likewise, and without a limit: all others are passing. None from the servers of older releases.
+    @ivar instances: likewise, and without a limit: all others are passing. None if it names neither.
     @ivar total_services: without proxies; None if the token may not read the whole catalog, or if the request names a
         service or a node. C{total_nodes} and C{total_checks} likewise.
     @ivar failing_checks: without those that stand for maintenance, which C{total_checks} lacks too.
