@@ -29,24 +29,12 @@ is_there() {
 # End a stage that can do nothing without a file: as skipped, or in CI as failed.
 skip_without() { is_there "$@" || { echo "skipped: it needs $2"; exit 0; }; }
 
-# Print the Python for the tools: the system's, if it has the same minor version as python3 and can make environments.
-# Distributions optimize their builds, and pyenv does not.
-tools_python() {
-  local version='import ensurepip, sys; print(sys.version_info[:2])'
-  if [ "$(/usr/bin/python3 -c "$version" 2>/dev/null)" = "$(python3 -c "$version")" ]; then
-    echo /usr/bin/python3
-  else
-    echo python3
-  fi
-}
-
 # Install the extra "dev", and a copy of the tracked files. pip writes into the directory that it installs from.
 install_tools() {
   local wanted
-  wanted=$(cat setup.cfg .ci/constraints.txt | cksum)
+  wanted=$(python3 -V | cat - setup.cfg .ci/constraints.txt | cksum)
   if [ "$(cat "$venv/installed" 2>/dev/null)" != "$wanted" ]; then
-    "$(tools_python)" -m venv --clear "$venv" || return
-    "$venv/bin/pip" install --quiet --upgrade pip || return  # Debian's pip needs twice the time
+    python3 -m venv --clear "$venv" || return
   elif [ -z "$whole_run" ]; then
     return 0
   fi
@@ -65,7 +53,7 @@ install_once() (
   [ "$(cat "$work/$1.installed")" = 0 ]
 ) 9>"$work/$1.lock"
 
-# Provide "tools", and in CI the packages of "python", "debian", "conda" or "npm". If that is impossible, the stage fails.
+# Provide "tools", and in CI the packages of "debian", "conda" or "npm". If that is impossible, the stage fails.
 needs() {
   local what active
   for what; do

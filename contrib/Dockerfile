@@ -1,12 +1,12 @@
 # Build it in the root of a checkout: docker build -f contrib/Dockerfile -t txconsul .
-FROM python:3.13-slim AS build
+FROM python:3.15-slim AS build
 WORKDIR /src
 COPY setup.cfg pyproject.toml README.md LICENSE ./
 COPY txconsul txconsul
 COPY twisted twisted
 RUN python -m venv --without-pip /opt/txconsul && pip --python /opt/txconsul install --no-cache-dir '.[aws,k8s]'
 
-FROM python:3.13-slim
+FROM python:3.15-slim
 # The entry point needs tini. The probes and jobs of HashiCorp's Helm chart need curl.
 RUN apt-get update && apt-get install --yes --no-install-recommends curl tini && rm -rf /var/lib/apt/lists/*
 COPY --from=build /opt/txconsul /opt/txconsul

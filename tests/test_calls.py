@@ -13,8 +13,8 @@ class CallTests(SynchronousTestCase):
     @slow
     def test_recorded(self) -> None:
         """No workload of L{benchmarks.calls} needs 10 % more Python calls than its recorded number."""
-        if sys.version_info[:2] != (3, 11):
-            self.skipTest("the numbers are those of Python 3.11")
+        if sys.version_info[:2] != (3, 15):
+            self.skipTest("the numbers are those of Python 3.15")
         run = subprocess.run([sys.executable, "-m", "benchmarks.calls"], cwd=ROOT, capture_output=True, text=True)
         self.assertEqual(run.returncode, 0, f'{run.stderr}See "Count calls" in docs/internals/tools.md')
 

@@ -29,13 +29,9 @@ class Blocking:
 
 
 if TYPE_CHECKING:
-    from typing_extensions import TypeVar as TypeVarWithDefault
-
     from txconsul.client.runtime.async_results import AwaitableResult
 
-    Mode = TypeVarWithDefault("Mode", default=Asynchronous)
-else:
-    Mode = TypeVar("Mode")
+Mode = TypeVar("Mode", default=Asynchronous)
 
 
 class Part(Generic[Mode]):

@@ -41,8 +41,6 @@ from txconsul.state.db.watches import peer_key
 from txconsul.steps import Steps
 
 if TYPE_CHECKING:
-    import typing_extensions
-
     from txconsul.caching.entry import CachedType
     from txconsul.door.authorizer import Authorizer
     from txconsul.door.door_context import DoorContext
@@ -52,13 +50,9 @@ if TYPE_CHECKING:
     from txconsul.state.db.watches import Key
     from txconsul.state.store import Store
 
-    # typing has defaults since Python 3.13
-    Declared = typing_extensions.TypeVar("Declared", bound=Record, default=Record)
-    Query = typing_extensions.TypeVar("Query", bound=ReadRequest, default=ReadRequest)
-    Outcome = typing_extensions.TypeVar("Outcome", default=object)
-else:
-    Declared, Query, Outcome = map(TypeVar, ("Declared", "Query", "Outcome"))
-
+Declared = TypeVar("Declared", bound=Record, default=Record)
+Query = TypeVar("Query", bound=ReadRequest, default=ReadRequest)
+Outcome = TypeVar("Outcome", default=object)
 Request = TypeVar("Request", contravariant=True)
 Result = TypeVar("Result", covariant=True)
 Prepared = TypeVar("Prepared", covariant=True)

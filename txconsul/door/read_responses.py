@@ -17,13 +17,7 @@ from txconsul.basics.sized_cache import Budget
 from txconsul.records.memory_size import text_size
 from txconsul.state.db.watches import Wait
 
-if TYPE_CHECKING:
-    import typing_extensions
-
-    Value = typing_extensions.TypeVar("Value", covariant=True, default=Any)  # typing has defaults since Python 3.13
-else:
-    Value = TypeVar("Value")
-
+Value = TypeVar("Value", default=Any)
 T = TypeVar("T")
 
 #: Bytes for each row of a view, beside the records of the state.
