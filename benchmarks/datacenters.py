@@ -160,7 +160,7 @@ def sign_with_new_root(client: Agent, old_roots: set[str]) -> None:
         if root["ID"] not in old_roots:
             try:
                 chain[0].verify_directly_issued_by(x509.load_pem_x509_certificate(root["RootCert"].encode()))
-            except (ValueError, InvalidSignature):
+            except ValueError, InvalidSignature:
                 continue
             return
     raise RequestFailed("the certificate is not signed by a new root")

@@ -154,7 +154,7 @@ def _medians(samples: list[Sample], quantity: Quantity, parts: int) -> list[floa
     for start in (part * length for part in range(parts)):
         within = [sample for sample in samples if start <= sample["seconds"] < start + length]
         times = [start, *[sample["seconds"] for sample in within], start + length]
-        is_complete = within and max(map(float.__sub__, times[1:], times)) <= GAP_SECONDS_MAX
+        is_complete = within and max(map(float.__sub__, times[1:], times, strict=False)) <= GAP_SECONDS_MAX
         medians.append(median(sample[quantity.key] for sample in within) if is_complete else None)
     return medians
 

@@ -90,7 +90,7 @@ async def call(reactor: Any, description: str, seconds: str, agent: str, *others
         try:
             await with_new_connection()
             break
-        except (ConnectError, ConnectionClosed):
+        except ConnectError, ConnectionClosed:
             await deferLater(reactor, 0.2)
     kept = await connectProtocol(endpoint, amp.AMP())
     for step in (lambda: kept.callRemote(_Ping), with_new_connection):

@@ -89,7 +89,7 @@ class Flood:
                     response = connection.getresponse()
                     response.read()
                     status = response.status
-                except (OSError, http.client.HTTPException):  # the agent is down, or has refused a large request early
+                except OSError, http.client.HTTPException:  # the agent is down, or has refused a large request early
                     connection.close()
                     status = 0
                     time.sleep(0.1)

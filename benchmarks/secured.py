@@ -16,21 +16,19 @@ import uuid
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from benchmarks.agents import DEADLINE_SECONDS, HTTP_PORT, Process, address, program_command, program_environment
 
 HTTPS_PORT, GRPC_TLS_PORT = 8501, 8503
 READ_CATALOG = 'node_prefix "" { policy = "read" }\nservice_prefix "" { policy = "read" }\n'
 
-T = TypeVar("T")
-
 
 class RequestFailed(OSError):
     """There was no response, or one with an unexpected status."""
 
 
-def wait_for(condition: Callable[[], T], what: str, seconds: float = DEADLINE_SECONDS) -> T:
+def wait_for[T](condition: Callable[[], T], what: str, seconds: float = DEADLINE_SECONDS) -> T:
     """Return the first true result of C{condition}. @raise TimeoutError: there was none in time."""
     deadline, last_error = time.monotonic() + seconds, None
     while time.monotonic() < deadline:

@@ -68,7 +68,7 @@ class Workload:
         """Return the cost of each kind of change: the lower of two, since a restart may still cause work."""
         wait_for(lambda: self._measure(self._change_watched, 1), "the first changes")
         return {
-            kind: Cost(*map(min, self._measure(change, CHANGES), self._measure(change, CHANGES)))
+            kind: Cost(*map(min, self._measure(change, CHANGES), self._measure(change, CHANGES), strict=False))
             for kind, change in (("watched", self._change_watched), ("unrelated", self._change_unrelated))
         }
 
@@ -136,6 +136,6 @@ def excessive_costs(stages: Mapping[str, Cost]) -> Iterator[str]:
     """Describe the mixed stages that cost too much. The first and the last stage are the pure ones."""
     (_, old), *mixed, (_, new) = stages.items()
     for stage, cost in mixed:
-        for name, value, pure in zip(("bytes", "CPU time"), cost, map(max, old, new), strict=True):
+        for name, value, pure in zip(("bytes", "CPU time"), cost, map(max, old, new, strict=False), strict=True):
             if value > FACTOR_MAX * pure:
                 yield f"{stage}: {value / pure:.1f} times the {name} of the dearer pure stage"

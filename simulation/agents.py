@@ -311,7 +311,7 @@ class AgentsWorld:
     def _passes_final_check(self, client: WorkloadClient, key: str) -> bool:
         try:
             self.cluster.result(Deferred.fromCoroutine(client.final_check(key)))
-        except (NoEffect, Lost):
+        except NoEffect, Lost:
             return False
         return True
 

@@ -122,7 +122,7 @@ class WorkloadClient:
         while not self._stopped:
             try:
                 await self.step()
-            except (NoEffect, Lost):
+            except NoEffect, Lost:
                 pass
             else:
                 self.successes += 1

@@ -88,7 +88,7 @@ def git_commit() -> str:
             check=True,
             timeout=10,
         )
-    except (OSError, subprocess.SubprocessError):
+    except OSError, subprocess.SubprocessError:
         return "unknown"
     return process.stdout.strip()
 

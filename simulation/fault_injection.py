@@ -11,7 +11,6 @@ import typing
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping, Sequence
 from random import Random
-from typing import Generic, TypeVar
 
 from simulation.network import Network
 from txconsul.net.memory import Conditions, Wire
@@ -36,10 +35,7 @@ class _Server(typing.Protocol):
     name: str
 
 
-S = TypeVar("S", bound=_Server)
-
-
-class FaultInjection(Generic[S], ABC):
+class FaultInjection[S: _Server](ABC):
     """
     Injects faults until it is stopped.
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from io import BytesIO
 from random import Random
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
@@ -20,8 +20,6 @@ from txconsul.storage.memory import RESERVE_BYTES
 
 if TYPE_CHECKING:
     from simulation.raft_cluster import RaftWorld
-
-T = TypeVar("T")
 
 
 class Faults(FaultInjection[SimulatedServer]):
@@ -165,7 +163,7 @@ class Faults(FaultInjection[SimulatedServer]):
 
     # ---- operators' requests ----
 
-    def _check_outcome(self, request: Deferred[T]) -> None:
+    def _check_outcome[T](self, request: Deferred[T]) -> None:
         """An operator's request must end with one of the known errors, or succeed."""
 
         def failed(failure: Failure) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from random import Random
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from twisted.internet.defer import Deferred
 from twisted.internet.task import deferLater
@@ -27,8 +27,6 @@ from txconsul.testing.clock import ProcessClock
 
 if TYPE_CHECKING:
     from simulation.raft_cluster import RaftWorld
-
-T = TypeVar("T")
 
 
 class Crash(TxconsulError):
@@ -86,7 +84,7 @@ class _DelayedWorker(Inline):
     def __init__(self, server: SimulatedServer) -> None:
         self._server = server
 
-    def run(self, work: Callable[..., T], *arguments: object) -> Deferred[T]:
+    def run[T](self, work: Callable[..., T], *arguments: object) -> Deferred[T]:
         """See L{Inline.run}."""
         server = self._server
         return deferLater(server.clock, server.sync_seconds * 2 * server.rng.random(), work, *arguments)

@@ -9,7 +9,6 @@ import os
 import sys
 import time
 from pathlib import Path
-from typing import TypeVar
 
 from hypothesis import HealthCheck, core, settings
 from hypothesis.internal.conjecture import providers
@@ -22,7 +21,6 @@ ROOT = Path(__file__).resolve().parents[1]
 #: The first seed of each search. With any other than 0, Hypothesis and clusters in memory also get new seeds.
 SEED_BASE = int(os.environ.get("TXCONSUL_SEED_BASE", "0"))
 _FACTOR = float(os.environ.get("TXCONSUL_TRIES", "0.3"))
-Test = TypeVar("Test")
 
 
 def tries(number: int) -> int:
@@ -46,7 +44,7 @@ def seeds(search: str, number: int) -> list[int]:
     return [*failed_seeds(search), *new_seeds(number)]
 
 
-def long_search(test: Test) -> Test:
+def long_search[Test](test: Test) -> Test:
     """Decorate a test that cannot do with a sample, or takes too long for each change. It needs C{TXCONSUL_TRIES=1}."""
     test.suite = "searches"  # type: ignore[attr-defined]
     if _FACTOR < 1:
@@ -54,13 +52,13 @@ def long_search(test: Test) -> Test:
     return test
 
 
-def planted_error(test: Test) -> Test:
+def planted_error[Test](test: Test) -> Test:
     """Decorate a long search that only shows that a simulation finds an error which the test has planted."""
     long_search(test).suite = "planted"  # type: ignore[attr-defined]
     return test
 
 
-def slow(test: Test) -> Test:
+def slow[Test](test: Test) -> Test:
     """Decorate a test or a class that is too slow for README's command. It runs in the stage C{slow} instead."""
     test.suite = "slow"  # type: ignore[attr-defined]
     return test

@@ -8,12 +8,9 @@ milliseconds in each turn, so that other work is not delayed. L{finish} runs it 
 from __future__ import annotations
 
 from collections.abc import Generator
-from typing import TypeVar
-
-R = TypeVar("R")
 
 #: Long work, with the type of its result.
-Steps = Generator[None, None, R]
+type Steps[R] = Generator[None, None, R]
 
 #: Seconds of one turn for each kind of work, such as long reads, or the requests of one port. It is far above the cost
 #: of a turn. Several slices together are still far below the interval of Raft's heartbeats.
@@ -22,7 +19,7 @@ SLICE_SECONDS = 0.004
 RESPONSE_SLICE_SECONDS = SLICE_SECONDS / 2
 
 
-def finish(steps: Generator[object, None, R]) -> R:
+def finish[R](steps: Generator[object, None, R]) -> R:
     """Run a generator to its end without a pause, and return its return value."""
     while True:
         try:

@@ -38,7 +38,7 @@ def is_trusted(chain: str, roots: Iterable[str]) -> bool:
 def _is_issuer(issuer: x509.Certificate, certificate: x509.Certificate) -> bool:
     try:
         certificate.verify_directly_issued_by(issuer)
-    except (InvalidSignature, ValueError):
+    except InvalidSignature, ValueError:
         return False
     return True
 

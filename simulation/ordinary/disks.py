@@ -14,7 +14,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from random import Random
 from tempfile import TemporaryDirectory
-from typing import Any, TypeVar
+from typing import Any
 from unittest.mock import patch
 
 from twisted.internet.defer import Deferred, maybeDeferred
@@ -25,8 +25,6 @@ from txconsul.storage import file_writer
 from txconsul.storage.directory import DataDirectory, OpenDirectory
 from txconsul.storage.file_system import Files
 from txconsul.system import files as system_files
-
-T = TypeVar("T")
 
 
 class SimulatedDisks:
@@ -72,7 +70,7 @@ class SimulatedDisks:
     def _count_sync(self, descriptor: int) -> None:
         self._synced_seconds += self.sync_seconds * self._rng.uniform(0.4, 1.6)
 
-    def perform(self, work: Callable[[], T]) -> tuple[Deferred[T], float]:
+    def perform[T](self, work: Callable[[], T]) -> tuple[Deferred[T], float]:
         """Call a function, and return its result and the seconds that its syncs would take."""
         self._synced_seconds = 0.0
         return maybeDeferred(work), self._synced_seconds
@@ -106,7 +104,7 @@ class _SimulatedThread:
         self._clock = clock
         self._tasks: deque[tuple[Callable[[], Any], Deferred[Any]]] = deque()
 
-    def run(self, work: Callable[..., T], *arguments: object) -> Deferred[T]:
+    def run[T](self, work: Callable[..., T], *arguments: object) -> Deferred[T]:
         done: Deferred[T] = Deferred()
         self._tasks.append((lambda: work(*arguments), done))
         if len(self._tasks) == 1:

@@ -4,15 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import Any, TypeVar
+from typing import Any
 from unittest.mock import patch
 
 from twisted.internet.defer import Deferred
 
 from txconsul.agent.server import stores
 from txconsul.storage.disk_thread import HangWatch, Worker
-
-T = TypeVar("T")
 
 
 @contextmanager
@@ -31,7 +29,7 @@ class _WatchedThread:
     def __init__(self, thread: Worker, watch: HangWatch) -> None:
         self._thread, self._watch = thread, watch
 
-    def run(self, work: Callable[..., T], *arguments: object) -> Deferred[T]:
+    def run[T](self, work: Callable[..., T], *arguments: object) -> Deferred[T]:
         self._watch.add_task()
         return self._thread.run(work, *arguments).addBoth(self._count)
 

@@ -9,7 +9,7 @@ import shutil
 from collections.abc import Callable
 from contextlib import suppress
 from functools import cache
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 from unittest import SkipTest
 
 from tests.real.process import DEADLINE_SECONDS, LISTENING, PATIENT_GOSSIP, ProcessTestCase, until
@@ -30,7 +30,6 @@ except ImportError:
 if TYPE_CHECKING:
     from selenium.webdriver.remote.webelement import WebElement
 
-Test = TypeVar("Test")
 
 #: A token that may do everything, where access control is on.
 MANAGER = "8a4ad1b2-0000-4000-8000-000000000001"
@@ -83,7 +82,7 @@ def running_browser(chromium: str, driver: str) -> Any:
     return browser
 
 
-def task(name: str) -> Callable[[Test], Test]:
+def task[Test](name: str) -> Callable[[Test], Test]:
     """Mark the test of a task that Consul's UI can do. A test may have several."""
 
     def mark(test: Test) -> Test:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable
-from typing import Any, TypeVar
+from typing import Any
 
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
@@ -11,8 +11,6 @@ from twisted.trial.unittest import SynchronousTestCase
 from txconsul.client import Client
 from txconsul.testing import MemoryCluster
 from txconsul.testing.clock import ProcessClock
-
-T = TypeVar("T")
 
 
 class Program:
@@ -53,7 +51,7 @@ class ClientTestCase(SynchronousTestCase):
         self.program = Program(self.cluster, "program")
         self.client = self.program.client
 
-    def result(self, started: Awaitable[T], seconds: float = 600.0) -> T:
+    def result[T](self, started: Awaitable[T], seconds: float = 600.0) -> T:
         """Advance the time until a coroutine or Deferred has a result."""
         return self.cluster.result(self.start(started), seconds)  # type: ignore[no-any-return]
 

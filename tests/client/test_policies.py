@@ -41,7 +41,7 @@ class PolicyTests(ProgramsTestCase):
         try:
             result = job(self.client("web"))
             return result if isinstance(result, bool) else self.cluster.result(Deferred.fromCoroutine(result))
-        except (ClientError, ConnectError):
+        except ClientError, ConnectError:
             return False
 
     def test_everyPolicy(self):

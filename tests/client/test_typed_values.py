@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from datetime import timedelta
 from enum import Enum, IntEnum
 from pathlib import Path
-from typing import Annotated, Any, Generic, Literal, NotRequired, TypedDict, TypeVar
+from typing import Annotated, Any, Literal, NotRequired, TypedDict
 
 import msgspec
 import pydantic
@@ -20,8 +20,6 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.client.settings_types import Cache, Colour, Database, Login, Model, Settings
 from txconsul.client import InvalidValue
 from txconsul.client.typed_values import WARNINGS_MAX, ConfigDecoder
-
-T = TypeVar("T")
 
 
 class Level(IntEnum):
@@ -260,7 +258,7 @@ class Options(TypedDict):
 
 
 @dataclass
-class Box(Generic[T]):
+class Box[T]:
     content: T
 
 
@@ -297,7 +295,7 @@ class TypeTests(DecoderTestCase):
         self.assertEqual(subprocess.check_output([sys.executable, "-c", code], text=True), "{'b': 1} False\n")
 
 
-class Boxed(msgspec.Struct, Generic[T]):
+class Boxed[T](msgspec.Struct):
     value: T
 
 

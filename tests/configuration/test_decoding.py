@@ -288,5 +288,5 @@ class FileTextTests(SynchronousTestCase):
         """Reading arbitrary text as HCL raises no other errors than L{HCLError} and L{ConfigurationError}."""
         try:
             decode(parse_hcl(text), json=False)
-        except (HCLError, ConfigurationError):
+        except HCLError, ConfigurationError:
             return

@@ -80,7 +80,7 @@ def _common(first: Any, second: Any) -> Any:
     if isinstance(first, dict) and isinstance(second, dict):
         return {key: _common(first.get(key, VOLATILE), second.get(key, VOLATILE)) for key in first | second}
     if isinstance(first, list) and isinstance(second, list) and len(first) == len(second):
-        return list(map(_common, first, second))
+        return list(map(_common, first, second, strict=False))
     return first if first == second else VOLATILE
 
 

@@ -123,7 +123,7 @@ class _Conversation:
                 result, content = send(agent, step)
                 if all(_holds(*one, result, content) for one in step["until"].items()) or time.monotonic() > deadline:
                     return result
-            except (OSError, HTTPException):
+            except OSError, HTTPException:
                 if time.monotonic() > deadline:
                     raise
             time.sleep(PAUSE_SECONDS)
@@ -210,7 +210,7 @@ def _holds(key: str, wanted: Any, result: Result, content: Any) -> bool:
         return result.get("status") == wanted
     try:
         value = len(_value_at(content, key[:-1])) if key.endswith("#") else _value_at(content, key)
-    except (LookupError, TypeError, ValueError):
+    except LookupError, TypeError, ValueError:
         return False
     if isinstance(wanted, str) and wanted.startswith("~"):
         return bool(re.search(wanted[1:], str(value)))

@@ -30,7 +30,7 @@ def read_recording(folder: Path, scenario: Scenario) -> list[Result]:
 
 def write_recording(folder: Path, scenario: Scenario, first: list[Result], second: list[Result]) -> None:
     """Store what two runs have in common. Raise L{ScenarioError} if a step has failed, or had two outcomes."""
-    results = list(map(common_part, scenario.steps, first, second))
+    results = list(map(common_part, scenario.steps, first, second, strict=False))
     for number, result in enumerate(results):
         if error := first[number].get("error") or second[number].get("error"):
             raise ScenarioError(f"step {number} has failed with Consul: {error}")

@@ -56,7 +56,7 @@ class Watch(threading.Thread):
         """Whether its PostgreSQL server is the primary, whatever the lock contains."""
         try:
             said = fetch(self._hosts[name], REST_PORT, "GET", "/patroni", timeout=1.0).json()
-        except (OSError, ValueError):  # it is not there, or ended in the middle of its answer
+        except OSError, ValueError:  # it is not there, or ended in the middle of its answer
             return False
         return said.get("role") in ("master", "primary")
 

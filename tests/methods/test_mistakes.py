@@ -51,7 +51,7 @@ class MistakeTests(SynchronousTestCase):
 
         try:
             compare()
-        except (FailTest, LookupError):
+        except FailTest, LookupError:
             return len(tried)
         return None
 

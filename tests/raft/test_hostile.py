@@ -149,7 +149,7 @@ class Witness:
                 core.wake(self.now)
             else:
                 getattr(self, "do_" + rng.choice(VERBS))(core)
-        except (Unavailable, RequestRefused):
+        except Unavailable, RequestRefused:
             pass
         self.drain()
 

@@ -234,7 +234,7 @@ class World:
     async def _can_check(self, client: Workload, key: str) -> bool:
         try:
             await client.final_check(key)
-        except (NoEffect, Lost):
+        except NoEffect, Lost:
             return False
         return True
 

@@ -61,7 +61,7 @@ class ForkedProgram:
             self._status.settimeout(timeout)
             try:
                 self.returncode = int(self._status.recv(16))
-            except (TimeoutError, BlockingIOError):
+            except TimeoutError, BlockingIOError:
                 raise subprocess.TimeoutExpired("txconsul", timeout or 0) from None
             self._status.close()
         return self.returncode

@@ -29,7 +29,7 @@ def isolated_if_possible() -> tuple[str, ...]:
     """Return the words that run a command in such a namespace; none if this system cannot make one."""
     try:
         subprocess.run([*ISOLATED, "true"], check=True, capture_output=True, timeout=DEADLINE_SECONDS)
-    except (OSError, subprocess.SubprocessError):
+    except OSError, subprocess.SubprocessError:
         return ()
     return ISOLATED
 

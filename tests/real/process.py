@@ -23,7 +23,7 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import count
 from pathlib import Path
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -51,9 +51,6 @@ def environment(**more: str) -> dict[str, str]:
     kept = {name: value for name, value in os.environ.items() if not name.startswith(("CONSUL_", "NOTIFY_"))}
     path = os.pathsep.join(filter(None, [str(ROOT), kept.get("TXCONSUL_TEST_SITE")]))  # see script/without-linux
     return {**kept, "PYTHONPATH": path, "PYTHONUNBUFFERED": "1", **more}
-
-
-T = TypeVar("T")
 
 
 def _loopback_addresses() -> Iterator[str]:
@@ -103,7 +100,7 @@ class Answer(NamedTuple):
         return int(self.headers["x-consul-index"])
 
 
-def until(look: Callable[[], T], complaint: Callable[[], str], seconds: float = DEADLINE_SECONDS) -> T:
+def until[T](look: Callable[[], T], complaint: Callable[[], str], seconds: float = DEADLINE_SECONDS) -> T:
     """
     Call a function until it returns something. A connection error or an invalid answer counts as nothing yet.
 
@@ -394,7 +391,7 @@ class ProcessTestCase(SynchronousTestCase):
 
     # ---- asking ----
 
-    def comes(self, look: Callable[[], T], wanted: T, seconds: float = DEADLINE_SECONDS) -> None:
+    def comes[T](self, look: Callable[[], T], wanted: T, seconds: float = DEADLINE_SECONDS) -> None:
         """
         Call a function until it returns the expected value.
 

@@ -167,7 +167,7 @@ class HostileTests(ProcessTestCase):
                     piece = link.recv(1 << 16)
                     got += piece
                     done = not piece or self._whole(got)
-            except (ConnectionResetError, BrokenPipeError):
+            except ConnectionResetError, BrokenPipeError:
                 done = True
         link.close()
         return (int(got.split()[1]) if got.startswith(b"HTTP/1.") else 0), got

@@ -173,7 +173,7 @@ class HostileTests(ProcessTestCase):
                     link.sendall(frame(1, SYN, id, 0) + data(id, half) + data(id, bytes(WINDOW - len(half))))
                     while select.select([link], [], [], 0)[0]:
                         received += link.recv(65536)
-            except (TimeoutError, ConnectionError):
+            except TimeoutError, ConnectionError:
                 self.fail(f"it is not read any more\n{self.process.output}")
             self.probe()
             self.assertIn(struct.pack(">BBH", 0, 1, 8), received)  # a window update with RST

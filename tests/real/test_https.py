@@ -146,7 +146,7 @@ class HTTPSTests(ProcessTestCase):
         for who in ("", "stranger"):
             try:  # with TLS 1.3, the refusal comes after the handshake
                 self.assertEqual(self.ask_securely(self.secure(who)), b"")
-            except (ssl.SSLError, ConnectionError):
+            except ssl.SSLError, ConnectionError:
                 continue
         self.stopped(self.process)
         self.assertNotIn("Traceback", self.process.output)

@@ -327,7 +327,7 @@ class FormTests(SynchronousTestCase):
             for body in (pack(7), pack([{"a": 1}, 3]), b""):
                 try:
                     row.reply.decode(body, DCSpecificRequest())
-                except (BadMessage, AttributeError):
+                except BadMessage, AttributeError:
                     continue  # AttributeError: the method has another request type
 
     @given(st.binary(max_size=60), st.sampled_from(sorted(SERVED)))

@@ -97,7 +97,7 @@ class SlicesTests(SynchronousTestCase):
         """A step may cancel its own work."""
         mine: list[Any] = []
 
-        def work() -> Generator[None, None, None]:
+        def work() -> Generator[None]:
             try:
                 yield
                 mine[0].cancel()
@@ -115,7 +115,7 @@ class SlicesTests(SynchronousTestCase):
         """A step that cancels its own work may fail then: the work is cancelled all the same."""
         mine: list[Any] = []
 
-        def work() -> Generator[None, None, None]:
+        def work() -> Generator[None]:
             yield
             mine[0].cancel()
             raise ValueError("broken")

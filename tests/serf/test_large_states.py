@@ -115,7 +115,7 @@ class StepTests(SynchronousTestCase):
         lone.node.serve(state, lone.now)
         with counter.counting():
             totals = [0, *(counter.lines for _ in lone.turns(0.1))]
-        self.assertLess(max(map(int.__sub__, totals[1:], totals)), totals[-1] / 8)
+        self.assertLess(max(map(int.__sub__, totals[1:], totals, strict=False)), totals[-1] / 8)
 
     def test_onlyLargeSerfStateIsSplit(self):
         """Serf's state is read in several steps only if it has more than C{STEP_ENTRIES} members."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import heapq
 from collections.abc import Callable
 from random import Random
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from txconsul.steps import finish
 from txconsul.swim.delegate import SwimHooks
@@ -21,10 +21,7 @@ from txconsul.swim.timing import LAN, GossipTiming
 VSN = bytes.fromhex("010502020504")
 
 
-N = TypeVar("N", bound=Any)
-
-
-class Pool(Generic[N]):
+class Pool[N: Any]:
     """
     Nodes named n0, n1, ..., at 10.0.0.0, 10.0.0.1, ....
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from random import Random
-from typing import TypeVar
 
 from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
@@ -51,8 +50,6 @@ from txconsul.swim.timing import LAN, GossipTiming
 HOME: Address = (b"\x0a\0\0\1", 8301)
 THERE: Address = (b"\x0a\0\0\2", 8301)
 ELSEWHERE: Address = (b"\x0a\0\0\3", 8301)
-
-T = TypeVar("T")
 
 
 def alive(
@@ -116,11 +113,11 @@ class NodeCase(SynchronousTestCase):
         self.now = end
         return said
 
-    def of(self, outputs: Sequence[Output], kind: type[T]) -> list[T]:
+    def of[T](self, outputs: Sequence[Output], kind: type[T]) -> list[T]:
         """Return the outputs of one type."""
         return [one for one in outputs if isinstance(one, kind)]
 
-    def messages(self, outputs: Sequence[Output], kind: type[T]) -> list[tuple[Address, T]]:
+    def messages[T](self, outputs: Sequence[Output], kind: type[T]) -> list[tuple[Address, T]]:
         """Return the messages of one type in packets, with their destinations."""
         opened = [(one.to, Wrapping(entropy=bytes).open(one.data)) for one in self.of(outputs, SendPacket)]
         return [(to, message) for to, packet in opened for message in packet.messages if isinstance(message, kind)]

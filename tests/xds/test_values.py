@@ -123,7 +123,7 @@ class AnyValueTests(SynchronousTestCase):
                 {"Kind": "service-router", "Name": "a", "Routes": [route]},
                 setting=HERE,
             )
-        except (BadValue, InvalidRequest):
+        except BadValue, InvalidRequest:
             return
         self.assertIn("a", generated(known(reach(chain, instance("10.0.0.1"))))[ROUTE])
 

@@ -64,7 +64,7 @@ def _after_json(text: str) -> str:
     stripped = text.lstrip()
     try:
         return stripped[json.JSONDecoder(parse_int=str).raw_decode(stripped)[1] :]
-    except (json.JSONDecodeError, RecursionError):  # only a stored policy has such faults
+    except json.JSONDecodeError, RecursionError:  # only a stored policy has such faults
         return read_loose_json(stripped)[1]
 
 

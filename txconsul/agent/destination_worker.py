@@ -9,15 +9,12 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable
-from typing import TypeVar
 
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 
 from txconsul.agent.timers import cancel
 from txconsul.storage.disk_thread import Worker
-
-T = TypeVar("T")
 
 #: A destination hangs if its task has made no progress for so many seconds.
 HANG_SECONDS = 15.0
@@ -45,7 +42,7 @@ class DestinationWorker:
         self._allowed = HANG_SECONDS
         self._timer: IDelayedCall | None = None
 
-    def run(self, work: Callable[..., T], *arguments: object, extra_seconds: float = 0.0) -> Deferred[T]:
+    def run[T](self, work: Callable[..., T], *arguments: object, extra_seconds: float = 0.0) -> Deferred[T]:
         """Run a task as L{Worker.run} does. @param extra_seconds: see L{progress}."""
         self.progress(extra_seconds)
         self._is_running = True
@@ -74,7 +71,7 @@ class DestinationWorker:
         cancel(self._timer)
         self._timer = None
 
-    def _on_done(self, result: T) -> T:
+    def _on_done[T](self, result: T) -> T:
         self._is_running = False
         self.stop_watching()
         return result

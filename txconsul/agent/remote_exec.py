@@ -15,7 +15,6 @@ import posixpath
 import tempfile
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from typing import TypeVar
 
 from twisted.application.service import Service
 from twisted.internet.defer import Deferred
@@ -62,8 +61,6 @@ FLUSH_SECONDS = 0.5
 BUFFER_BYTES_MAX = 16 * PIECE_BYTES_MAX
 _SCRIPT_MODE = 0o750
 _CONTEXT = Context(source="remote exec")
-
-T = TypeVar("T")
 
 
 class _SessionEnded(Exception):
@@ -189,7 +186,7 @@ class RemoteExec(Service):
         if await self._retry(lambda: call_method(self._door.call, keys.apply, request, _CONTEXT)) is not True:
             raise _SessionEnded("write failed")
 
-    async def _retry(self, request: Callable[[], Awaitable[T]]) -> T:
+    async def _retry[T](self, request: Callable[[], Awaitable[T]]) -> T:
         """
         Repeat a request for up to L{OUTAGE_SECONDS}, unless the token or the session is refused.
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import NoReturn, TypeVar
+from typing import NoReturn
 
 from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.internet.interfaces import IReactorTime
@@ -15,13 +15,11 @@ from txconsul.methods.operator.doctor.wording import plain_error
 from txconsul.net.dial_errors import dial_error
 from txconsul.rpc_api.remote_errors import error_from_message
 
-T = TypeVar("T")
-
 #: Seconds after which the other servers are asked, too.
 HEAD_START_SECONDS = 0.5
 
 
-def within(seconds: float, clock: IReactorTime, waiting: Deferred[T]) -> Deferred[T]:
+def within[T](seconds: float, clock: IReactorTime, waiting: Deferred[T]) -> Deferred[T]:
     """
     Give a Deferred a time limit, and return it. After C{seconds} it is cancelled, and fails with a L{CallTimedOut} that
     names the limit.
@@ -33,7 +31,7 @@ def within(seconds: float, clock: IReactorTime, waiting: Deferred[T]) -> Deferre
     return waiting.addTimeout(seconds, clock, timed_out)
 
 
-def after(seconds: float, clock: IReactorTime, call: Callable[[], Deferred[T]]) -> Deferred[T]:
+def after[T](seconds: float, clock: IReactorTime, call: Callable[[], Deferred[T]]) -> Deferred[T]:
     """
     Call a function after C{seconds}, and return a Deferred of its result. Cancelling the Deferred earlier prevents the
     call.
@@ -70,7 +68,7 @@ class AllFailed(Unavailable):
         self.errors = tuple(errors)
 
 
-def first_result(
+def first_result[T](
     attempts: Sequence[Callable[[], Deferred[T]]], seconds: float, clock: IReactorTime, head_start: float = 0.0
 ) -> Deferred[T]:
     """

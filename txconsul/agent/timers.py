@@ -5,7 +5,6 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Coroutine, Iterable, Iterator
 from functools import partial
-from typing import TypeVar
 
 from twisted.application.service import IService, MultiService, Service
 from twisted.internet.defer import CancelledError, Deferred
@@ -16,10 +15,8 @@ from twisted.python.failure import Failure
 
 from txconsul.metrics.jobs import Job
 
-T = TypeVar("T")
 
-
-def cancel(pending: IDelayedCall | Deferred[T] | None) -> None:
+def cancel[T](pending: IDelayedCall | Deferred[T] | None) -> None:
     """Cancel a delayed call or a Deferred. Do nothing if there is none, or if it is over."""
     if pending is not None and (isinstance(pending, Deferred) or pending.active()):
         pending.cancel()

@@ -132,7 +132,7 @@ class AbandonedRequests(GoneClients):
 def _parameters(request: Request) -> dict[str, list[str]]:
     try:
         return parse_query(request.target.partition(b"?")[2])
-    except (BadQuery, TooManyParameters):
+    except BadQuery, TooManyParameters:
         return {}
 
 

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from html import escape
 from itertools import chain
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -25,8 +25,6 @@ from txconsul.http.response import BodySource, HTTPResponse
 from txconsul.http.streaming import slices
 from txconsul.language.duration import SECOND
 from txconsul.records.query import DEFAULT, QueryOptions
-
-V = TypeVar("V")
 
 JSON = b"Content-Type: application/json\r\n"
 PLAIN = b"Content-Type: text/plain; charset=utf-8\r\n"
@@ -162,12 +160,12 @@ def format_json(settings: HTTPSettings, data: bytes, pretty: bool) -> bytes:
     return json.indent(data) if settings.always_pretty else data
 
 
-def unchanged(value: V) -> V:
+def unchanged[V](value: V) -> V:
     """The conversion for a value that is encoded as it is."""
     return value
 
 
-def view_response(
+def view_response[V](
     api: API, call: RouteCall, result: ReadResponse[V], to_json: Callable[[V], object], head: bytes = b""
 ) -> HTTPResponse:
     """
@@ -188,7 +186,7 @@ def view_response(
     return HTTPResponse(200, head, data) if type(data) is bytes else _in_parts(head, iter(data), view.value)
 
 
-def _converted_json(
+def _converted_json[V](
     settings: HTTPSettings, to_json: Callable[[V], object], pretty: bool, is_short: bool, value: V
 ) -> bytes | Iterator[bytes]:
     return json_body(settings, to_json(value), pretty, is_short)

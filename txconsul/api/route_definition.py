@@ -8,12 +8,12 @@ record, is cached: records are immutable, and clients repeat themselves.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 
-from txconsul.api.actions import API, BOTH, Action, Build, Prepare, Rename, Render, RouteCall, Tenancy, V
+from txconsul.api.actions import API, BOTH, Action, Build, Prepare, Rename, Render, RouteCall, Tenancy
 from txconsul.api.request_target import RequestTarget, cache_control, read_options, with_cache_control
 from txconsul.api.responses import JSON, bytes_response, filtered_head, json_value, meta_head, unchanged, view_response
 from txconsul.codec import json
@@ -26,8 +26,6 @@ from txconsul.interfaces import ICaller
 from txconsul.records.base import Record
 from txconsul.records.catalog.requests import DCSpecificRequest, NodeSpecificRequest, ServiceSpecificRequest
 from txconsul.records.query import NOWHERE, Context, QueryOptions, QuerySource
-
-R = TypeVar("R", bound=Record)
 
 
 class Route(NamedTuple):
@@ -107,7 +105,7 @@ def required_name(path_suffix: bytes, what: str) -> str:
     return decode_path(path_suffix)
 
 
-def read_body(
+def read_body[R: Record](
     record: type[R],
     body: bytes,
     error_prefix: str = "Request decode failed",
@@ -131,7 +129,7 @@ def read_body(
         raise BadRequest(f"{error_prefix}: {error}{hint}") from None
 
 
-def render_result(
+def render_result[V](
     api: API, outcome: V | Deferred[V], call: RouteCall, render: Render[V]
 ) -> HTTPResponse | Deferred[HTTPResponse]:
     """Render the result of a method, at once or when its Deferred fires."""
@@ -140,7 +138,7 @@ def render_result(
     return render(api, call, outcome)
 
 
-def respond(
+def respond[R: Record, V](
     api: API, call: RouteCall, method: Method[R, V], record: R, render: Render[V], door: ICaller | None = None
 ) -> HTTPResponse | Deferred[HTTPResponse]:
     """
@@ -154,7 +152,7 @@ def respond(
     return render(api, call, outcome)
 
 
-def call_door(door: ICaller, method: Method[R, V], record: R, context: Context) -> V | Deferred[V]:
+def call_door[R: Record, V](door: ICaller, method: Method[R, V], record: R, context: Context) -> V | Deferred[V]:
     """Call a method, for routes that need another token than the request's, or translate errors."""
     outcome: V | Deferred[V] = door.call(method.name, record, context)
     return outcome
@@ -203,7 +201,7 @@ def render_id(api: API, call: RouteCall, id: object) -> HTTPResponse:
     return json_value(api.settings, {"ID": id}, call.pretty)
 
 
-def reads(
+def reads[R: Record, V](
     method: Method[R, V],
     prepare: Prepare[R],
     render: Render[V] = render_value,
@@ -230,7 +228,7 @@ def reads(
     return Action(serve, prepare, tenancy, meta_on_error, render, rename)
 
 
-def calls(
+def calls[R: Record, V](
     method: Method[R, V],
     build: Build[R],
     render: Render[V] = render_value,

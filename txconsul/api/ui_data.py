@@ -12,11 +12,11 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from txconsul.api import responses
-from txconsul.api.actions import API, BOTH, IGNORED, PARTITION, Action, Prepare, Render, RouteCall, V
+from txconsul.api.actions import API, BOTH, IGNORED, PARTITION, Action, Prepare, Render, RouteCall
 from txconsul.api.catalog.nodes_and_services import of_gateway
 from txconsul.api.mesh.intentions import render_intentions
 from txconsul.api.request_target import RequestTarget
-from txconsul.api.route_definition import R, Route, datacenter, of_datacenter, of_node, options_of, reads, required_name
+from txconsul.api.route_definition import Route, datacenter, of_datacenter, of_node, options_of, reads, required_name
 from txconsul.codec.json_pieces import map_rows
 from txconsul.door.method_registry import Method
 from txconsul.door.read_responses import ReadResponse
@@ -26,6 +26,7 @@ from txconsul.http.response import HTTPResponse
 from txconsul.language.go.quote import quote
 from txconsul.methods import ui
 from txconsul.methods.ui import behind_gateway
+from txconsul.records.base import Record
 from txconsul.records.catalog.requests import DCSpecificRequest, NodeSpecificRequest, ServiceSpecificRequest
 from txconsul.records.mesh.virtual_ip import ServiceName
 from txconsul.records.query import Context
@@ -141,7 +142,7 @@ def _refuse_metrics_proxy(api: API, call: RouteCall, request: Request) -> HTTPRe
     raise NotFound("UI is not enabled")
 
 
-def _reads(method: Method[R, V], prepare: Prepare[R], render: Render[V]) -> dict[str, Action]:
+def _reads[R: Record, V](method: Method[R, V], prepare: Prepare[R], render: Render[V]) -> dict[str, Action]:
     """The GET of a UI route. Its errors also have the headers of an index, as in Consul."""
     return {"GET": reads(method, prepare, render, BOTH, True)}
 

@@ -7,7 +7,7 @@ Source: Consul's documentation of C{translate_wan_addrs}.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -18,8 +18,7 @@ from txconsul.methods.catalog.translate_addresses import reachable_address, reac
 from txconsul.records.catalog.nodes import CheckServiceNode, Node, ServiceNode
 from txconsul.records.catalog.services import NodeService, ServicePort
 
-V = TypeVar("V")
-Converter = Callable[[Iterable[V]], object]
+type Converter[V] = Callable[[Iterable[V]], object]
 
 
 def uses_wan_addresses(settings: HTTPSettings, datacenter: str) -> bool:
@@ -27,7 +26,7 @@ def uses_wan_addresses(settings: HTTPSettings, datacenter: str) -> bool:
     return settings.translate_wan_addrs and datacenter != settings.datacenter
 
 
-def translating_converter(settings: HTTPSettings, datacenter: str, to_json: Converter[V]) -> Converter[V]:
+def translating_converter[V](settings: HTTPSettings, datacenter: str, to_json: Converter[V]) -> Converter[V]:
     """
     Extend a converter of rows, so that it first translates their addresses if the datacenter needs that.
 
@@ -46,7 +45,7 @@ class _Translating(Struct, frozen=True):
         return self.to_json(map_rows(with_wan_address, rows))
 
 
-def with_wan_address(row: V) -> V:
+def with_wan_address[V](row: V) -> V:
     """A node or an instance with its WAN address; other values unchanged."""
     translate = _TRANSLATORS.get(type(row))
     return row if translate is None else translate(row)

@@ -9,12 +9,9 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Callable, Hashable, Iterable
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from msgspec import Struct
-
-K = TypeVar("K", bound=Hashable)
-V = TypeVar("V")
 
 #: The default budget of a client agent.
 CLIENT_BYTES = 74 << 20
@@ -119,7 +116,7 @@ class _Slot(Struct, gc=False):
     use: int
 
 
-class SizedCache(Generic[K, V]):
+class SizedCache[K: Hashable, V]:
     """
     Values by their keys, each with its size in bytes of Python's memory.
 

@@ -13,7 +13,6 @@ import threading
 from collections.abc import Awaitable, Container, Mapping
 from contextlib import suppress
 from functools import partial
-from typing import TypeVar
 
 from txconsul.cli.api_client import APIClient
 from txconsul.cli.command_call import Call, Failed
@@ -33,8 +32,6 @@ CLEANUP_SECONDS_MIN = 2.0
 #: How long a blocking query waits, as for Consul's locks: less than the time limits of most reverse proxies.
 _WAIT = "15s"
 NO_RESPONSE = "no response from the agent"
-
-T = TypeVar("T")
 
 
 class RequestFailed(Refused):
@@ -83,7 +80,7 @@ class CommandConnection(Connection):
         threading.Thread(target=send, daemon=True).start()
         return await self.within(seconds, result)
 
-    async def within(self, seconds: float, requests: Awaitable[T]) -> T:
+    async def within[T](self, seconds: float, requests: Awaitable[T]) -> T:
         """Await requests. @raise RequestFailed: they take longer."""
         try:
             with self.runtime.timeout(seconds):

@@ -6,16 +6,13 @@ import inspect
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from functools import cache, wraps
 from types import UnionType
-from typing import Any, ParamSpec, TypeVar, Union, get_args, get_origin
-
-P = ParamSpec("P")
-T = TypeVar("T")
+from typing import Any, Union, get_args, get_origin
 
 #: What is accepted in place of a type.
 _ALSO: dict[object, tuple[type, ...]] = {float: (int, float), bytes: (bytes, bytearray, memoryview)}
 
 
-def checked(function: Callable[P, T]) -> Callable[P, T]:
+def checked[**P, T](function: Callable[P, T]) -> Callable[P, T]:
     """
     A decorator: an argument of the wrong type raises a C{TypeError} that names it.
 
@@ -43,7 +40,7 @@ def checked(function: Callable[P, T]) -> Callable[P, T]:
     @wraps(function)
     def call(*args: Any, **kwargs: Any) -> T:
         names = [name for name, (one, _) in parameters().items() if one.kind is not one.KEYWORD_ONLY]
-        positional: Any = (*map(check, names, args), *args[len(names) :])
+        positional: Any = (*map(check, names, args, strict=False), *args[len(names) :])
         named: Any = {name: check(name, value) for name, value in kwargs.items()}
         return function(*positional, **named)
 

@@ -6,12 +6,12 @@ import logging
 from abc import ABC, abstractmethod
 from collections.abc import Container
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Self
 from weakref import WeakValueDictionary
 
 from txconsul.client.connection import Connection
 from txconsul.client.errors import ClientError
-from txconsul.client.operations import Mode, Part
+from txconsul.client.operations import Asynchronous, Part
 from txconsul.client.runtime.call import ExternalTask, run_blocking
 from txconsul.client.runtime.tasks import Future, Runtime, Task, TaskCancelled
 
@@ -25,7 +25,6 @@ CLEANUP_SECONDS = 1.0
 #: Seconds between two attempts to open a suspended block again.
 _REOPEN_SECONDS = 2.0
 
-_Kind = TypeVar("_Kind", bound="Block[Any]")
 
 #: The blocks that this process has opened, by their C{id}.
 _opened: WeakValueDictionary[int, Block[Any]] = WeakValueDictionary()
@@ -59,7 +58,7 @@ class Use:
             self.body.cancel()
 
 
-class Block(Part[Mode], ABC):
+class Block[Mode = Asynchronous](Part[Mode], ABC):
     """
     Subclasses say how to open and close it. Wherever its user is cancelled, it is closed again.
 
@@ -119,7 +118,7 @@ class Block(Part[Mode], ABC):
         _opened[id(self)] = self
         try:
             await self._connection.until_closed(self._open())
-        except (Exception, TaskCancelled):
+        except Exception, TaskCancelled:
             self._start_closing(current_use)
             raise
         finally:
@@ -236,7 +235,7 @@ def resume_blocks(kind: type[Block[Any]], addresses: Container[str]) -> None:
         block._connection.runtime.submit(block._resume)
 
 
-def find_blocks(kind: type[_Kind], addresses: Container[str]) -> list[_Kind]:
+def find_blocks[Kind: Block[Any]](kind: type[Kind], addresses: Container[str]) -> list[Kind]:
     """Return the blocks of a class that this process has opened at an agent. Some may be closed again."""
     blocks = [reference() for reference in _opened.valuerefs()]  # a copy, since other threads add to it
     return [block for block in blocks if isinstance(block, kind) and block._connection.first_address in addresses]

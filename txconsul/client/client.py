@@ -17,7 +17,7 @@ from txconsul.client.election import Election
 from txconsul.client.keys.semaphore_layout import command_key
 from txconsul.client.kv import KV
 from txconsul.client.locks import Lock
-from txconsul.client.operations import Asynchronous, Blocking, Mode, Part, operation
+from txconsul.client.operations import Asynchronous, Blocking, Part, operation
 from txconsul.client.semaphores import Semaphore
 from txconsul.client.services import Services
 from txconsul.client.sessions import Sessions
@@ -40,7 +40,7 @@ TTL = 15.0
 _log = logging.getLogger(__name__)
 
 
-class BaseClient(Part[Mode]):
+class BaseClient[Mode = Asynchronous](Part[Mode]):
     """
     What L{Client} and L{BlockingClient} have in common. Threads and event loops can share one, also after a fork.
 

@@ -10,7 +10,7 @@ import dataclasses
 from collections.abc import Collection, Iterable, Mapping
 from datetime import timedelta
 from enum import Enum
-from types import NoneType, UnionType
+from types import NoneType
 from typing import (
     Annotated,
     Any,
@@ -52,7 +52,7 @@ def alternatives(kind: object) -> list[object]:
     [<class 'int'>, <class 'NoneType'>]
     """
     origin = get_origin(kind)
-    if origin in (Union, UnionType):
+    if origin is Union:
         return [member for argument in get_args(kind) for member in alternatives(argument)]
     if origin in (Annotated, Final):
         return alternatives(get_args(kind)[0])
@@ -207,5 +207,5 @@ def _duration(text: str) -> timedelta | None:
         pass
     try:
         return msgspec.convert(text, timedelta, strict=False)  # seconds, or ISO 8601
-    except (msgspec.ValidationError, UnicodeError):
+    except msgspec.ValidationError, UnicodeError:
         return None

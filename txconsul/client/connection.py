@@ -7,7 +7,7 @@ from collections.abc import Callable, Container, Coroutine, Mapping, Sequence
 from contextlib import nullcontext, suppress
 from copy import copy
 from functools import partial
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple
 from urllib.parse import unquote, urlencode, urlsplit
 
 from txconsul.client.agents.connections import AgentAddress, AgentConnections, KnowsNoLeader
@@ -43,7 +43,6 @@ CONNECT_SECONDS = 3.0
 #: Seconds for which closing a client waits until locks are released and instances deregistered.
 CLOSE_SECONDS = 5.0
 
-T = TypeVar("T")
 Params = Mapping[str, object]
 _NONE: Params = {}
 #: The objects that depend on C{CONSUL_HTTP_ADDR}, with a function that the pytest fixtures call after changing it.
@@ -219,7 +218,7 @@ class Connection:
         task.add_callback(lambda: cleanups.remove(task))
         return task
 
-    async def until_closed(self, coroutine: Coroutine[Any, Any, T]) -> T:
+    async def until_closed[T](self, coroutine: Coroutine[Any, Any, T]) -> T:
         """Await a coroutine. @raise Closed: the client was closed meanwhile."""
         operations = self._pool.operations
         with Scope(self.runtime) as scope:

@@ -5,24 +5,23 @@ from __future__ import annotations
 import logging
 from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from inspect import iscoroutinefunction
-from typing import Any, TypeVar, overload
+from typing import Any, overload
 
 from txconsul.client.arguments import checked
 from txconsul.client.connection import Connection
 from txconsul.client.errors import ClientError, LockLost
 from txconsul.client.keys.entries import entries_of, entry_of
 from txconsul.client.locks import RETRY_SECONDS, Lock
-from txconsul.client.operations import Asynchronous, Blocking, Mode, Part, operation
+from txconsul.client.operations import Asynchronous, Blocking, Part, operation
 from txconsul.client.runtime.call import run_blocking
 from txconsul.client.watch import Watch
 from txconsul.codec.apipath import key_path
 from txconsul.watches.plan import Plan
 
-T = TypeVar("T")
 _log = logging.getLogger(__name__)
 
 
-class Election(Part[Mode]):
+class Election[Mode = Asynchronous](Part[Mode]):
     """One candidate. See L{Client.election<txconsul.client.client.BaseClient.election>}."""
 
     def __init__(self, connection: Connection, lock: Lock[Mode]) -> None:
@@ -35,9 +34,9 @@ class Election(Part[Mode]):
         return self._lock.is_held
 
     @overload
-    def run(self: Election[Blocking], lead: Callable[[Lock[Blocking]], T]) -> T: ...
+    def run[T](self: Election[Blocking], lead: Callable[[Lock[Blocking]], T]) -> T: ...
     @overload
-    def run(self: Election[Asynchronous], lead: Callable[[Lock], Awaitable[T]]) -> Coroutine[Any, Any, T]: ...
+    def run[T](self: Election[Asynchronous], lead: Callable[[Lock], Awaitable[T]]) -> Coroutine[Any, Any, T]: ...
     @checked
     def run(self, lead: Callable[[Any], Any]) -> object:
         """

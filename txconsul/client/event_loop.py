@@ -87,7 +87,7 @@ class _LoopResolver:
         async def resolve() -> None:
             try:
                 addresses = await self._loop.getaddrinfo(hostName, portNumber, type=kind)
-            except (OSError, UnicodeError):
+            except OSError, UnicodeError:
                 addresses = []
             for family, _, _, _, address in addresses:
                 if family in types and (addressTypes is None or types[family] in addressTypes):

@@ -65,7 +65,7 @@ async def checks_of(connection: Connection, id: str) -> dict[str, _Fields]:
     except ClientError as error:
         if error.is_temporary:
             raise
-    except (ValueError, TypeError, KeyError, AttributeError):
+    except ValueError, TypeError, KeyError, AttributeError:
         pass  # the request that follows shows what is wrong with this address
     return {}
 
@@ -84,7 +84,7 @@ def _former_ids(checks: Mapping[str, _Fields], program_id: str) -> set[str]:
         return {id for id, check in checks.items() if id != program_id and _came_with_instance(check, program_id)}
     try:
         return set(checks).intersection(json.loads(ttl_check["Notes"].removeprefix(_NOTES)))
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         return set()
 
 

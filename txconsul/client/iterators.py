@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Self, cast
 
 from txconsul.client.connection import Connection
 from txconsul.client.errors import Closed
@@ -13,10 +13,8 @@ from txconsul.client.runtime.call import BlockingCall
 if TYPE_CHECKING:
     from txconsul.client.runtime.async_results import AwaitableResult
 
-T = TypeVar("T")
 
-
-class Values(Part[Any], ABC, Generic[T]):
+class Values[T](Part[Any], ABC):
     """An iterator. No value is lost when a wait for it is cancelled."""
 
     def __init__(self, connection: Connection) -> None:

@@ -6,7 +6,7 @@ import json
 import math
 from base64 import b64decode
 from collections.abc import Mapping
-from typing import Any, TypeVar, overload
+from typing import Any, overload
 
 from txconsul.client.arguments import checked
 from txconsul.client.connection import Connection, is_filtered
@@ -17,7 +17,7 @@ from txconsul.client.keys.events import Events, present_position
 from txconsul.client.keys.extensions import KV_PATH, needs_txconsul
 from txconsul.client.keys.pages import Scan
 from txconsul.client.keys.transactions import OperationResult, Transaction
-from txconsul.client.operations import Mode, Part, operation
+from txconsul.client.operations import Asynchronous, Part, operation
 from txconsul.client.reads import (
     KeyConsistency,
     ReadOptions,
@@ -32,12 +32,10 @@ from txconsul.codec.apipath import key_path
 from txconsul.net.http.response import Response
 from txconsul.watches.plan import Plan
 
-T = TypeVar("T")
-
 _ANONYMOUS_ACCESSOR = "00000000-0000-0000-0000-000000000002"
 
 
-class KV(Part[Mode]):
+class KV[Mode = Asynchronous](Part[Mode]):
     """
     Reads and writes keys. A slash at the beginning of a key is left out, as in C{consul kv}.
 
@@ -197,7 +195,7 @@ class KV(Part[Mode]):
         self, name: str, *, consistency: KeyConsistency = "default", max_age: float | None = None, datacenter: str = ""
     ) -> Watch[dict[str, str]]: ...
     @overload
-    def watch_config(
+    def watch_config[T](
         self,
         name: str,
         kind: type[T],

@@ -20,7 +20,7 @@ from txconsul.client.connection import Connection, index_of
 from txconsul.client.errors import ClientError, LockConflict, LockLost, NotAcquired, Refused
 from txconsul.client.keys import transactions
 from txconsul.client.keys.entries import Entry, entries_of
-from txconsul.client.operations import Mode, operation
+from txconsul.client.operations import Asynchronous, operation
 from txconsul.client.runtime.tasks import Function, Future, Task
 from txconsul.client.sessions import FORBIDDEN, RELEASE, RenewedSession, session_fields
 from txconsul.codec.apipath import key_path
@@ -37,7 +37,7 @@ MUTEX_FLAGS = 0x2DDCCBC058A50C18
 _log = logging.getLogger(__name__)
 
 
-class Lock(Block[Mode]):
+class Lock[Mode = Asynchronous](Block[Mode]):
     """
     A lock that one client holds at a time, for C{async with}. See C{Client.lock}.
 

@@ -9,15 +9,15 @@ from __future__ import annotations
 import typing
 from collections.abc import Awaitable, Callable, Coroutine
 from functools import wraps
-from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, TypeVar, cast, overload
+from typing import TYPE_CHECKING, Any, Concatenate, cast, overload
 
 from txconsul.client.arguments import checked
 from txconsul.client.connection import Connection
 from txconsul.client.runtime.call import BlockingCall, ExternalTask
 from txconsul.client.runtime.tasks import Function
 
-P = ParamSpec("P")
-T = TypeVar("T")
+if TYPE_CHECKING:
+    from txconsul.client.runtime.async_results import AwaitableResult
 
 
 class Asynchronous:
@@ -28,19 +28,13 @@ class Blocking:
     """The mode of L{BlockingClient<txconsul.client.client.BlockingClient>} and its parts, as in C{Lock[Blocking]}."""
 
 
-if TYPE_CHECKING:
-    from txconsul.client.runtime.async_results import AwaitableResult
-
-Mode = TypeVar("Mode", default=Asynchronous)
-
-
-class Part(Generic[Mode]):
+class Part[Mode = Asynchronous]:
     """The base of all classes with operations."""
 
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
 
-    def _call(self, coroutine: Coroutine[Any, Any, T]) -> Awaitable[T]:
+    def _call[T](self, coroutine: Coroutine[Any, Any, T]) -> Awaitable[T]:
         """From a user's thread or loop, start a coroutine in the runtime. In the blocking client, awaiting blocks."""
         if self._connection.is_blocking:
             return BlockingCall(self._connection.runtime, coroutine)
@@ -61,7 +55,7 @@ class Part(Generic[Mode]):
             raise TypeError(f"use `{right}` with a {client} and its {type(self).__name__} objects")
 
 
-class ClientOperation(typing.Protocol[P, T]):
+class ClientOperation[**P, T](typing.Protocol):
     """A method as type checkers see it: in the blocking client, in the asynchronous one, and in another operation."""
 
     @overload
@@ -72,7 +66,7 @@ class ClientOperation(typing.Protocol[P, T]):
     def __get__(self, part: Part[Any], owner: object = None) -> Callable[P, Coroutine[Any, Any, T]]: ...
 
 
-def operation(function: Callable[Concatenate[Any, P], Coroutine[Any, Any, T]]) -> ClientOperation[P, T]:
+def operation[**P, T](function: Callable[Concatenate[Any, P], Coroutine[Any, Any, T]]) -> ClientOperation[P, T]:
     """
     A decorator for a coroutine method of a L{Part}. A call checks the arguments and starts it in the runtime. It
     returns the value in the blocking client, a C{Result} in the asynchronous one, and the coroutine in an operation.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Container
-from typing import Literal, TypeVar, cast, get_args
+from typing import Literal, cast, get_args
 
 from msgspec import Struct
 from msgspec.structs import astuple, replace
@@ -12,7 +12,6 @@ from msgspec.structs import astuple, replace
 from txconsul.client.connection import Connection, Params
 from txconsul.net.http.response import Response
 
-T = TypeVar("T")
 #: Keys have no cache.
 KeyConsistency = Literal["default", "consistent", "stale"]
 Consistency = Literal[KeyConsistency, "cached"]
@@ -44,7 +43,7 @@ class AgedResult(Struct, frozen=True, kw_only=True):
         return hash(astuple(self)[:-1])
 
 
-class ResultList(list[T]):
+class ResultList[T](list[T]):
     """
     The list that a read returns.
 
@@ -126,7 +125,7 @@ def age_of(response: Response) -> float:
     return milliseconds / 1000 + in_cache
 
 
-def with_age(value: T, age: float) -> T:
+def with_age[T](value: T, age: float) -> T:
     """Give an age to an entry, or to a L{ResultList} and the entries in it. Other values stay as they are."""
     if age and isinstance(value, AgedResult):
         return replace(value, age=age)

@@ -11,12 +11,12 @@ from txconsul.client.keys import transactions
 from txconsul.client.keys.entries import entries_of
 from txconsul.client.keys.semaphore_layout import LOCK_NAME, SEMAPHORE_FLAGS, Holders, command_key, holders_of
 from txconsul.client.locks import Lock
-from txconsul.client.operations import Mode
+from txconsul.client.operations import Asynchronous
 from txconsul.client.sessions import DELETE, RenewedSession
 from txconsul.codec.apipath import key_path
 
 
-class Semaphore(Lock[Mode]):
+class Semaphore[Mode = Asynchronous](Lock[Mode]):
     """
     A L{Lock} that several clients hold at a time. See C{Client.semaphore}.
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 import json
 import logging
 from collections.abc import Awaitable, Callable, Coroutine
-from typing import Any, TypeVar
+from typing import Any
 
 from txconsul.client.connection import Connection, Params
 from txconsul.client.errors import ClientError, Refused
-from txconsul.client.operations import Mode, Part, operation
+from txconsul.client.operations import Asynchronous, Part, operation
 from txconsul.client.retries import retry_in_background
 from txconsul.client.runtime.tasks import Function, Task, TaskCancelled
 from txconsul.codec.apipath import api_path
@@ -21,12 +21,11 @@ FORBIDDEN, _GONE = 403, 404
 #: Why a session expires if no request has failed.
 _PAUSED = "this process was paused"
 
-T = TypeVar("T")
 _Release = Callable[["RenewedSession"], Awaitable[None]]
 _log = logging.getLogger(__name__)
 
 
-class Sessions(Part[Mode]):
+class Sessions[Mode = Asynchronous](Part[Mode]):
     """Creates, renews and destroys sessions. L{Client.lock} does this by itself."""
 
     @operation
@@ -148,7 +147,7 @@ class RenewedSession:
         self._cancel_expiry = runtime.call_later(max(0.0, self._valid_until - runtime.seconds()), self._expire)
         self._renewing = runtime.spawn(self._renew())
 
-    async def write(self, request: Coroutine[Any, Any, T]) -> T:
+    async def write[T](self, request: Coroutine[Any, Any, T]) -> T:
         """Await a request that may acquire something. It goes on if this is cancelled, and L{end} waits for it."""
         self._has_written = True
         self._writing = writing = self._connection.runtime.spawn(request)

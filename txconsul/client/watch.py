@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Awaitable, Callable
-from typing import Any, TypeVar
+from typing import Any
 
 from txconsul.basics.backoff import Backoff
 from txconsul.client.connection import Connection, Params, index_of
@@ -26,11 +26,10 @@ RETRY = Backoff(0.5, 3.0)
 #: Seconds after a response without a change, as when other services of a busy cluster change.
 UNCHANGED_SECONDS = 0.1
 
-T = TypeVar("T")
 _log = logging.getLogger(__name__)
 
 
-class Watch(Values[T]):
+class Watch[T](Values[T]):
     """
     An iterator: C{async for value in watch}, or C{for} with the blocking client. It ends when the client is closed.
 

@@ -21,7 +21,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
 from functools import cache
-from typing import Any, Generic, NoReturn, TypeVar
+from typing import Any, NoReturn
 
 import msgpack
 
@@ -29,10 +29,6 @@ from txconsul.codec.limits import VALUES_MAX
 from txconsul.errors import Corrupt, error_text
 from txconsul.records.base import Record
 from txconsul.records.field_declarations import Field, Kind, Shape, fields_of
-
-R = TypeVar("R", bound=Record)
-T = TypeVar("T")
-U = TypeVar("U")
 
 #: The largest message. Consul's own limit for a Raft entry is far below it. It limits the memory that a wrong length
 #: can request.
@@ -62,7 +58,7 @@ def pack(value: object) -> bytes:
     try:
         # The strict packer takes half the time, but refuses text that is not valid UTF-8, and unusual iterables.
         packed = _strict_packer.pack(value)
-    except (UnicodeEncodeError, TypeError):
+    except UnicodeEncodeError, TypeError:
         packed = _packer.pack(value)
     return packed
 
@@ -187,7 +183,7 @@ def encode_new_spec(record: Record) -> bytes:
     return packed
 
 
-def decode(record: type[R], data: bytes | memoryview) -> R:
+def decode[R: Record](record: type[R], data: bytes | memoryview) -> R:
     """
     Decode a message, and return it as an instance of the class C{record}.
 
@@ -245,7 +241,7 @@ def compile_map_encoder(parts: Mapping[str, tuple[Shape, str]], arguments: str) 
 
 
 @cache
-def from_wire(record: type[R]) -> Callable[[object], R]:
+def from_wire[R: Record](record: type[R]) -> Callable[[object], R]:
     """
     Compile and return a function that converts a decoded msgpack map, whose keys and strings are bytes, to a record of
     this class. That function raises L{BadMessage} for a value of a wrong type.
@@ -304,7 +300,7 @@ def _bind_constant(names: dict[str, object], value: object) -> str:
     return name
 
 
-def _bind_converter(
+def _bind_converter[T, U](
     names: dict[str, object], compile: Callable[[type[Record]], Callable[[T], U]], record: type[Record]
 ) -> str:
     """
@@ -424,7 +420,7 @@ def _zero_value(shape: Shape) -> object:
     return shape.of()
 
 
-class LazyConverter(Generic[T, U]):
+class LazyConverter[T, U]:
     """
     Compiles the function for a record when it is first used, because a program does not use all records.
 

@@ -9,16 +9,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Iterator
 from itertools import islice
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
 from txconsul.codec.json import PlainMap, encode, indent, to_fields
 from txconsul.records.base import Record
 from txconsul.records.field_declarations import Field, Kind, Shape, fields_of
-
-T = TypeVar("T")
-U = TypeVar("U")
 
 #: The approximate size of a piece: half a millisecond of work. It is divisible by three because of base64.
 PIECE_BYTES = 48 * 1024
@@ -40,7 +37,7 @@ _INDENT = b"    "
 _SHORT = frozenset({int, float, bool, type(None)})
 
 
-def map_rows(make: Callable[[T], U], rows: Iterable[T]) -> Iterable[U]:
+def map_rows[T, U](make: Callable[[T], U], rows: Iterable[T]) -> Iterable[U]:
     """Convert each row: a few rows to a list, many lazily."""
     try:
         if len(rows) <= _FEW_ROWS:  # type: ignore[arg-type]

@@ -202,7 +202,7 @@ class StepReader:
         unpacker = self._unpacker(5)
         try:
             count: int = unpacker.read_map_header() if kind is Kind.MAP else unpacker.read_array_header()
-        except (ValueError, msgpack.UnpackException):
+        except ValueError, msgpack.UnpackException:
             raise BadMessage(f"expected a {'map' if kind is Kind.MAP else 'list'}") from None
         self._at += unpacker.tell()
         return count

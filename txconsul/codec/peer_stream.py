@@ -6,8 +6,6 @@ Source: Consul's C{hashicorp.consul.internal.peerstream} messages, as its server
 
 from __future__ import annotations
 
-from typing import TypeVar
-
 from txconsul.codec.peering import MESSAGES as PEERING_MESSAGES
 from txconsul.codec.protobuf import Coder, declare_messages
 from txconsul.codec.service_instances import INSTANCE
@@ -64,15 +62,13 @@ _CODERS: dict[type[Record], Coder[Record]] = {
     for record in _RECORDS
 }
 
-R = TypeVar("R", bound=Record)
-
 
 def encode(record: Record) -> bytes:
     """Encode a message or a resource."""
     return _CODERS[type(record)].encode(record)
 
 
-def decode(record: type[R], data: bytes) -> R:
+def decode[R: Record](record: type[R], data: bytes) -> R:
     """@raise BadMessage: the data is not a valid message of this type."""
     decoded = _CODERS[record].decode(data)
     assert isinstance(decoded, record)

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from functools import cache, partial
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from google.protobuf import any_pb2, duration_pb2, struct_pb2, timestamp_pb2
 from google.protobuf.descriptor_pb2 import DescriptorProto, FieldDescriptorProto, FileDescriptorProto
@@ -95,7 +95,7 @@ def _takes_dicts() -> bool:
     try:
         struct_pb2.Struct(fields={"a": {"bool_value": True}})  # type: ignore[dict-item]
         struct_pb2.Value(struct_value={"a": True})  # type: ignore[arg-type]
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return False
     return True
 
@@ -211,7 +211,6 @@ def _declare_fields(message: DescriptorProto, package: str, parts: Iterable[str]
 
 # ---- from records ----
 
-R = TypeVar("R", bound=Record)
 Writer = Callable[[Record], dict[str, object]]
 
 
@@ -305,7 +304,7 @@ def _timestamp_fields(time: bytes) -> dict[str, int]:
 # ---- to records ----
 
 
-def reader(message: type[Message], record: type[R], *, indexes: bool = False) -> Callable[[Message], R]:
+def reader[R: Record](message: type[Message], record: type[R], *, indexes: bool = False) -> Callable[[Message], R]:
     """
     The function that converts a message to a record. Fields that the record does not have are ignored.
 
@@ -314,7 +313,7 @@ def reader(message: type[Message], record: type[R], *, indexes: bool = False) ->
     return _reader(message.DESCRIPTOR, record, indexes)
 
 
-def _reader(message: _Descriptor, record: type[R], indexes: bool) -> Callable[[Message], R]:
+def _reader[R: Record](message: _Descriptor, record: type[R], indexes: bool) -> Callable[[Message], R]:
     record_fields = {field.wire: field for field in fields_of(record)}
     # The keys keep the descriptors of the fields. Otherwise protobuf would create them for each message.
     readers = {
@@ -383,7 +382,7 @@ def _map_value_reader(message: _Descriptor | None, record_fields: Shape, indexes
     return lambda value: tuple(getattr(value, list_field.name))
 
 
-class Coder(Generic[R]):
+class Coder[R: Record]:
     """Encodes and decodes the records of one class."""
 
     def __init__(self, message: type[Message], record: type[R]) -> None:

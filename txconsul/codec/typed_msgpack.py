@@ -44,7 +44,7 @@ def decoder(shape: Shape) -> Callable[[bytes | memoryview | msgspec.Raw], Any]:
         try:
             try:
                 return decode_strictly(data)
-            except (msgspec.DecodeError, UnicodeDecodeError):
+            except msgspec.DecodeError, UnicodeDecodeError:
                 return gomsgpack.decoder(shape)(gomsgpack.unpack(memoryview(data)))
         except RecursionError:  # a record may contain one of its own class
             raise gomsgpack.BadMessage("malformed msgpack: nested too deeply") from None

@@ -21,7 +21,7 @@ def _key_lines_of(file: str) -> KeyLines:
         if os.path.isfile(file):
             with open(file, "rb") as opened:
                 return KeyLines(decode_text(opened.read(), file))
-    except (OSError, BadText):
+    except OSError, BadText:
         pass
     return KeyLines("")
 

@@ -36,5 +36,5 @@ def decode_record(data: bytes | None) -> ProtectionRecord | None:
     """Return the record in the content of the file; None if the file is missing or damaged."""
     try:
         return msgspec.json.decode(data or b"", type=ProtectionRecord)
-    except (msgspec.MsgspecError, UnicodeError, RecursionError):
+    except msgspec.MsgspecError, UnicodeError, RecursionError:
         return None

@@ -7,7 +7,6 @@ Source: Consul's "Agent configuration file reference".
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -16,8 +15,6 @@ from txconsul.configuration.deprecated import OLD_KEYS
 from txconsul.configuration.sections.other import OTHER_SETTINGS
 from txconsul.configuration.setting_declaration import Setting, iter_settings
 from txconsul.configuration.value_types import BOOL, BlockKind, ValueKind
-
-T = TypeVar("T")
 
 _DECLARED = tuple(iter_settings(AgentConfiguration))
 #: Settings that are computed from others.
@@ -28,7 +25,7 @@ SETTINGS: Mapping[str, Setting] = {
 }
 
 
-def _split(values: Mapping[str, T]) -> tuple[dict[str, T], dict[str, dict[str, T]]]:
+def _split[T](values: Mapping[str, T]) -> tuple[dict[str, T], dict[str, dict[str, T]]]:
     """Return the values whose keys have no dot, and the others grouped by the part before the first dot."""
     blocks: dict[str, dict[str, T]] = {}
     for key, value in values.items():

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from hashlib import sha256
 from math import isfinite
-from typing import Annotated, Any, TypeVar
+from typing import Annotated, Any
 
 import msgspec
 
@@ -21,8 +21,6 @@ from txconsul.language.duration import HOUR, format_duration
 from txconsul.records.base import DURATION_INPUT, Record
 from txconsul.records.field_declarations import fields_of
 from txconsul.records.weak_decode import DecodedConfig, folded, plain_name, read_config
-
-R = TypeVar("R", bound=Record)
 
 #: Consul's providers: the servers themselves, HashiCorp's Vault, or AWS Private CA.
 PROVIDERS = ("consul", "vault", "aws-pca")
@@ -139,7 +137,7 @@ def read_vault_config(config: Mapping[str, object] | None) -> DecodedConfig[Vaul
     return read_config(VaultConfig, config, any_underscores=True)
 
 
-def valid_settings(decoded: DecodedConfig[R]) -> R:
+def valid_settings[R: Record](decoded: DecodedConfig[R]) -> R:
     """
     Return decoded settings.
 

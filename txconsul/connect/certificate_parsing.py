@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import hashlib
 from datetime import datetime
-from typing import TypeVar
 
 from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
@@ -28,8 +27,6 @@ _PRETTY = {"consul": "Consul", "vault": "Vault", "aws-pca": "Aws-Pca"}
 
 #: The library's exceptions for invalid data.
 UNREADABLE = (ValueError, TypeError, UnsupportedAlgorithm, x509.InvalidVersion)
-
-E = TypeVar("E", bound=x509.ExtensionType)
 
 
 class BadCertificate(InvalidRequest):
@@ -112,7 +109,9 @@ def key_id(key: PublicKey) -> bytes:
     return hashlib.sha256(key.public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)).digest()
 
 
-def extension(certificate: x509.Certificate | x509.CertificateSigningRequest, kind: type[E]) -> E | None:
+def extension[E: x509.ExtensionType](
+    certificate: x509.Certificate | x509.CertificateSigningRequest, kind: type[E]
+) -> E | None:
     """
     Return an extension; None if there is none of this type.
 

@@ -7,7 +7,7 @@ Source: Consul's documentation of service resolvers. The error messages are Cons
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -16,7 +16,7 @@ from txconsul.errors import InvalidRequest
 from txconsul.language.duration import SECOND
 from txconsul.language.go.quote import quote
 from txconsul.records.catalog.services import MeshGatewayConfig, TransparentProxyConfig
-from txconsul.records.config_entry.base import ConfigEntry, E, as_kind
+from txconsul.records.config_entry.base import ConfigEntry, as_kind
 from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry
 from txconsul.records.config_entry.resolver import ServiceResolverConfigEntry, ServiceResolverSubset
 from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
@@ -26,8 +26,6 @@ from txconsul.records.mesh.discovery_chain import (
     DiscoveryResolver,
     DiscoveryTarget,
 )
-
-T = TypeVar("T")
 
 _CONNECT_TIMEOUT = 5 * SECOND
 
@@ -115,7 +113,7 @@ class ChainTargets:
         self._setting = setting
         self._defaults = as_kind(entries.get(PROXY_DEFAULTS), ProxyConfigEntry) or ProxyConfigEntry()
 
-    def _entry(self, kind: type[E], name: str) -> E | None:
+    def _entry[E: ConfigEntry](self, kind: type[E], name: str) -> E | None:
         return as_kind(self._entries.get((kind.KIND, name)), kind)
 
     def _stays_at_peer(self, place: ChainTarget) -> bool:
@@ -284,7 +282,7 @@ class ChainTargets:
             request_timeout=resolver.request_timeout,
         )
 
-    def _apply_override(self, what: str, configured: T) -> T:
+    def _apply_override[T](self, what: str, configured: T) -> T:
         """Return the proxy's override of a setting if it has one, else the value from the config entries."""
         other: T = getattr(self._setting, what)
         if not other or other == configured:

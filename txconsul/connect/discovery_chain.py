@@ -14,7 +14,7 @@ from txconsul.connect.chain_targets import ANYWHERE, ChainParameters, ChainTarge
 from txconsul.errors import InvalidRequest
 from txconsul.language.go.quote import quote
 from txconsul.language.recursion import Recursive, run_recursive
-from txconsul.records.config_entry.base import HTTP_LIKE, E, as_kind
+from txconsul.records.config_entry.base import HTTP_LIKE, ConfigEntry, as_kind
 from txconsul.records.config_entry.router import (
     ServiceRoute,
     ServiceRouteDestination,
@@ -72,7 +72,7 @@ class Chain:
                 f" that does not permit advanced routing or splitting behavior{hint}{need}"
             )
 
-    def _router_or_splitter(self, kind: type[E], name: str) -> E | None:
+    def _router_or_splitter[E: ConfigEntry](self, kind: type[E], name: str) -> E | None:
         """A router or splitter, unless the protocol makes it ineffective."""
         entry = as_kind(self.entries.get((kind.KIND, name)), kind)
         if entry is not None and not self._allows_routing:

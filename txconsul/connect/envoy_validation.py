@@ -262,7 +262,7 @@ def access_logs_problem(logs: AccessLogsConfig) -> str:
 def _json_format_problem(text: str) -> str:
     try:
         values = [json.loads(text)]
-    except (RecursionError, ValueError):
+    except RecursionError, ValueError:
         return "is not valid JSON"
     if not isinstance(values[0], dict):
         return "is no JSON object"

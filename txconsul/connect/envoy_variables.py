@@ -77,7 +77,7 @@ def is_harmless_json(text: str) -> bool:
         return False
     try:
         values = [json.loads(text, object_pairs_hook=lambda pairs: [part for pair in pairs for part in pair])]
-    except (RecursionError, ValueError):
+    except RecursionError, ValueError:
         return False
     while values:
         value = values.pop()

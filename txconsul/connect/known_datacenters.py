@@ -150,7 +150,7 @@ def check_authority(cluster: SecureCluster, authority: PublicAuthority) -> None:
         for root in roots:
             root.verify_directly_issued_by(root)
         keys = {fingerprint(root) for root in roots}
-    except (BadCertificate, ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):
+    except BadCertificate, ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm:
         keys = set()
     if not keys or not authority.cluster_id:
         raise InvalidRequest(f"the CA of datacenter {name} is malformed")

@@ -252,6 +252,6 @@ def sign(builder: x509.CertificateBuilder | x509.CertificateSigningRequestBuilde
     try:
         deterministic = True if isinstance(key, ec.EllipticCurvePrivateKey) else None
         signed = builder.sign(key, SHA256(), ecdsa_deterministic=deterministic)
-    except (TypeError, UnsupportedAlgorithm):
+    except TypeError, UnsupportedAlgorithm:
         signed = builder.sign(key, SHA256())
     return signed.public_bytes(Encoding.PEM).decode()

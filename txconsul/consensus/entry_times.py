@@ -30,6 +30,6 @@ class EntryTimes:
             appended_at = self._log_store.entry(index).appended_at
             if appended_at != NO_TIME:
                 return unpack_time(appended_at), False
-        except (KeyError, TxconsulError):
+        except KeyError, TxconsulError:
             pass  # the time is only information, and must not stop the server
         return self._wall_ns(), True

@@ -9,13 +9,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Hashable
 from math import floor
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from txconsul.dns.message import AAAA, HEADER_BYTES, IN, QUESTION_POINTER, RECORD_FIELDS, A
 from txconsul.dns.queries import Form
 from txconsul.dns.weights import WeightedItems
-
-Item = TypeVar("Item", bound=Hashable)
 
 #: The bytes of an address, by the type of its record.
 ADDRESS_BYTES = {A: 4, AAAA: 16}
@@ -51,7 +49,7 @@ class Layout(NamedTuple):
 LayOut = Callable[[Form, int, int, int], Layout]
 
 
-def choose(items: list[Item], count: int, random: Callable[[], float]) -> dict[Item, None]:
+def choose[Item: Hashable](items: list[Item], count: int, random: Callable[[], float]) -> dict[Item, None]:
     """
     Choose up to C{count} distinct items at random (Fisher and Yates). The time depends on how many are chosen.
     @param items: their order is changed.

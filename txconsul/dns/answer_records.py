@@ -163,7 +163,7 @@ class AnswerRecords(msgspec.Struct):
                 await self._add_virtual_address(lookup)
             else:
                 self._add_encoded_address(lookup)
-        except (_NoSuchName, NotFound):
+        except _NoSuchName, NotFound:
             return False
         return True
 

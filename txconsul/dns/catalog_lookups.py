@@ -7,7 +7,7 @@ from __future__ import annotations
 import typing
 from collections.abc import Callable, Iterable, Sequence
 from ipaddress import IPv4Address, IPv6Address
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 from twisted.internet.defer import Deferred, maybeDeferred
@@ -29,17 +29,6 @@ from txconsul.records.catalog.nodes import CheckServiceNode, Node
 from txconsul.records.catalog.prepared_queries import PreparedQueryExecuteRequest, PreparedQueryExecuteResponse
 from txconsul.records.catalog.requests import DCSpecificRequest, NodeSpecificRequest, ServiceSpecificRequest
 from txconsul.records.query import DEFAULT, Context, QueryOptions, QuerySource
-
-Value = TypeVar("Value")
-Request = TypeVar(
-    "Request",
-    DCSpecificRequest,
-    NameSuffixRequest,
-    NodeSpecificRequest,
-    PreparedQueryExecuteRequest,
-    ReverseLookupRequest,
-    ServiceSpecificRequest,
-)
 
 #: A method and its request.
 Read = tuple[str, Record]
@@ -110,7 +99,17 @@ class DNSReader:
         self.missing = MissingMethods(seconds)
         self.metrics = metrics
 
-    def read(
+    def read[
+        Request: (
+            DCSpecificRequest,
+            NameSuffixRequest,
+            NodeSpecificRequest,
+            PreparedQueryExecuteRequest,
+            ReverseLookupRequest,
+            ServiceSpecificRequest,
+        ),
+        Value,
+    ](
         self, method: Method[Request, ReadResponse[Value]], request: Request
     ) -> ReadResponse[Value] | Deferred[ReadResponse[Value]]:
         """
@@ -124,7 +123,17 @@ class DNSReader:
             return result.addCallback(self._check_age, method, request)
         return self._check_age(result, method, request)
 
-    def _check_age(
+    def _check_age[
+        Value,
+        Request: (
+            DCSpecificRequest,
+            NameSuffixRequest,
+            NodeSpecificRequest,
+            PreparedQueryExecuteRequest,
+            ReverseLookupRequest,
+            ServiceSpecificRequest,
+        ),
+    ](
         self, response: ReadResponse[Value], method: Method[Request, ReadResponse[Value]], request: Request
     ) -> ReadResponse[Value] | Deferred[ReadResponse[Value]]:
         if response.last_contact > self.settings.max_stale and self.settings.allow_stale:
@@ -186,7 +195,17 @@ class Lookups:
         """Count that the query has failed."""
         self._reader.metrics.count_failure(error, has_own_token=not self._reader.context.token)
 
-    async def _read(
+    async def _read[
+        Request: (
+            DCSpecificRequest,
+            NameSuffixRequest,
+            NodeSpecificRequest,
+            PreparedQueryExecuteRequest,
+            ReverseLookupRequest,
+            ServiceSpecificRequest,
+        ),
+        Value,
+    ](
         self,
         method: Method[Request, ReadResponse[Value]],
         request: Request,
@@ -216,9 +235,16 @@ class Lookups:
         self.view = response.view
         return response.value
 
-    async def _read_extension(
-        self, method: Method[Request, ReadResponse[CatalogName | None]], request: Request
-    ) -> CatalogName | None:
+    async def _read_extension[
+        Request: (
+            DCSpecificRequest,
+            NameSuffixRequest,
+            NodeSpecificRequest,
+            PreparedQueryExecuteRequest,
+            ReverseLookupRequest,
+            ServiceSpecificRequest,
+        )
+    ](self, method: Method[Request, ReadResponse[CatalogName | None]], request: Request) -> CatalogName | None:
         """
         L{_read} for a method that Consul and older releases do not have.
 

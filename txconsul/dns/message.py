@@ -280,7 +280,7 @@ def decode_question(encoded: bytes) -> Question | None:
     try:
         name, end = _read_name(encoded, 0)
         return Question(name, *_TWO.unpack(encoded[end:]))
-    except (error, IndexError, Malformed):
+    except error, IndexError, Malformed:
         return None
 
 

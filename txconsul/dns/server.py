@@ -11,7 +11,7 @@ from collections.abc import Callable, Coroutine
 from copy import copy
 from functools import partial
 from random import Random
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 from twisted.internet.defer import CancelledError, Deferred
@@ -75,7 +75,6 @@ _QR = 0x80
 
 _log = Logger()
 
-T = TypeVar("T")
 #: A response without its ID, now or later.
 _Response = bytes | Deferred[bytes]
 
@@ -380,7 +379,7 @@ class DNSServer:
         return responder.encode(reply.message, query.form)[2:]
 
 
-def _result_of(coroutine: Coroutine[Deferred[Any], Any, T], awaited: object = None) -> T | Deferred[T]:
+def _result_of[T](coroutine: Coroutine[Deferred[Any], Any, T], awaited: object = None) -> T | Deferred[T]:
     """
     Run a coroutine. The result is a Deferred only if it has to wait.
 

@@ -6,7 +6,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Hashable
 from math import floor
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
@@ -21,15 +21,13 @@ from txconsul.door.read_responses import View
 from txconsul.scheduling.time_slices import TimeSlicer
 from txconsul.steps import Steps, finish
 
-Item = TypeVar("Item", bound=Hashable)
-
 #: Instances that are weighed in one step.
 STEP_INSTANCES = 500
 #: Bytes in memory: of an empty L{WeightedHosts}, and of each address or host name in it.
 _TABLE_BYTES, _HOST_BYTES = 1200, 120
 
 
-class WeightedItems(Generic[Item]):
+class WeightedItems[Item: Hashable]:
     """
     Items that are drawn by weight, without repetition. The time for a draw does not depend on their number.
 

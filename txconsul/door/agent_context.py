@@ -7,7 +7,7 @@ from __future__ import annotations
 import typing
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 from twisted.internet.defer import Deferred, maybeDeferred, succeed
@@ -335,10 +335,7 @@ class Introduction(msgspec.Struct, frozen=True):
     verify_server_hostname: bool
 
 
-P = TypeVar("P")
-
-
-def require_part(part: P | None, problem: str) -> P:
+def require_part[P](part: P | None, problem: str) -> P:
     """
     Return a part of the agent that may be missing or not started yet.
 
@@ -352,7 +349,7 @@ def require_part(part: P | None, problem: str) -> P:
 class Parser(typing.Protocol):
     """Runs a function that parses a long text, outside of the reactor's thread."""
 
-    def __call__(self, parse: Callable[[], P], /) -> Deferred[P]:
+    def __call__[P](self, parse: Callable[[], P], /) -> Deferred[P]:
         """Return the function's result. It fails with L{Unavailable} if too many are waiting."""
 
 

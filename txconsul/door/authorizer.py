@@ -12,7 +12,7 @@ from collections.abc import Callable
 from functools import cache, partial
 from itertools import filterfalse
 from os.path import commonprefix
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from msgspec import Struct
 from twisted.internet.defer import Deferred
@@ -29,8 +29,6 @@ _KEY_RULES_MAX = 300
 #: With at least so many names and at most so many rules, a test of their common prefix is quicker than one of each.
 _MANY_NAMES = 50
 _FEW_RULES = 30
-
-R = TypeVar("R")
 
 
 class Authorizer(Struct, eq=False, gc=False):
@@ -99,7 +97,7 @@ class Authorizer(Struct, eq=False, gc=False):
         """Whether the token may certainly read every key with a prefix. Otherwise each key must be checked."""
         return self.reads_all
 
-    def filter_readable(self, rows: list[R], visible: Callable[[Authorizer, R], bool]) -> list[R]:
+    def filter_readable[R](self, rows: list[R], visible: Callable[[Authorizer, R], bool]) -> list[R]:
         """
         Return the rows that the token may read, and set C{filtered} if some are left out.
 
@@ -128,7 +126,7 @@ class Authorizer(Struct, eq=False, gc=False):
 ALLOW_ALL = Authorizer()
 
 
-class ByNames(Struct, Generic[R], frozen=True):
+class ByNames[R](Struct, frozen=True):
     """
     Lets a token see a row if it may read each name in it. In a list, equal names are checked once.
 

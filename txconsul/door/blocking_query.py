@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from random import Random
-from typing import TYPE_CHECKING, Generic, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred
@@ -35,7 +35,6 @@ if TYPE_CHECKING:
     from txconsul.door.server_context import ReadIndexWaiter, ServerContext
     from txconsul.records.query import Context
 
-R = TypeVar("R")
 
 #: The random part of a wait, at most, as a fraction of it.
 JITTER_SHARE = 1 / 16
@@ -412,7 +411,7 @@ class BlockingQuery:
             self._reading.cancel()
 
 
-class AgentQuery(Generic[R]):
+class AgentQuery[R]:
     """
     A blocking query for the agent's own data, which is not in the replicated state.
 

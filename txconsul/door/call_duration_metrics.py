@@ -14,7 +14,6 @@ from twisted.python.failure import Failure
 from txconsul.door.dispatcher import Door
 from txconsul.door.door_context import DoorContext
 from txconsul.door.method_registry import AnyMethod
-from txconsul.door.read_responses import T
 from txconsul.metrics.instruments import Sample
 from txconsul.records.query import ITSELF, Context
 
@@ -45,7 +44,7 @@ class MeasuredDoor(Door):
             return response.addBoth(self._record_call, method, context, started)
         return self._record_call(response, method, context, started)
 
-    def _record_call(self, result: T, method: str, context: Context, started: float) -> T:
+    def _record_call[T](self, result: T, method: str, context: Context, started: float) -> T:
         if method in self._kinds:  # clients can send any other name
             failed = isinstance(result, Failure) and not result.check(CancelledError)
             key = method, failed, context is ITSELF, self.context.status.is_leader

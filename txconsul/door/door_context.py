@@ -21,7 +21,7 @@ from txconsul.acl.token_uses import TokenUses
 from txconsul.basics.sized_cache import Budget
 from txconsul.door.agent_context import AgentContext, AgentIntrospection, require_part
 from txconsul.door.authorizer import ALLOW_ALL, Authorizer, TokenResolver, TokenUnresolved
-from txconsul.door.read_responses import ReadResponse, T, View
+from txconsul.door.read_responses import ReadResponse, View
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.base import Record
@@ -207,6 +207,6 @@ class DoorContext:
             return ALLOW_ALL
         return self.authorizer(context.token)
 
-    def read_response(self, index: int, value: T, view: View | None = None, hidden: bool = False) -> ReadResponse[T]:
+    def read_response[T](self, index: int, value: T, view: View | None = None, hidden: bool = False) -> ReadResponse[T]:
         """Wrap the value of a read in a response with its metadata. The index is at least 1."""
         return ReadResponse(index or 1, value, 0.0, self.status.leader_known, view, None, False, hidden)

@@ -14,7 +14,7 @@ from itertools import islice
 from math import inf
 from operator import itemgetter
 from random import Random
-from typing import TYPE_CHECKING, TypeVar, overload
+from typing import TYPE_CHECKING, overload
 
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.rtt_sort import distance_of
@@ -31,8 +31,6 @@ if TYPE_CHECKING:
 
     from txconsul.state.store import Store
 
-R = TypeVar("R")
-T = TypeVar("T")
 
 #: Rows in one step.
 STEP_ROWS = 100
@@ -40,19 +38,19 @@ STEP_ROWS = 100
 _SORTED_ROWS = 1000
 
 #: A long read, with the type of its value. It returns C{(index, value)}.
-Rows = Steps[tuple[int, R]]
-_Stored = list[R] | Range[R]
-_Visible = Callable[[Authorizer, R], bool]
+type Rows[R] = Steps[tuple[int, R]]
+type _Stored[R] = list[R] | Range[R]
+type _Visible[R] = Callable[[Authorizer, R], bool]
 
 
-def in_steps(rows: Iterable[R]) -> Iterator[list[R]]:
+def in_steps[R](rows: Iterable[R]) -> Iterator[list[R]]:
     """Split rows into lists of L{STEP_ROWS}, one for each step."""
     rest = iter(rows)
     while batch := [*islice(rest, STEP_ROWS)]:
         yield batch
 
 
-def gather(rows: Iterable[R]) -> Steps[list[R]]:
+def gather[R](rows: Iterable[R]) -> Steps[list[R]]:
     """Collect the rows of a lazy iterable in a list, in steps."""
     collected: list[R] = []
     rest = iter(rows)
@@ -63,12 +61,12 @@ def gather(rows: Iterable[R]) -> Steps[list[R]]:
     return collected
 
 
-def map_rows(convert: Callable[[T], R], rows: Iterable[T]) -> Steps[list[R]]:
+def map_rows[T, R](convert: Callable[[T], R], rows: Iterable[T]) -> Steps[list[R]]:
     """Apply a function to each row, in steps, and return the results."""
     return gather(map(convert, rows))
 
 
-def sort_rows(rows: list[R], key: Callable[[R], SupportsRichComparison]) -> Steps[list[R]]:
+def sort_rows[R](rows: list[R], key: Callable[[R], SupportsRichComparison]) -> Steps[list[R]]:
     """Return a sorted copy of the rows; long lists are sorted in steps."""
     if len(rows) <= _SORTED_ROWS:
         return sorted(rows, key=key)
@@ -79,7 +77,7 @@ def sort_rows(rows: list[R], key: Callable[[R], SupportsRichComparison]) -> Step
     return (yield from gather(merge(*runs, key=key)))
 
 
-def shuffle(rows: list[R], rng: Random) -> Steps[None]:
+def shuffle[R](rows: list[R], rng: Random) -> Steps[None]:
     """Shuffle the rows in place, in steps."""
     random = rng.random
     for position in range(1, len(rows)):
@@ -100,12 +98,12 @@ def by_id(services: Iterable[NodeService]) -> Steps[dict[str, NodeService]]:
 
 
 @overload
-def filter_readable(authorizer: Authorizer, rows: list[R], visible: _Visible[R]) -> Steps[list[R]]: ...
+def filter_readable[R](authorizer: Authorizer, rows: list[R], visible: _Visible[R]) -> Steps[list[R]]: ...
 @overload
-def filter_readable(authorizer: Authorizer, rows: _Stored[R], visible: _Visible[R]) -> Steps[_Stored[R]]: ...
+def filter_readable[R](authorizer: Authorizer, rows: _Stored[R], visible: _Visible[R]) -> Steps[_Stored[R]]: ...
 @overload
-def filter_readable(authorizer: Authorizer, rows: Iterable[R], visible: _Visible[R]) -> Steps[Iterable[R]]: ...
-def filter_readable(authorizer: Authorizer, rows: Iterable[R], visible: _Visible[R]) -> Steps[Iterable[R]]:
+def filter_readable[R](authorizer: Authorizer, rows: Iterable[R], visible: _Visible[R]) -> Steps[Iterable[R]]: ...
+def filter_readable[R](authorizer: Authorizer, rows: Iterable[R], visible: _Visible[R]) -> Steps[Iterable[R]]:
     """Return the rows that a token may read, in their order; see L{Authorizer.filter_readable}."""
     if authorizer.reads_all:
         return rows
@@ -118,7 +116,7 @@ def filter_readable(authorizer: Authorizer, rows: Iterable[R], visible: _Visible
     return readable
 
 
-def note_unreadable(authorizer: Authorizer, rows: Iterable[R], visible: _Visible[R]) -> Steps[None]:
+def note_unreadable[R](authorizer: Authorizer, rows: Iterable[R], visible: _Visible[R]) -> Steps[None]:
     """
     Set the authorizer's C{filtered} if the token may not read one of these rows of the catalog.
 
@@ -143,7 +141,7 @@ def filter_of(request: ReadRequest, record: type[Record]) -> Filter | None:
     return filter_for(expression, record) if expression else None
 
 
-def apply_filter(row_filter: Filter | None, rows: Iterable[R]) -> Steps[list[R]]:
+def apply_filter[R](row_filter: Filter | None, rows: Iterable[R]) -> Steps[list[R]]:
     """Return the rows that a C{?filter} expression selects; all rows for None."""
     if row_filter is None:
         if isinstance(rows, list):
@@ -156,7 +154,7 @@ def apply_filter(row_filter: Filter | None, rows: Iterable[R]) -> Steps[list[R]]
     return matches
 
 
-def apply_filter_to_values(row_filter: Filter | None, rows: dict[str, R]) -> Steps[dict[str, R]]:
+def apply_filter_to_values[R](row_filter: Filter | None, rows: dict[str, R]) -> Steps[dict[str, R]]:
     """Return the items whose values a C{?filter} expression selects; all items for None."""
     if row_filter is None:
         return rows
@@ -167,7 +165,7 @@ def apply_filter_to_values(row_filter: Filter | None, rows: dict[str, R]) -> Ste
     return matches
 
 
-def filter_and_sort(
+def filter_and_sort[R](
     store: Store, request: DCSpecificRequest, row_filter: Filter | None, rows: Iterable[R], node: Callable[[R], str]
 ) -> Steps[list[R]]:
     """
@@ -180,7 +178,7 @@ def filter_and_sort(
     return (yield from by_distance(distance, matches, node))
 
 
-def by_distance(distance: Callable[[str], float] | None, rows: list[R], node: Callable[[R], str]) -> Steps[list[R]]:
+def by_distance[R](distance: Callable[[str], float] | None, rows: list[R], node: Callable[[R], str]) -> Steps[list[R]]:
     """
     Sort rows by the round-trip time to their nodes, the nearest first.
 

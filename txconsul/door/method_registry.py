@@ -18,11 +18,9 @@ from typing import (
     TYPE_CHECKING,
     Any,
     ClassVar,
-    Generic,
     Literal,
     NamedTuple,
     NoReturn,
-    TypeVar,
     cast,
     final,
     overload,
@@ -32,7 +30,7 @@ import msgspec
 from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.python.failure import Failure
 
-from txconsul.door.read_responses import ReadResponse, T, Value
+from txconsul.door.read_responses import ReadResponse
 from txconsul.errors import NotYetWritten, TxconsulError
 from txconsul.records.base import Record
 from txconsul.records.command import Command
@@ -50,14 +48,8 @@ if TYPE_CHECKING:
     from txconsul.state.db.watches import Key
     from txconsul.state.store import Store
 
-Declared = TypeVar("Declared", bound=Record, default=Record)
-Query = TypeVar("Query", bound=ReadRequest, default=ReadRequest)
-Outcome = TypeVar("Outcome", default=object)
-Request = TypeVar("Request", contravariant=True)
-Result = TypeVar("Result", covariant=True)
-Prepared = TypeVar("Prepared", covariant=True)
 #: C{(request, server) -> request}: called before a request is routed. It may choose the datacenter, or refuse.
-Redirect = Callable[[T, "ServerContext"], T]
+type Redirect[T] = Callable[[T, "ServerContext"], T]
 
 
 class Rule(Enum):
@@ -70,7 +62,7 @@ class Rule(Enum):
     AGENT = "agent"  # on the agent that is called, whichever datacenter is named
 
 
-class AgentResponse(msgspec.Struct, Generic[Value], frozen=True):
+class AgentResponse[Value = Any](msgspec.Struct, frozen=True):
     """
     Data of the agent itself, which has no index.
 
@@ -150,7 +142,7 @@ class RowReply(NamedTuple):
 Reply = Rows | RowReply | type[Any]
 
 
-def _returning_deferred(function: Callable[..., Coroutine[Deferred[T], object, T]]) -> Callable[..., Deferred[T]]:
+def _returning_deferred[T](function: Callable[..., Coroutine[Deferred[T], object, T]]) -> Callable[..., Deferred[T]]:
     """
     Wrap a coroutine function so that it returns a Deferred.
 
@@ -169,7 +161,7 @@ def _returning_deferred(function: Callable[..., Coroutine[Deferred[T], object, T
     return call
 
 
-class Method(typing.Protocol[Request, Result]):
+class Method[Request, Result](typing.Protocol):
     """
     A declared function, with the types of its request and of the result that a caller gets from the door.
 
@@ -182,14 +174,14 @@ class Method(typing.Protocol[Request, Result]):
         """Run the function itself, without the door."""
 
 
-class WriteMethod(Method[Request, Result], typing.Protocol[Request, Result, Prepared]):
+class WriteMethod[Request, Result, Prepared](Method[Request, Result], typing.Protocol):
     """A declared write. A caller gets the result of C{after}; without that, the state machine's, of an unknown type."""
 
     def __call__(self, source: Store | DoorContext, request: Request, /, *context: object) -> Prepared:
         """Check and complete a request, without committing it."""
 
 
-def call_method(
+def call_method[Request, Result](
     call: Callable[[str, Request, Context], object], method: Method[Request, Result], request: Request, context: Context
 ) -> Deferred[Result]:
     """
@@ -206,7 +198,7 @@ def as_server(context: DoorContext) -> ServerContext | None:
 
 
 @dataclass(frozen=True, slots=True)
-class Declaration(Generic[Declared]):
+class Declaration[Declared: Record = Record]:
     """
     The properties that all kinds of methods have. An instance is the decorator that declares one.
 
@@ -249,7 +241,7 @@ class Declaration(Generic[Declared]):
 
 
 @dataclass(frozen=True, slots=True)
-class Read(Declaration[Query]):
+class Read[Query: ReadRequest = ReadRequest](Declaration[Query]):
     """
     Declares a read: C{(store, request, authorizer) -> (index, value)}. Where that may take long, a generator that
     returns it: see L{txconsul.door.long_reads}.
@@ -286,7 +278,7 @@ class Read(Declaration[Query]):
     of_peer: bool = False
     fails_unchecked: bool = False
 
-    def __call__(
+    def __call__[Value = Any](
         self,
         function: Callable[[Store, Query, Authorizer], tuple[int, Value] | Steps[tuple[int, Value]]],
     ) -> Method[Query, ReadResponse[Value]]:
@@ -308,7 +300,7 @@ class Read(Declaration[Query]):
 
 
 @dataclass(frozen=True, slots=True)
-class Write(Declaration[Declared], Generic[Declared, Outcome]):
+class Write[Declared: Record = Record, Outcome = object](Declaration[Declared]):
     """
     Declares a write: C{(store, request, authorizer, leader) -> request | NoCommit}; it may raise. Where that may take
     long, a generator that returns it, as for a read.
@@ -338,7 +330,7 @@ class Write(Declaration[Declared], Generic[Declared, Outcome]):
     rule: Rule = Rule.WRITE
     visible: Callable[[Outcome, Authorizer], Steps[Outcome]] | None = None
 
-    def __call__(
+    def __call__[Prepared](
         self, function: Callable[[Store, Declared, Authorizer, LeaderContext], Prepared]
     ) -> WriteMethod[Declared, Outcome, Prepared]:
         """Declare the method."""
@@ -346,7 +338,7 @@ class Write(Declaration[Declared], Generic[Declared, Outcome]):
 
 
 @dataclass(frozen=True, slots=True)
-class ServerMethod(Declaration[Declared]):
+class ServerMethod[Declared: Record = Record](Declaration[Declared]):
     """
     Declares any other method: C{(server, request, authorizer) -> value | Deferred}, or a coroutine function, where
     C{server} is the door's L{ServerContext}.
@@ -371,12 +363,12 @@ class ServerMethod(Declaration[Declared]):
     waits_for: Callable[[Store, Declared], Iterable[Key]] | None = None
 
     @overload
-    def __call__(
+    def __call__[Result](
         self, function: Callable[[ServerContext, Declared, Authorizer], Awaitable[Result]]
     ) -> Method[Declared, Result]: ...
 
     @overload
-    def __call__(
+    def __call__[Result](
         self, function: Callable[[ServerContext, Declared, Authorizer], Deferred[Result] | Result]
     ) -> Method[Declared, Result]: ...
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 from collections.abc import Callable, Hashable, Iterator, Sized
 from functools import partial
 from itertools import islice
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import Any
 from weakref import ref
 
 import msgspec
@@ -16,9 +16,6 @@ from twisted.internet.defer import Deferred
 from txconsul.basics.sized_cache import Budget
 from txconsul.records.memory_size import text_size
 from txconsul.state.db.watches import Wait
-
-Value = TypeVar("Value", default=Any)
-T = TypeVar("T")
 
 #: Bytes for each row of a view, beside the records of the state.
 ROW_BYTES = 300
@@ -204,7 +201,7 @@ class CacheStatus(msgspec.Struct, frozen=True):
     age: float
 
 
-class ReadResponse(msgspec.Struct, Generic[Value], frozen=True):
+class ReadResponse[Value = Any](msgspec.Struct, frozen=True):
     """
     The value of a read, with its index and other metadata.
 
@@ -226,7 +223,7 @@ class ReadResponse(msgspec.Struct, Generic[Value], frozen=True):
     hidden: bool = False
     streamed: bool = False
 
-    def with_value(self, value: T) -> ReadResponse[T]:
+    def with_value[T](self, value: T) -> ReadResponse[T]:
         """A response with the same metadata and another value, which has no view."""
         return ReadResponse(
             self.index, value, self.last_contact, self.known_leader, None, self.cached, self.from_leader, self.hidden

@@ -55,7 +55,7 @@ class SnapshotFile:
         self._expiry: IDelayedCall | None = None
 
     @inlineCallbacks
-    def open(self) -> Generator[Deferred[Any], Any, None]:
+    def open(self) -> Generator[Deferred[Any], Any]:
         """
         Read the file into C{state}, if there is one.
 

@@ -6,7 +6,6 @@ from __future__ import annotations
 
 import typing
 from collections.abc import Callable
-from typing import TypeVar
 
 from twisted.internet.defer import Deferred, fail, succeed
 
@@ -23,13 +22,11 @@ _QUERIES = {"install": INSTALL, "use": USE, "remove": REMOVE, "list": LIST}
 #: Members that can respond.
 _PRESENT = (MemberStatus.ALIVE, MemberStatus.LEAVING)
 
-T = TypeVar("T")
-
 
 class Do(typing.Protocol):
     """The type of L{GossipPool.do<txconsul.gossip.pool.GossipPool.do>}."""
 
-    def __call__(self, verb: Callable[[SerfNode, float], T]) -> T: ...
+    def __call__[T](self, verb: Callable[[SerfNode, float], T]) -> T: ...
 
 
 class KeyQueries:
@@ -58,7 +55,7 @@ class KeyQueries:
             done.addBoth(self._end_installation, key)
         return done
 
-    def _end_installation(self, result: T, key: bytes) -> T:
+    def _end_installation[T](self, result: T, key: bytes) -> T:
         for request_to_use in self._installing.pop(key, ()):
             request_to_use.callback(None)
         return result

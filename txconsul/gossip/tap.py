@@ -167,7 +167,7 @@ class PoolService(Service):
         opening.addErrback(lambda failure: _log.failure("gossip cannot join", failure))
 
     @inlineCallbacks
-    def stopService(self) -> Generator[Deferred[None], None, None]:
+    def stopService(self) -> Generator[Deferred[None]]:
         """
         See L{Service}.
 
@@ -190,7 +190,7 @@ class PoolService(Service):
         self._status().fail(failure.getErrorMessage())
 
     @inlineCallbacks
-    def _join(self) -> Generator[Deferred[None], None, None]:
+    def _join(self) -> Generator[Deferred[None]]:
         """Try the addresses one after the other until one is joined."""
         for host, port in self._joins:
             try:

@@ -8,12 +8,9 @@ for each would cost more than the request that it limits.
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable
-from typing import Generic, TypeVar
-
-C = TypeVar("C", bound=Hashable)
 
 
-class Deadlines(Generic[C]):
+class Deadlines[C: Hashable]:
     """
     @param seconds: the length of the timeouts.
     @param expired: called with each connection whose timeout has expired and was removed.

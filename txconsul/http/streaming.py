@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from io import BytesIO
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.logger import Logger
@@ -29,12 +29,11 @@ PIECE_BYTES_MIN = 1 << 15
 #: The size of the slices of a long body.
 SLICE_BYTES = 1 << 17
 
-B = TypeVar("B", bytes, memoryview)
 
 _log = Logger()
 
 
-def slices(body: B) -> Iterator[B]:
+def slices[B: (bytes, memoryview)](body: B) -> Iterator[B]:
     """Yield a long body in slices. Those of a view are no copies."""
     for at in range(0, len(body), SLICE_BYTES):
         yield body[at : at + SLICE_BYTES]

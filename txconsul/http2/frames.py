@@ -11,7 +11,6 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from struct import Struct
-from typing import Generic, TypeVar
 
 from twisted.internet.protocol import Protocol
 
@@ -80,10 +79,7 @@ class HTTP2Stream:
         self.is_whole = False
 
 
-S = TypeVar("S", bound=HTTP2Stream)
-
-
-class HTTP2Frames(Protocol, Generic[S], ABC):
+class HTTP2Frames[S: HTTP2Stream](Protocol, ABC):
     """
     One side of a connection. Frames are collected until L{flush}, or until all received data is handled.
 

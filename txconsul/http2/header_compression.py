@@ -105,7 +105,7 @@ class HeaderDecoder:
                 decoded_bytes += len(name) + len(value)
                 if decoded_bytes <= self._bytes_max and len(fields) <= FIELDS_MAX:
                     fields.append((name, value))
-        except (IndexError, HPACKError):
+        except IndexError, HPACKError:
             raise _Undecodable("headers cannot be decoded") from None
         return fields if decoded_bytes <= self._bytes_max and len(fields) <= FIELDS_MAX else None
 

@@ -6,7 +6,7 @@ from abc import abstractmethod
 from collections.abc import Mapping
 
 from txconsul.http2.errors import ErrorCode, HTTP2Violation
-from txconsul.http2.frames import DEFAULT_WINDOW, HTTP2Frames, S
+from txconsul.http2.frames import DEFAULT_WINDOW, HTTP2Frames, HTTP2Stream
 from txconsul.http2.header_compression import HeaderDecoder
 from txconsul.steps import finish
 
@@ -18,7 +18,7 @@ REQUEST_HEADER_BYTES_MAX = 16 << 10
 _NO_HEADERS: tuple[bytes, Mapping[str, str]] = (b"", {})
 
 
-class HTTP2Protocol(HTTP2Frames[S]):
+class HTTP2Protocol[S: HTTP2Stream](HTTP2Frames[S]):
     """One side of a connection whose headers are decoded at once."""
 
     #: Of the names and values of headers.

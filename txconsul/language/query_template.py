@@ -17,7 +17,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from math import inf, isfinite, nan
 from operator import attrgetter, eq, ge, gt, le, lt, ne
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from txconsul.errors import InvalidRequest
 from txconsul.language.go.strconv import NumError, format_float, parse_bool, parse_float, parse_int
@@ -56,7 +56,6 @@ class TemplateValues(NamedTuple):
     matches: Sequence[str] = ()
 
 
-T = TypeVar("T")
 _Evaluate = Callable[[TemplateValues], Any]
 
 _VARIABLES: dict[str, _Evaluate] = {
@@ -302,7 +301,7 @@ def _compile_operation(node: BinaryOperation, sides: list[_Instruction]) -> _Ins
     return _compile_binary(target, (_FLOAT_OPERATORS if has_float else _INTEGER_OPERATORS)[node.operator])
 
 
-def _compile_binary(result: type, apply: Callable[[T, T], object]) -> _Instruction:
+def _compile_binary[T](result: type, apply: Callable[[T, T], object]) -> _Instruction:
     return _Instruction(result, 2, lambda scope, left, right: apply(left, right))
 
 

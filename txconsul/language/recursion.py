@@ -7,15 +7,13 @@ How much of that stack is free depends on the caller, but all servers must get t
 from __future__ import annotations
 
 from collections.abc import Callable, Generator, Iterable
-from typing import Any, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 #: A call of a recursive function. It yields each recursive call that it makes, and is sent that call's result.
-Recursive = Generator[Any, Any, T]
+type Recursive[T] = Generator[Any, Any, T]
 
 
-def run_recursive(call: Recursive[T]) -> T:
+def run_recursive[T](call: Recursive[T]) -> T:
     """Run a recursive function, and return its result. An error ends all calls: the outer ones cannot catch it."""
     calls = [call]
     result: Any = None
@@ -29,7 +27,7 @@ def run_recursive(call: Recursive[T]) -> T:
     return result  # type: ignore[no-any-return]
 
 
-def tree_height(root: T, children: Callable[[T], Iterable[T]]) -> int:
+def tree_height[T](root: T, children: Callable[[T], Iterable[T]]) -> int:
     """Return the number of nodes on the longest path from the root."""
     level, height = [root], 0
     while level:

@@ -11,7 +11,7 @@ Source: what Consul 1.21.4 does when it restores a snapshot, and when it becomes
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -39,8 +39,6 @@ from txconsul.state.schema.names import mesh_name
 from txconsul.state.schema.old_intentions import in_effect
 from txconsul.state.store import Store
 from txconsul.steps import Steps
-
-R = TypeVar("R")
 
 #: The most tokens, instances or checks of one command.
 COMMAND_ROWS = 32
@@ -108,7 +106,7 @@ def apply_repairs(store: Store) -> Steps[list[str]]:
     return [*filter(None, problems)]
 
 
-def _in_commands(
+def _in_commands[R](
     rows: Iterable[R], is_faulty: Callable[[R], bool], repair: Callable[[list[R]], RepairCommand]
 ) -> Repairs:
     """Yield repairs for the faulty rows of a copy. The commands must compare indexes, since the rows may change."""

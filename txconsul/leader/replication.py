@@ -15,7 +15,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Hashable, Iterator, Sequence
 from itertools import chain, compress
 from math import nan
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 from msgspec.structs import replace
 from twisted.application.service import Service
@@ -73,10 +73,6 @@ _HIDDEN_ENTRIES = (
 )
 _NO_TOKEN = "acl.tokens.replication is not set"
 
-T = TypeVar("T", bound=ReadRequest)
-Result = TypeVar("Result")
-#: A replicated record.
-Item = TypeVar("Item")
 
 #: A command and its record.
 Change = tuple[Command, Record]
@@ -84,7 +80,7 @@ Change = tuple[Command, Record]
 Report = Callable[[int, TxconsulError | None], object]
 
 
-def consistent(request: T) -> T:
+def consistent[T: ReadRequest](request: T) -> T:
     """
     Return a read with the consistency mode C{consistent}, which each read of a replication needs.
 
@@ -94,7 +90,9 @@ def consistent(request: T) -> T:
     return replace(request, options=replace(request.options, allow_stale=False, require_consistent=True))
 
 
-def call_datacenter(server: ServerContext, method: Method[T, Result], request: T, token: str = "") -> Deferred[Result]:
+def call_datacenter[T: ReadRequest, Result](
+    server: ServerContext, method: Method[T, Result], request: T, token: str = ""
+) -> Deferred[Result]:
     """Send a L{consistent} read to the datacenter that it names, by default with the replication token."""
     return call_method(server.ask, method, consistent(request), Context(token=token or server.acl.replication_token()))
 
@@ -126,14 +124,14 @@ class RoundToken:
         )
 
 
-async def may_read(
+async def may_read[T: ReadRequest](
     server: ServerContext, method: Method[T, object], requests: Sequence[T], token: str = ""
 ) -> list[bool]:
     """Return for each request whether it was permitted; see L{read_each}."""
     return [response is not None for response in await read_each(server, method, requests, token)]
 
 
-async def read_each(
+async def read_each[T: ReadRequest, Result](
     server: ServerContext, method: Method[T, Result], requests: Sequence[T], token: str = ""
 ) -> list[Result | None]:
     """
@@ -220,7 +218,7 @@ class ReplicationSource:
         """A round has failed."""
 
 
-class ReplicatedType(typing.Protocol[Item]):
+class ReplicatedType[Item](typing.Protocol):
     """
     One replicated type of records.
 
@@ -430,7 +428,7 @@ class Replication(Service, ABC):
         self._problem = problem
 
 
-class Replicator(Replication, Generic[Item]):
+class Replicator[Item](Replication):
     """While leading: copy records of one type from the primary datacenter."""
 
     def __init__(

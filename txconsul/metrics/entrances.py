@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from collections import deque
 from collections.abc import Awaitable, Callable, Hashable, Iterable, Iterator
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -24,8 +24,6 @@ from txconsul.records.operator.entrances import (
     SETTING,
     EntranceFailure,
 )
-
-T = TypeVar("T")
 
 #: Failures last if they go on for so many seconds, in at least so many different seconds.
 LASTING_SECONDS, SECONDS_MIN = 5.0, 3
@@ -154,7 +152,7 @@ class Entrance:
                 series = self._series[cause, subject] = _Series(requests or (lambda: self.requests), now)
             series.add(now, _text_of(error))
 
-    async def track(self, attempt: Awaitable[T], cause: Callable[[TxconsulError], str]) -> T:
+    async def track[T](self, attempt: Awaitable[T], cause: Callable[[TxconsulError], str]) -> T:
         """Await a request, and count it and its failure. @param cause: returns an error's cause, or "" for none."""
         try:
             result = await attempt

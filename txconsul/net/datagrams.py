@@ -110,7 +110,7 @@ class UDPPort:
         for _ in range(TURN_DATAGRAMS_MAX):
             try:
                 data, sender = receive()
-            except (BlockingIOError, InterruptedError):
+            except BlockingIOError, InterruptedError:
                 return
             except ConnectionRefusedError:
                 if self._connected:

@@ -5,7 +5,7 @@ Outgoing connections with a target, TLS and a timeout, whose errors have the mes
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Any, NamedTuple, TypeVar, cast, overload
+from typing import Any, NamedTuple, cast, overload
 
 from twisted.internet.defer import CancelledError, Deferred, maybeDeferred
 from twisted.internet.error import ConnectingCancelledError, ConnectionClosed, TimeoutError
@@ -142,8 +142,6 @@ class DialTarget(NamedTuple):
         return f"tcp:host={escape_argument(self.host)}:port={self.port}"
 
 
-P = TypeVar("P", bound=Protocol)
-
 #: Connects a protocol of a factory to a target, and fires with that protocol.
 Connect = Callable[[DialTarget, IProtocolFactory], Deferred[Any]]
 
@@ -158,7 +156,7 @@ class _QuietFactory(Factory):
         return self._create()
 
 
-def factory_for(create: Callable[[], P]) -> Factory[P]:
+def factory_for[P: Protocol](create: Callable[[], P]) -> Factory[P]:
     """
     Return a factory whose protocols come from C{create}, and that does not log its start and stop. They get no
     attribute C{factory}: that cycle would keep a closed connection in memory.
@@ -212,7 +210,7 @@ def as_go_error(reason: Failure, transport: ITransport | None = None) -> Failure
 
 
 @overload
-def dial(
+def dial[P: Protocol](
     network: INetwork, target: DialTarget, factory: Factory[P], timeout: float, connect: Connect | None = None
 ) -> Deferred[P]: ...
 @overload

@@ -132,7 +132,7 @@ class DirectPort:
         for _ in range(TURN_ACCEPTS_MAX):
             try:
                 connected, name = self._socket.accept()
-            except (BlockingIOError, InterruptedError):
+            except BlockingIOError, InterruptedError:
                 return
             except OSError as error:
                 if error.errno in _EXHAUSTED:

@@ -3,16 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable
-from typing import Generic, TypeVar
 
 from twisted.internet.defer import Deferred, maybeDeferred, succeed
 from twisted.internet.interfaces import IReactorTime
 from twisted.python.failure import Failure
 
-T = TypeVar("T")
 
-
-class SharedResults(Generic[T]):
+class SharedResults[T]:
     """Requests with the same key share one piece of work while it runs, and then its result for a short time."""
 
     def __init__(self, clock: IReactorTime, lifetime: Callable[[T], float], work_seconds: float) -> None:

@@ -147,7 +147,7 @@ class Stream:
         """Pass the socket's data to the protocol. Return why the connection has ended, if it has."""
         try:
             data = self._recv(READ_BYTES_MAX)
-        except (BlockingIOError, InterruptedError):
+        except BlockingIOError, InterruptedError:
             return None
         except OSError:
             return ConnectionLost()
@@ -262,7 +262,7 @@ class Stream:
                     data = b"".join(unsent[:piece_count])
             try:
                 sent = self._send(data)
-            except (BlockingIOError, InterruptedError):
+            except BlockingIOError, InterruptedError:
                 sent = 0
             except OSError as error:
                 return ConnectionLost(str(error))

@@ -12,7 +12,6 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from pathlib import Path
 from types import FrameType
-from typing import TypeVar
 
 from twisted.internet.defer import Deferred
 from twisted.internet.error import ReactorNotRunning
@@ -26,8 +25,6 @@ from txconsul.process.child_processes import set_child_file_limit
 from txconsul.system.processes import best_file_limit, file_limit, set_file_limit
 from txconsul.system.signals import exit_within, raise_held_signals
 from txconsul.system.special_files import is_special
-
-T = TypeVar("T")
 
 #: The most seconds from the start of the stop to the exit.
 EXIT_SECONDS = 30
@@ -86,7 +83,7 @@ def stop_once(reactor: IReactorCore) -> None:
             reactor.stop()
 
 
-def handle_signals(
+def handle_signals[T](
     reactor: IReactor,
     hang_up: Callable[[], object],
     leave: Callable[[int], Deferred[T] | None] = lambda number: None,

@@ -12,7 +12,6 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 from importlib import import_module
 from types import ModuleType
-from typing import Generic, TypeVar
 
 from zope.interface import Invalid
 from zope.interface.verify import verifyObject
@@ -28,15 +27,13 @@ from txconsul.interfaces import (
     ITransportProvider,
 )
 
-Plugin = TypeVar("Plugin")
-
 
 class PluginError(TxconsulError):
     """A plugin is not installed, or cannot be used."""
 
 
 @dataclass(frozen=True)
-class PluginKind(Generic[Plugin]):
+class PluginKind[Plugin]:
     """
     The plugins of one interface. Each has a C{name}.
 

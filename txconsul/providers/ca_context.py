@@ -5,15 +5,12 @@ from __future__ import annotations
 import typing
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
-from typing import TypeVar
 
 from twisted.internet.defer import Deferred
 
 from txconsul.errors import Unavailable
 from txconsul.interfaces import INetwork
 from txconsul.records.mesh.ca import CAConsulProviderState, CARequest
-
-T = TypeVar("T")
 
 #: The most characters of a key and its value together.
 STORED_CHARACTERS_MAX = 64 * 1024
@@ -26,7 +23,7 @@ class CAUnavailable(Unavailable):
 class CAWorker(typing.Protocol):
     """A thread for what blocks, such as making a key."""
 
-    def run(self, work: Callable[..., T], *arguments: object) -> Deferred[T]:
+    def run[T](self, work: Callable[..., T], *arguments: object) -> Deferred[T]:
         """Run C{work(*arguments)} after all earlier tasks. The Deferred fires in the reactor's thread."""
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
 from copy import deepcopy
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from twisted.internet.defer import Deferred, fail
 from twisted.python.failure import Failure
@@ -22,8 +22,6 @@ from txconsul.providers.plugin_lookup import PluginLookup
 from txconsul.providers.verified_ca import VerifiedCA, VerifiedExternalCA
 from txconsul.records.mesh.ca import CAConfiguration, CAConsulProviderState, CARequest
 from txconsul.storage.disk_thread import Worker
-
-T = TypeVar("T")
 
 #: Tasks that wait for the plugins' thread. Further ones are refused, so that a task that hangs costs bounded memory.
 WAITING_TASKS_MAX = 256
@@ -53,7 +51,7 @@ class _BoundedWorker:
         self._worker = worker
         self._waiting = 0
 
-    def run(self, work: Callable[..., T], *arguments: object) -> Deferred[T]:
+    def run[T](self, work: Callable[..., T], *arguments: object) -> Deferred[T]:
         if self._waiting >= WAITING_TASKS_MAX:
             return fail(Unavailable("the thread of the CA provider is blocked"))
         self._waiting += 1
@@ -61,7 +59,7 @@ class _BoundedWorker:
         self._worker.run(work, *arguments).addBoth(self._finish, result)
         return result
 
-    def _finish(self, outcome: T | Failure, result: Deferred[T]) -> None:
+    def _finish[T](self, outcome: T | Failure, result: Deferred[T]) -> None:
         self._waiting -= 1
         result.callback(outcome)
 

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from inspect import isawaitable, iscoroutine, unwrap
-from typing import Any, TypeVar
+from typing import Any
 
 from twisted.internet.defer import CancelledError, Deferred, maybeDeferred
 from twisted.internet.interfaces import IReactorTime
@@ -19,8 +19,6 @@ from zope.interface.verify import verifyObject
 from txconsul.errors import InvalidRequest, TxconsulError, Unavailable, drop_frames
 from txconsul.net.http.response_owner import ResponseOwner
 from txconsul.net.throttled_log import ThrottledLog
-
-T = TypeVar("T")
 
 
 class PluginTimedOut(Unavailable):
@@ -73,7 +71,7 @@ class PluginCaller:
                 raise TypeError("this method must not be a coroutine")
         except self.expected:
             raise
-        except (Exception, SystemExit):
+        except Exception, SystemExit:
             raise self._convert(Failure(), owner, method) from None
         return result
 
@@ -141,7 +139,7 @@ class PluginCaller:
         pending.addBoth(finish)
         return result
 
-    def verify(self, interface: type[T], instance: T) -> T:
+    def verify[T](self, interface: type[T], instance: T) -> T:
         """Return what a factory has made. Raise the error if it does not provide the whole interface."""
         try:
             verifyObject(interface, instance)

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Generic, TypeVar
-
 from twisted.internet.defer import Deferred, DeferredLock
 from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
@@ -13,8 +11,6 @@ from txconsul.process.plugin_loading import PluginError, PluginKind
 from txconsul.providers.plugin_calls import PluginCaller
 from txconsul.storage.disk_thread import Worker
 
-Plugin = TypeVar("Plugin")
-
 #: The least time between two searches of Python's path, in seconds.
 SEARCH_INTERVAL_SECONDS = 60.0
 #: The longest time that a request waits for a search, in seconds.
@@ -23,7 +19,7 @@ SEARCH_SECONDS_MAX = 30.0
 _log = Logger("txconsul.plugins")
 
 
-class PluginLookup(Generic[Plugin]):
+class PluginLookup[Plugin]:
     """
     Built-in plugins are found at once. For another name, the path is searched in a thread, and the result is cached. An
     unknown name repeats the search only after a pause, so that a plugin can be installed without a restart.

@@ -191,5 +191,5 @@ def _verify_chain(chain: list[x509.Certificate], root: str) -> None:
             if certificate != issuer:  # a chain may include the root
                 _require(is_authority(issuer), "an issuer is not a CA")
                 certificate.verify_directly_issued_by(issuer)
-    except (InvalidSignature, ValueError):
+    except InvalidSignature, ValueError:
         raise BadCertificate("it is not issued under the active root") from None

@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from txconsul.records.base import Record
-
-R = TypeVar("R", bound=Record)
 
 
 class FieldsOf(NamedTuple):
@@ -23,7 +21,7 @@ class FieldsOf(NamedTuple):
     without: str = ""
 
 
-def copier(target: type[R], *sources: FieldsOf, given: str = "") -> Callable[..., R]:
+def copier[R: Record](target: type[R], *sources: FieldsOf, given: str = "") -> Callable[..., R]:
     """
     Compile a function that takes one record of each source, and returns a C{target} with their fields.
 

@@ -21,7 +21,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 from functools import cache
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from txconsul.errors import BadRequest, InvalidRequest
 from txconsul.language.duration import MICROSECOND, BadDuration, check_nanoseconds, parse_duration
@@ -33,9 +33,6 @@ from txconsul.records.base import Record
 from txconsul.records.field_declarations import Field, Kind, Shape, fields_of
 from txconsul.steps import Steps, finish
 
-R = TypeVar("R", bound=Record)
-S = TypeVar("S", str, int, float, bool)
-
 #: Elements of lists and maps that are converted in one step.
 STEP_ELEMENTS = 100
 #: The conversion ends after this many errors, and no more unknown fields are collected.
@@ -46,7 +43,7 @@ class BadValue(BadRequest):
     """One or more values are invalid for their fields."""
 
 
-def from_mapping(record: type[R], raw: Mapping[str, object], weak: bool = True) -> tuple[R, list[str]]:
+def from_mapping[R: Record](record: type[R], raw: Mapping[str, object], weak: bool = True) -> tuple[R, list[str]]:
     """
     Convert parsed JSON or HCL to a record.
 
@@ -57,7 +54,9 @@ def from_mapping(record: type[R], raw: Mapping[str, object], weak: bool = True) 
     return finish(mapping_steps(record, raw, weak))
 
 
-def mapping_steps(record: type[R], raw: Mapping[str, object], weak: bool = True) -> Steps[tuple[R, list[str]]]:
+def mapping_steps[R: Record](
+    record: type[R], raw: Mapping[str, object], weak: bool = True
+) -> Steps[tuple[R, list[str]]]:
     """L{from_mapping} in small steps: long lists and maps are converted in parts, at any depth."""
     reader = _Reader(weak)
     decoded = yield from reader.record(record, raw, "")
@@ -66,7 +65,7 @@ def mapping_steps(record: type[R], raw: Mapping[str, object], weak: bool = True)
 
 
 @dataclass(frozen=True)
-class DecodedConfig(Generic[R]):
+class DecodedConfig[R: Record]:
     """
     Has the settings of an untyped map, and what could not be read.
 
@@ -93,7 +92,7 @@ class DecodedConfig(Generic[R]):
         return self.settings
 
 
-def read_config(
+def read_config[R: Record](
     record: type[R], config: Mapping[str, object] | None, *, any_underscores: bool = False
 ) -> DecodedConfig[R]:
     """
@@ -108,7 +107,7 @@ def read_config(
     return DecodedConfig(settings, reader.unknown, reader.errors)
 
 
-def read_value(expected: type[S], raw: object) -> S:
+def read_value[S: (str, int, float, bool)](expected: type[S], raw: object) -> S:
     """
     Convert one value of a C{Config}. Null is the zero value.
 
@@ -186,7 +185,7 @@ class _Reader:
         self.unknown: list[str] = []
         self._elements = 0
 
-    def record(self, record: type[R], raw: object, where: str) -> Steps[R]:
+    def record[R: Record](self, record: type[R], raw: object, where: str) -> Steps[R]:
         raw = unwrap_block(raw)
         if raw is None:
             return record()

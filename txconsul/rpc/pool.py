@@ -18,7 +18,6 @@ from __future__ import annotations
 
 from collections.abc import Container
 from itertools import count
-from typing import TypeVar
 
 from twisted.internet.defer import Deferred, succeed
 from twisted.internet.interfaces import IReactorTime
@@ -40,8 +39,6 @@ IDLE_STREAMS_MAX = 64
 CROWDED_CALLS = 32
 #: Seconds after which a connection without calls is closed.
 IDLE_SECONDS = 120.0
-
-T = TypeVar("T")
 
 
 class ConnectionPool:
@@ -113,7 +110,7 @@ class ConnectionPool:
         link.send(pending_call)
         return pending_call.response
 
-    def watch_during(self, peer: Peer, framed: bool, operation: Deferred[T]) -> Deferred[T]:
+    def watch_during[T](self, peer: Peer, framed: bool, operation: Deferred[T]) -> Deferred[T]:
         """
         Ping a server while an operation runs on a connection of its own, such as a snapshot.
 

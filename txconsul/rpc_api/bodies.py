@@ -25,7 +25,7 @@ from functools import cached_property
 from itertools import chain
 from struct import Struct
 from types import GenericAlias
-from typing import Any, TypeVar, runtime_checkable
+from typing import Any, runtime_checkable
 
 import msgspec
 
@@ -41,9 +41,6 @@ from txconsul.records.query import DEFAULT, QueryOptions
 from txconsul.rpc.call import Body
 from txconsul.rpc.frames import BODY_BYTES_MAX
 from txconsul.steps import Steps
-
-Request = TypeVar("Request", bound=Record)
-Wire = TypeVar("Wire", bound=Record)
 
 #: An empty map.
 EMPTY = b"\x80"
@@ -69,7 +66,7 @@ class RequestForm:
         never typed.
     """
 
-    def __init__(
+    def __init__[Wire: Record, Request: Record](
         self,
         record: type[Wire],
         outward: Callable[[Request], Wire] | None = None,
@@ -172,7 +169,7 @@ class RequestForm:
         """As L{decode}, and the validator."""
         try:
             secret, validator, request = self._strict_decoder(body[1:])
-        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
             secret, validator, request = self._decode_leniently(body[1:])
         token = secret.decode("utf-8", "surrogateescape")
         if self._has_token:  # some methods read it there, and Consul's format has only this one
@@ -332,7 +329,7 @@ class RecordReply(UnmarkedReply):
         """Decode the record, as a L{ReadResponse} if it has metadata."""
         try:
             value = self._strict_decoder(body)
-        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
             value = self._decoder(unpack(body))
         return self._with_metadata(value)
 

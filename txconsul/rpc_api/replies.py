@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -36,8 +36,6 @@ from txconsul.records.ui import InstanceDump, NodeInfo, ServiceNeighbours
 from txconsul.rpc.call import Body
 from txconsul.rpc_api.bodies import TYPED_MARK, EmptyReply, IndexedReply, RecordReply, ValueReply
 from txconsul.steps import Steps, finish
-
-V = TypeVar("V", bound=Record)
 
 # ---- plain values ----
 
@@ -83,7 +81,7 @@ def _map_of(shape: Shape) -> Shape:
     return Shape(Kind.MAP, shape, False)
 
 
-def _without_nil(rows: Iterable[V | None]) -> list[V]:
+def _without_nil[V: Record](rows: Iterable[V | None]) -> list[V]:
     """The rows that are not nil."""
     return [*filter(None, rows)]
 

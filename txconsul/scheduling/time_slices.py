@@ -4,15 +4,12 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Generator, Hashable, Iterable, Iterator
-from typing import Any, TypeVar, cast, overload
+from typing import Any, cast, overload
 
 from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 
 from txconsul.steps import SLICE_SECONDS, Steps
-
-R = TypeVar("R")
-A = TypeVar("A")
 
 
 class TimeSlicer:
@@ -38,7 +35,7 @@ class TimeSlicer:
         self._call: IDelayedCall | None = None
 
     @overload
-    def run(self, steps: Generator[object, None, R]) -> Deferred[R]: ...
+    def run[R](self, steps: Generator[object, None, R]) -> Deferred[R]: ...
     @overload
     def run(self, steps: Iterable[object]) -> Deferred[Any]: ...
     def run(self, steps: Iterable[object]) -> Deferred[Any]:
@@ -50,7 +47,7 @@ class TimeSlicer:
         """
         return maybeDeferred(self.result, _as_generator(steps))
 
-    async def run_with_waits(self, steps: Generator[object, None, R]) -> R:
+    async def run_with_waits[R](self, steps: Generator[object, None, R]) -> R:
         """Run C{steps} as L{run} does. If one yields a Deferred, the next one waits for it."""
         results: list[R] = []
         waits: list[Deferred[object]] = []
@@ -72,7 +69,7 @@ class TimeSlicer:
         finally:
             steps.close()
 
-    def result(self, steps: Generator[object, None, R], *, final_pause: bool = True) -> R | Deferred[R]:
+    def result[R](self, steps: Generator[object, None, R], *, final_pause: bool = True) -> R | Deferred[R]:
         """
         Run C{steps}, and return their result. The first slice runs immediately.
 
@@ -89,7 +86,7 @@ class TimeSlicer:
             return over.value  # type: ignore[no-any-return]
         return self.queue(steps)
 
-    def queue(self, steps: Generator[object, None, R]) -> Deferred[R]:
+    def queue[R](self, steps: Generator[object, None, R]) -> Deferred[R]:
         """Like L{result}, but no step runs now. This is for work that many callers may start in one turn."""
         done: Deferred[R] = Deferred(self._on_cancelled)
         self._waiting.append((steps, done, self._clock.seconds()))
@@ -130,7 +127,7 @@ class TimeSlicer:
                 steps.close()
             self._schedule_slice()
 
-    def _on_cancelled(self, done: Deferred[R]) -> None:
+    def _on_cancelled[R](self, done: Deferred[R]) -> None:
         for work in self._waiting:
             steps, deferred, _ = work
             if deferred is done and not steps.gi_running:  # type: ignore[attr-defined]
@@ -163,7 +160,7 @@ class FairQueue:
         """Whether a job has not run yet."""
         return bool(self._groups)
 
-    def run(self, group: Hashable, job: Callable[[A], object], argument: A) -> None:
+    def run[A](self, group: Hashable, job: Callable[[A], object], argument: A) -> None:
         """Call C{job(argument)}, now or later."""
         if self._call is not None:
             self.run_later(group, job, argument)
@@ -174,7 +171,7 @@ class FairQueue:
         if self._spent >= SLICE_SECONDS and self._call is None:
             self._call = self._clock.callLater(0, self._run_waiting)
 
-    def run_later(self, group: Hashable, job: Callable[[A], object], argument: A) -> None:
+    def run_later[A](self, group: Hashable, job: Callable[[A], object], argument: A) -> None:
         """Call C{job(argument)} after the waiting jobs of its group, and not now."""
         self._groups.setdefault(group, deque()).append((job, argument))
         if self._call is None:
@@ -208,7 +205,7 @@ class FairQueue:
             self._call = self._clock.callLater(0, self._run_waiting) if groups else None
 
 
-def _with_final_pause(steps: Generator[object, None, R]) -> Generator[object, None, R]:
+def _with_final_pause[R](steps: Generator[object, None, R]) -> Generator[object, None, R]:
     """Add one step at the end, so that the result is used in a new slice."""
     result = yield from steps
     yield None

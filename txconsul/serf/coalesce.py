@@ -11,16 +11,12 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
-from typing import Generic, TypeVar
 
 from txconsul.serf.members import Member
 from txconsul.serf.outputs import EventKind, MemberEvent, MembersChanged, UserEventReceived
 
-Input = TypeVar("Input")
-Combined = TypeVar("Combined", covariant=True)
 
-
-class Coalescer(ABC, Generic[Input, Combined]):
+class Coalescer[Input, Combined](ABC):
     """The timing of coalescing. Subclasses define which events are delayed, and how they are combined."""
 
     def __init__(self, period: float, quiescent: float) -> None:
@@ -32,7 +28,7 @@ class Coalescer(ABC, Generic[Input, Combined]):
         self._quiescent = quiescent
         self._flush_by: float | None = None
         self._quiet_at = 0.0
-        self._outputs: list[Combined] = []
+        self._outputs: Sequence[Combined] = []
 
     def receive(self, event: Input, now: float) -> bool:
         """Add an event, and return whether it is delayed. Otherwise the caller delivers it at once."""
@@ -56,7 +52,7 @@ class Coalescer(ABC, Generic[Input, Combined]):
     def flush(self) -> None:
         """End the delay now."""
         self._flush_by = None
-        self._outputs += self._combine()
+        self._outputs = [*self._outputs, *self._combine()]
 
     def take_output(self) -> Sequence[Combined]:
         """Return the combined events since the last call, in order."""

@@ -7,7 +7,6 @@ Source: docs/internals/wire/gossip.md, section 5 (events and queries).
 from __future__ import annotations
 
 from collections.abc import Hashable, Iterator
-from typing import Generic, TypeVar
 
 from txconsul.serf.lamport import LamportClock
 
@@ -22,10 +21,7 @@ RING_BYTES_MAX = 8 << 20
 _ENTRY_BYTES = 64
 
 
-T = TypeVar("T", bound=Hashable)
-
-
-class DedupBuffer(Generic[T]):
+class DedupBuffer[T: Hashable]:
     """
     @ivar clock: the Lamport clock of these messages.
     @ivar minimum: older messages are ignored.

@@ -141,7 +141,7 @@ class Intents:
         """How long a failed member is remembered. The member's own tag may set this."""
         try:
             return parse_duration(member.tags["rc_tm"]) / 1e9
-        except (KeyError, ValueError):
+        except KeyError, ValueError:
             return self._settings.reconnect_timeout
 
     def _prune(self, name: str) -> None:

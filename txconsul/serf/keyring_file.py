@@ -26,7 +26,7 @@ def read_keyring(data: bytes) -> Keyring:
         raise BadKey(f"a keyring has at most {KEYRING_BYTES_MAX} bytes")
     try:
         texts = msgspec.json.decode(data, type=list[str])
-    except (msgspec.MsgspecError, ValueError):
+    except msgspec.MsgspecError, ValueError:
         raise BadKey("not a JSON list of keys in base64") from None
     if not texts:
         raise BadKey("no keys")

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from enum import IntEnum, IntFlag
 from functools import cache
-from typing import TypeVar
 
 import msgspec
 
@@ -237,15 +236,13 @@ _LARGEST = {
 #: The version of the payloads of acks.
 _PING_VERSION = bytes([1])
 
-R = TypeVar("R", bound=Record)
-
 
 def write(message: Record) -> bytes:
     """Encode a message, with its type byte."""
     return _BYTE_OF[type(message)] + gomsgpack.encode(message)
 
 
-def read(kind: type[R], data: bytes) -> R:
+def read[R: Record](kind: type[R], data: bytes) -> R:
     """
     Decode a message.
 

@@ -79,7 +79,7 @@ def _matches_filter(data: bytes, name: str, tags: Mapping[str, str]) -> bool:
         if data[:1] == bytes([_BY_TAG]):
             filter = gomsgpack.decode(_TagFilter, data[1:])
             return Pattern(filter.expr, Allowance()).search(tags.get(filter.tag, ""))
-    except (gomsgpack.BadMessage, BadRegexp, TooCostly):
+    except gomsgpack.BadMessage, BadRegexp, TooCostly:
         return False
     return False
 

@@ -21,7 +21,7 @@ import msgspec
 from msgspec.structs import replace
 
 from txconsul.codec.config_entry import read_request, request_content
-from txconsul.codec.gomsgpack import BadMessage, R, decode, encode, from_wire, pack, to_wire, unpack
+from txconsul.codec.gomsgpack import BadMessage, decode, encode, from_wire, pack, to_wire, unpack
 from txconsul.errors import Corrupt, InvalidRequest, UnknownCommand
 from txconsul.records.acl.objects import (
     ACLAuthMethodBatchDeleteRequest,
@@ -268,7 +268,7 @@ def _apply_virtual_ip(store: Store, index: int, request: ServiceVirtualIP) -> ob
     return AssignServiceManualVIPsResponse(found=True, unassigned_from=losers or None)
 
 
-def _peering_command(record: type[R], function: Callable[[Store, int, R], object]) -> LogCommand:
+def _peering_command[R: Record](record: type[R], function: Callable[[Store, int, R], object]) -> LogCommand:
     """
     Return the L{LogCommand} for a command about peerings, the links to other clusters. These commands are encoded with
     protobuf instead of msgpack. The coder is looked up only when it is used, so that protobuf is not loaded before.

@@ -7,7 +7,6 @@ Source: Consul's documentation of prepared query templates.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -28,7 +27,6 @@ RENDERED_KEPT = 64
 
 #: C{(path, text) -> text}; the path is the location of the text for errors.
 _Visit = Callable[[str, str], str]
-V = TypeVar("V")
 
 
 class QueryTemplate:
@@ -143,7 +141,7 @@ def _visit_target(target: QueryFailoverTarget, path: str, visit: _Visit) -> Quer
     return QueryFailoverTarget(peer=peer, datacenter=visit(f"{path}.Datacenter", target.datacenter))
 
 
-def _visit_each(values: tuple[V, ...] | None, visit: Callable[[int, V], V]) -> tuple[V, ...] | None:
+def _visit_each[V](values: tuple[V, ...] | None, visit: Callable[[int, V], V]) -> tuple[V, ...] | None:
     return None if values is None else tuple([visit(number, value) for number, value in enumerate(values)])
 
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 
@@ -62,7 +62,6 @@ class LazyResults:
                 yield item
 
 
-N = TypeVar("N", Node, HealthCheck)
 #: A row of the catalog.
 Row = Node | NodeService | HealthCheck
 
@@ -257,7 +256,7 @@ def _comparison_holds(compared: int, present: Row | None) -> bool:
     return compared == 0 if present is None else compared != 0 and compared == present.modify_index
 
 
-def _write(verb: str, ensure: Callable[[int, N], None], index: int, row: N) -> None:
+def _write[N: (Node, HealthCheck)](verb: str, ensure: Callable[[int, N], None], index: int, row: N) -> None:
     """
     Write a node or a check. If a comparison has succeeded but the catalog refuses the write (the name is taken, or the
     node or service does not exist), this is not an error in Consul: the transaction succeeds, and the operation has

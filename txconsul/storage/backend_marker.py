@@ -88,7 +88,7 @@ def _read_marker(directory: DataDirectory) -> Marker | None:
     """None if the file is missing or damaged. May raise L{OSError}."""
     try:
         return msgspec.json.decode(directory.backend_marker.read_bytes(), type=Marker)
-    except (FileNotFoundError, ValueError, msgspec.MsgspecError):
+    except FileNotFoundError, ValueError, msgspec.MsgspecError:
         return None
 
 

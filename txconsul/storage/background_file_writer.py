@@ -107,7 +107,7 @@ class Journal:
         return done
 
     @inlineCallbacks
-    def close(self) -> Generator[Deferred[str] | Deferred[None], object, None]:
+    def close(self) -> Generator[Deferred[str] | Deferred[None], object]:
         """
         Write what is pending, and nothing more.
 

@@ -61,7 +61,7 @@ def _find_lzma_crc64() -> Callable[[bytes, int, int], int] | None:
         import ctypes
 
         symbol = ctypes.CDLL(getattr(_lzma, "__file__", None)).lzma_crc64
-    except (ImportError, OSError, AttributeError):
+    except ImportError, OSError, AttributeError:
         return None
     symbol.restype = ctypes.c_uint64
     symbol.argtypes = (ctypes.c_char_p, ctypes.c_size_t, ctypes.c_uint64)

@@ -6,14 +6,12 @@ import typing
 from collections.abc import Callable
 from queue import SimpleQueue
 from threading import Thread
-from typing import Any, TypeVar
+from typing import Any
 from weakref import WeakSet
 
 from twisted.internet.defer import Deferred, maybeDeferred, succeed
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.logger import Logger
-
-T = TypeVar("T")
 
 #: Seconds between two attempts to start a thread.
 RETRY_SECONDS = 1.0
@@ -29,7 +27,7 @@ _log = Logger("txconsul.agent")
 class Worker(typing.Protocol):
     """Runs one task after the other."""
 
-    def run(self, work: Callable[..., T], *arguments: object) -> Deferred[T]:
+    def run[T](self, work: Callable[..., T], *arguments: object) -> Deferred[T]:
         """
         Run C{work(*arguments)} after all earlier tasks.
 
@@ -108,7 +106,7 @@ class DiskThread:
         self._closed = False
         self._watch = HangWatch(reactor, name)
 
-    def run(self, work: Callable[..., T], *arguments: object) -> Deferred[T]:
+    def run[T](self, work: Callable[..., T], *arguments: object) -> Deferred[T]:
         if self._closed:
             raise RuntimeError("the thread was closed")
         done: Deferred[T] = Deferred()
@@ -157,7 +155,7 @@ class DiskThread:
 class Inline:
     """Runs tasks at once, in the caller's thread."""
 
-    def run(self, work: Callable[..., T], *arguments: object) -> Deferred[T]:
+    def run[T](self, work: Callable[..., T], *arguments: object) -> Deferred[T]:
         return maybeDeferred(work, *arguments)
 
     def close(self) -> Deferred[None]:

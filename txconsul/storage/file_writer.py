@@ -455,7 +455,7 @@ class _BatchWriter:
             return self._files.open(path, flags)
         except FileExistsError:  # another user may have created it with a wider mode
             self._files.unlink(path)
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             make_missing(self._files, os.path.dirname(path), self._new_directories.add)
         return self._files.open(path, flags)
 

@@ -7,15 +7,13 @@ from collections import deque
 from collections.abc import Callable, Generator
 from contextlib import closing, suppress
 from io import BytesIO
-from typing import BinaryIO, TypeVar, cast
+from typing import BinaryIO, cast
 
 from twisted.internet.defer import Deferred, succeed
 
 from txconsul.errors import TxconsulError
 from txconsul.steps import Steps
 from txconsul.storage.disk_thread import Inline, Worker
-
-R = TypeVar("R")
 
 #: A scratch file up to this size stays in memory.
 MEMORY_BYTES_MAX = 1 << 20
@@ -56,7 +54,7 @@ class WriteQueue:
         self._waiters.append(Deferred())
         return self._waiters[-1]
 
-    def finish(self, then: Callable[[], R]) -> Deferred[R]:
+    def finish[R](self, then: Callable[[], R]) -> Deferred[R]:
         """Write the rest and call a function in the thread, or fail with the error of a write."""
 
         def work() -> R:
@@ -135,7 +133,7 @@ class ScratchFile:
         """Return a Deferred to wait for before the next write, or None."""
         return self._queue.wait()
 
-    def with_waits(self, steps: Steps[R]) -> Generator[object, None, R]:
+    def with_waits[R](self, steps: Steps[R]) -> Generator[object, None, R]:
         """Wrap steps that write to this file, for L{txconsul.scheduling.time_slices.TimeSlicer.run_with_waits}."""
         with closing(steps):
             while True:

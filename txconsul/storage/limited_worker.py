@@ -3,15 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TypeVar
 
 from twisted.internet.defer import Deferred, fail
 from twisted.python.failure import Failure
 
 from txconsul.errors import Unavailable
 from txconsul.storage.disk_thread import Inline, Worker
-
-T = TypeVar("T")
 
 #: The maximum number of unfinished tasks. More are refused.
 TASKS_MAX = 1024
@@ -30,7 +27,7 @@ class LimitedWorker:
         self._worker = worker or Inline()
         self._unfinished = 0
 
-    def run(self, work: Callable[..., T], *arguments: object) -> Deferred[T]:
+    def run[T](self, work: Callable[..., T], *arguments: object) -> Deferred[T]:
         """Like L{Worker.run}, but fail with L{Unavailable} at the limit. A cancelled task counts until it has run."""
         if self._unfinished >= self._tasks_max:
             return fail(Unavailable(f"too many requests are waiting for {self._name}"))

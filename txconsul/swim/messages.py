@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from enum import IntEnum
 from functools import cache
-from typing import Annotated, TypeVar
+from typing import Annotated
 
 from txconsul.codec import gomsgpack
 from txconsul.errors import PeerMisbehaved
@@ -201,8 +201,6 @@ _MAPS: dict[int, type[Record]] = {
 _BYTE_OF: dict[type[Record], bytes] = {record: bytes([kind]) for kind, record in _MAPS.items()}
 _USER_BYTE = bytes([SwimMessageKind.USER])
 
-R = TypeVar("R", bound=Record)
-
 
 def write_message(message: Message | ErrorMessage) -> bytes:
     """Encode one message, with its type byte."""
@@ -240,7 +238,7 @@ def read_fields(kind: int, fields: object) -> Message | ErrorMessage:
     return read_record(record, fields)  # type: ignore[return-value]
 
 
-def read_record(record: type[R], fields: object) -> R:
+def read_record[R: Record](record: type[R], fields: object) -> R:
     """
     Decode a record from an unpacked map.
 

@@ -7,7 +7,7 @@ from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from random import Random
-from typing import Any, TypeVar
+from typing import Any
 
 from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.internet.interfaces import IReactorTime
@@ -18,8 +18,6 @@ from txconsul.testing.fake_disk import Crashed, FakeDisk, FileBytes
 _PATH = "/memory/cache"
 #: A process that ends during a task has made up to so many of its system calls.
 _CALLS_MAX = 8
-
-T = TypeVar("T")
 
 
 class CacheDisk:
@@ -87,7 +85,7 @@ class CacheDisk:
 
     # ---- the worker ----
 
-    def run(self, work: Callable[..., T], *arguments: object) -> Deferred[T]:
+    def run[T](self, work: Callable[..., T], *arguments: object) -> Deferred[T]:
         """See L{txconsul.storage.disk_thread.Worker}."""
         done: Deferred[T] = Deferred()
         self._tasks.append((lambda: work(*arguments), done))

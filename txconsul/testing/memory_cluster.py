@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from random import Random
-from typing import TypeVar
 from uuid import UUID
 
 from twisted.internet.defer import Deferred
@@ -26,8 +25,6 @@ START_SECONDS = 60.0
 _POLL_SECONDS = 0.1
 #: The address of the test's requests.
 CLIENT_ADDRESS = "10.255.0.1"
-
-T = TypeVar("T")
 
 
 class MemoryCluster:
@@ -248,7 +245,7 @@ class MemoryCluster:
             self._steps += 1
             clock.step()
 
-    def result(self, deferred: Deferred[T], seconds: float = TIMEOUT_SECONDS) -> T:
+    def result[T](self, deferred: Deferred[T], seconds: float = TIMEOUT_SECONDS) -> T:
         """
         Advance the time until a Deferred has fired.
 

@@ -20,11 +20,8 @@ import time
 from collections.abc import Callable, Collection, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
-from typing import TypeVar
 
 from txconsul.errors import TxconsulError
-
-Result = TypeVar("Result")
 
 #: Seconds for anything that is waited for. Only a very busy machine needs more than a few.
 WAIT_SECONDS = 120.0
@@ -72,7 +69,7 @@ class Supervisor:
         """Return the lines that a program has written in all its runs."""
         return (self.directory / f"{name}.log").read_text("utf-8", "replace").splitlines()
 
-    def wait(self, what: str, attempt: Callable[[], Result | None], needed: Collection[str] = ()) -> Result:
+    def wait[Result](self, what: str, attempt: Callable[[], Result | None], needed: Collection[str] = ()) -> Result:
         """
         Repeat an attempt until its result is true, and return that. It may raise L{ClusterError} meanwhile.
 

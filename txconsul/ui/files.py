@@ -17,7 +17,6 @@ import typing
 from collections.abc import Callable, Mapping
 from html import escape
 from pathlib import Path, PurePosixPath
-from typing import TypeVar
 
 from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.logger import Logger
@@ -31,8 +30,6 @@ from txconsul.api.route_definition import Route, decode_path
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
 from txconsul.ui.own_files import VERSION_LENGTH, UIFiles, read_files
-
-T = TypeVar("T")
 
 #: The files of this program.
 _OWN = Path(__file__).parent / "web"
@@ -60,7 +57,7 @@ _log = Logger("txconsul.http")
 class RunBlocking(typing.Protocol):
     """Calls a function that reads files, in a thread."""
 
-    def __call__(self, function: Callable[[], T], /) -> Deferred[T]: ...
+    def __call__[T](self, function: Callable[[], T], /) -> Deferred[T]: ...
 
 
 class _RedirectToUI(Redirected):

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
-from typing import TypeVar
 
 from txconsul.codec.apipath import api_path, key_path
 from txconsul.errors import TxconsulError
@@ -16,7 +15,6 @@ from txconsul.language.duration import SECOND, BadDuration, parse_duration
 from txconsul.watches import result_fields
 from txconsul.watches.result_fields import Shape
 
-T = TypeVar("T")
 Params = Mapping[str, str | tuple[str, ...]]
 
 #: Types whose data belongs to one agent, or is secret.
@@ -102,7 +100,7 @@ class _Parameters:
     def raw(self, name: str) -> object:
         return self._remaining.pop(name, None)
 
-    def _take(self, name: str, default: T, what: str) -> T:
+    def _take[T](self, name: str, default: T, what: str) -> T:
         value = self._remaining.pop(name, default)
         if not isinstance(value, type(default)):
             raise BadWatch(f"Expecting {name} to be {what}")

@@ -3,17 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TypeVar
-
-A = TypeVar("A")
-T = TypeVar("T")
 
 
 class BadSetting(ValueError):
     """A value of a registration or of a config entry is invalid. The message is for the user."""
 
 
-def parsed(parse: Callable[[A], T], value: A) -> T:
+def parsed[A, T](parse: Callable[[A], T], value: A) -> T:
     """
     Convert a user's value with a function from elsewhere, such as C{int}.
 

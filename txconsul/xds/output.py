@@ -10,7 +10,7 @@ them. An exception costs only its part.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Concatenate, NamedTuple, ParamSpec, TypeVar
+from typing import Any, Concatenate, NamedTuple
 from weakref import WeakValueDictionary
 
 from txconsul.steps import Steps
@@ -18,9 +18,6 @@ from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, FILTER, LISTENER, NAM
 from txconsul.xds.errors import BadSetting
 from txconsul.xds.proxy_options import ProxyOptions
 from txconsul.xds.resource import Resource, Resources, encode_resource, kept_resource
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 #: The function and the name of a part.
 _Key = tuple[Callable[..., object], str]
@@ -161,7 +158,7 @@ class Output:
         self._faults[subject] = error
         return f"internal error: {error!r}"
 
-    def part(
+    def part[**P, T](
         self, build: Callable[Concatenate[Output, P], T], name: str, /, *arguments: P.args, **keywords: P.kwargs
     ) -> T | None:
         """
@@ -180,7 +177,7 @@ class Output:
         value: T | None = self._include((build, name), part)
         return value
 
-    def part_in_steps(
+    def part_in_steps[**P, T](
         self, build: Callable[Concatenate[Output, P], Steps[T]], name: str, /, *arguments: P.args, **keywords: P.kwargs
     ) -> Steps[T | None]:
         """Like L{part}, for a generator."""

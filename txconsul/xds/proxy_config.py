@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from txconsul.connect.envoy_validation import UINT32_MAX, header_problem
 from txconsul.language.duration import SECOND, parse_duration
@@ -22,8 +22,6 @@ from txconsul.records.weak_decode import folded, plain_name, read_value, spellin
 from txconsul.xds.admin_address import AdminAddress
 from txconsul.xds.envoy_protobuf import DURATION_MAX
 from txconsul.xds.errors import BadSetting, parsed
-
-T = TypeVar("T")
 
 #: A host and a port.
 HostPort = tuple[str, int]
@@ -180,7 +178,7 @@ def unused_timeouts(config: ProxySettings, kind: str) -> list[str]:
 def _gateway_settings(reader: _Reader) -> GatewaySettings:
     addresses: dict[str, HostPort | Invalid] = {}
 
-    def read_binding(name: str, convert: Callable[[object], T], if_invalid: T | None) -> T | None:
+    def read_binding[T](name: str, convert: Callable[[object], T], if_invalid: T | None) -> T | None:
         value = reader.read_restriction(f"envoy_gateway_{name}", convert)
         if isinstance(value, Invalid):
             addresses[f"envoy_gateway_{name}"] = value
@@ -267,7 +265,7 @@ class _Reader:
         """Whether the map has no keys."""
         return not self._values
 
-    def read_restriction(self, name: str, convert: Callable[[object], T]) -> T | Invalid | None:
+    def read_restriction[T](self, name: str, convert: Callable[[object], T]) -> T | Invalid | None:
         """
         Return a setting; None if it is not set.
 
@@ -281,7 +279,7 @@ class _Reader:
         except BadSetting as error:
             return Invalid(str(error))
 
-    def read(self, name: str, convert: Callable[[object], T]) -> T | None:
+    def read[T](self, name: str, convert: Callable[[object], T]) -> T | None:
         """Likewise, but an invalid setting is reported, and counts as not set."""
         value = self.read_restriction(name, convert)
         if isinstance(value, Invalid):

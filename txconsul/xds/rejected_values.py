@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from txconsul.xds.builders.jwt_requirements import payload_key
 from txconsul.xds.envoy_protobuf import LISTENER, ROUTE, delimited, split_fields
@@ -21,7 +21,7 @@ from txconsul.xds.resource import Resource, resource_content
 
 #: The numbers of the fields that lead to values, each with the rest of the path. The key for the content of an
 #: C{Any} is the end of its type.
-_Paths: TypeAlias = "dict[int | bytes, _Paths]"
+type _Paths = dict[int | bytes, _Paths]
 
 #: Envoy needs a key. This one is no point of the curve, so no signature matches it.
 _NO_KEYS = b'{"keys":[{"kty":"OKP","crv":"Ed25519","x":"AgAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA"}]}'

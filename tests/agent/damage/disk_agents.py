@@ -70,7 +70,7 @@ class DiskAgent(MemoryAgent):
         read = self._load_configuration
         try:
             self._service = open_agent(read(), clock, network, environment, self._fail, self.stop, self._on_made, read)
-        except (TxconsulError, OSError):
+        except TxconsulError, OSError:
             self.failure = Failure()
             network.kill(False)
         else:

@@ -7,7 +7,6 @@ import stat
 from datetime import timedelta
 from ipaddress import ip_address
 from pathlib import Path
-from typing import TypeVar
 
 from cryptography import x509
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
@@ -16,10 +15,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.cli.invoking import Outcome, invoke
 from txconsul.net.tls.certificates import identity
 
-E = TypeVar("E", bound=x509.ExtensionType)
 
-
-def extension(certificate: x509.Certificate, kind: type[E]) -> E:
+def extension[E: x509.ExtensionType](certificate: x509.Certificate, kind: type[E]) -> E:
     """The value of a certificate's extension."""
     return certificate.extensions.get_extension_for_class(kind).value
 

@@ -301,7 +301,7 @@ class ServerTests(TestCase):
             try:
                 if (await self.ask("Catalog.ListNodes", DCSpecificRequest(datacenter="dc1"))).value:
                     return
-            except (ServerUnreachable, NoLeader, PermissionDenied):
+            except ServerUnreachable, NoLeader, PermissionDenied:
                 if reactor.seconds() - begun > DEADLINE_SECONDS:  # type: ignore[attr-defined]
                     raise
             await deferLater(reactor, 0.1)  # type: ignore[arg-type]

@@ -56,7 +56,7 @@ class ConsulTests(TestCase):
             try:
                 if await self.call("KVS.Get", Key="none"):
                     return
-            except (ServerUnreachable, RemoteError):
+            except ServerUnreachable, RemoteError:
                 if reactor.seconds() - begun > DEADLINE_SECONDS:  # type: ignore[attr-defined]
                     raise
             await deferLater(reactor, 0.1)  # type: ignore[arg-type]

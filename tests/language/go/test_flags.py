@@ -228,6 +228,6 @@ class AnyArgumentsTests(SynchronousTestCase):
         """
         try:
             parsed = parse(FLAGS, arguments)
-        except (FlagError, HelpRequested):
+        except FlagError, HelpRequested:
             return
         self.assertEqual(parsed.rest, arguments[len(arguments) - len(parsed.rest) :])

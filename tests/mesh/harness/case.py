@@ -7,7 +7,7 @@ import re
 from collections.abc import Callable
 from functools import cached_property, wraps
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 from unittest import SkipTest
 
 from twisted.trial.unittest import SynchronousTestCase
@@ -16,8 +16,6 @@ from tests.mesh.harness.agent import new_directory
 from tests.mesh.harness.cluster import Cluster
 from tests.mesh.harness.envoy import envoy_program
 from tests.real.process import until
-
-T = TypeVar("T")
 
 #: The last lines of each log that the report of a failure has, and their length.
 _REPORT_LINES, _REPORT_COLUMNS = 40, 1000
@@ -82,7 +80,7 @@ class MeshTestCase(SynchronousTestCase):
         self._use(_shared[name])
         return _shared[name]
 
-    def shared_setup(self, set_up: Callable[[Cluster], T], **arguments: Any) -> T:
+    def shared_setup[T](self, set_up: Callable[[Cluster], T], **arguments: Any) -> T:
         """
         Call a function with a new cluster, and return its result also to the following tests.
 
@@ -117,7 +115,7 @@ class MeshTestCase(SynchronousTestCase):
 
     # ---- assertions ----
 
-    def assertEventually(self, look: Callable[[], T], expected: T) -> None:
+    def assertEventually[T](self, look: Callable[[], T], expected: T) -> None:
         """Call a function until it returns a value. A connection error or invalid JSON counts as another value."""
         last: object = None
 

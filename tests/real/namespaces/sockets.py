@@ -7,7 +7,6 @@ import os
 import socket
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from typing import TypeVar
 
 from tests.real.namespaces.network import Namespace
 from tests.waiting import DEADLINE_SECONDS
@@ -15,10 +14,7 @@ from tests.waiting import DEADLINE_SECONDS
 _CLONE_NEWNET = 0x40000000
 
 
-T = TypeVar("T")
-
-
-def open_in(namespace: Namespace, make: Callable[[], T], uid: int = 0) -> T:
+def open_in[T](namespace: Namespace, make: Callable[[], T], uid: int = 0) -> T:
     """
     Call a function that opens a socket or a device. That stays in the namespace of the thread that opened it.
 

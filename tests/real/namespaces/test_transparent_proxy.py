@@ -41,7 +41,7 @@ def responder(address: AddressIn, host: str = "", tls: ssl.SSLContext | None = N
     """The application that responds to a request; the status if Envoy does; C{closed} if nobody does."""
     try:
         response = address.get(path, {"host": host} if host else {}, tls=tls)
-    except (ConnectionError, ssl.SSLError):
+    except ConnectionError, ssl.SSLError:
         return "closed"
     return response.application or response.status
 

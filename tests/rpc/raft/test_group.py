@@ -18,7 +18,7 @@ class LoopbackTests(TestCase):
     """A group of three servers that replicates over TCP."""
 
     @inlineCallbacks
-    def setUp(self) -> Generator[Any, Any, None]:
+    def setUp(self) -> Generator[Any, Any]:
         self.patch(reactor, "seconds", working_seconds)
         self.network = DirectNetwork(reactor)
         self.peers = [RaftPeer(id, self.network) for id in "abc"]
@@ -38,7 +38,7 @@ class LoopbackTests(TestCase):
         ]
 
     @inlineCallbacks
-    def test_replication(self) -> Generator[Any, Any, None]:
+    def test_replication(self) -> Generator[Any, Any]:
         """A confirmed write is in the state of every server, whatever its size."""
         yield eventually(self.leads)
         (leader,) = self.leads()
@@ -49,7 +49,7 @@ class LoopbackTests(TestCase):
         yield leader.consensus.verify()
 
     @inlineCallbacks
-    def test_leaderGone(self) -> Generator[Any, Any, None]:
+    def test_leaderGone(self) -> Generator[Any, Any]:
         """
         After a failure of the leader, another is elected; the old one returns and gets the missing data by a snapshot.
         """
@@ -69,7 +69,7 @@ class LoopbackTests(TestCase):
         self.assertEqual(old.machine.words[0], b"before")
 
     @inlineCallbacks
-    def test_handOver(self) -> Generator[Any, Any, None]:
+    def test_handOver(self) -> Generator[Any, Any]:
         """The leadership is transferred to the given server."""
         yield eventually(self.leads)
         (leader,) = self.leads()
@@ -79,7 +79,7 @@ class LoopbackTests(TestCase):
         yield other.consensus.propose(b"x")
 
     @inlineCallbacks
-    def test_joining(self) -> Generator[Any, Any, None]:
+    def test_joining(self) -> Generator[Any, Any]:
         """A server that joins later gets a snapshot and the entries after it, and becomes a voter."""
         yield eventually(self.leads)
         (leader,) = self.leads()

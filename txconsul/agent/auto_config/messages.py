@@ -136,7 +136,7 @@ def decode_file(data: bytes) -> InitialConfigurationResponse:
     """@raise BadMessage: the content is invalid. The text does not quote it, since it has secrets."""
     try:
         message = json_format.Parse(data, _RESPONSE(), ignore_unknown_fields=True)
-    except (json_format.ParseError, ValueError, TypeError):
+    except json_format.ParseError, ValueError, TypeError:
         raise BadMessage("it is not a response of auto_config in JSON") from None
     return _from_message(message)
 

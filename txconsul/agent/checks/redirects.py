@@ -45,7 +45,7 @@ def redirect_target(configured: SplitResult, before: SplitResult, location: byte
     try:
         url = urlsplit(urljoin(before.geturl(), quote(location, safe=punctuation)))
         _, host, port = origin(url)
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         raise NotFollowed("its Location is no valid URL of HTTP or HTTPS") from None
     if host != origin(configured)[1]:
         name = "" if is_other_port(configured, before) else f", {host[:_SHOWN_CHARACTERS_MAX]}"

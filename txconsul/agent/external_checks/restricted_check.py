@@ -124,7 +124,7 @@ class _NodeProbe:
             except CannotPing as error:
                 self.socket_error = str(error)
                 break
-            except (DeferredTimeout, DNSLookupError, OSError):
+            except DeferredTimeout, DNSLookupError, OSError:
                 continue
             return CheckResult(status=PASSING, output="Node alive or reachable")
         return CheckResult(status=CRITICAL, output="Node not live or unreachable")

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable
-from typing import Generic, TypeVar
 
 from twisted.internet.defer import Deferred
 from twisted.logger import Logger
@@ -20,12 +19,11 @@ from txconsul.steps import Steps
 #: Seconds between two checks of each stream's token. It is also checked before each message.
 AUTHORIZE_SECONDS = 5.0
 
-T = TypeVar("T")
 
 _log = Logger("txconsul.agent")
 
 
-class Broadcast(ABC, Generic[T]):
+class Broadcast[T](ABC):
     """
     One value and its streams. The value is followed only while there is a stream.
 
@@ -101,7 +99,7 @@ class Broadcast(ABC, Generic[T]):
         self._updating = None
 
 
-class _Subscriber(Generic[T]):
+class _Subscriber[T]:
     """One stream; see L{ResponseSource}. A slow client gets only the latest value."""
 
     def __init__(self, broadcast: Broadcast[T], stream: ServerCall, encode: Callable[[T], bytes]) -> None:

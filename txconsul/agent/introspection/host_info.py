@@ -99,5 +99,5 @@ def host_gauges(times: CPUTimes, disk_usage: DiskUsage) -> Iterator[Gauge]:
             yield Gauge("host.disk.used_percent", usage["usedPercent"], labels)
             yield Gauge("host.disk.inodes_percent", usage["inodesUsedPercent"], labels)
         yield Gauge("host.uptime", int(uptime()))
-    except (OSError, ValueError, KeyError, IndexError):  # the files are missing, or have another format on this system
+    except OSError, ValueError, KeyError, IndexError:  # the files are missing, or have another format on this system
         return

@@ -14,7 +14,7 @@ from collections import defaultdict
 from collections.abc import Callable, Coroutine, Iterator, Sequence
 from math import ceil, inf
 from types import CodeType, FrameType
-from typing import Any, TypeVar
+from typing import Any
 
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
@@ -25,8 +25,6 @@ from txconsul.agent.full_collection import Garbage
 from txconsul.agent.garbage_collector import reading_frames
 from txconsul.codec.pprof import Frame, Measure, Samples, encode_profile, profile_text
 from txconsul.errors import BadRequest, NotFound, TooManyRequests, TxconsulError
-
-T = TypeVar("T")
 
 #: The default duration in seconds: Go's for CPU time. For memory, one second is enough for an overview.
 CPU_SECONDS = 30
@@ -204,7 +202,7 @@ class Profiles:
             raise TxconsulError(f"{name}: such a profile is being made already")
         self._busy.add(name)
 
-        def done(result: T) -> T:
+        def done[T](result: T) -> T:
             self._busy.discard(name)
             return result
 

@@ -151,7 +151,7 @@ def _own_region(session: Session) -> str:
         body = http.send(AWSRequest("GET", f"{container}/task").prepare()).content
     try:
         return str(json.loads(body)["TaskARN"].split(":")[3])
-    except (AttributeError, LookupError, TypeError, ValueError):
+    except AttributeError, LookupError, TypeError, ValueError:
         raise ValueError("region is missing, and the task's metadata has no valid TaskARN") from None
 
 

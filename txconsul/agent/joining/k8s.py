@@ -116,7 +116,7 @@ def _reason(error: ApiException) -> str:
     """Return the API server's explanation, which names a missing permission, or the status if there is none."""
     try:
         return str(json.loads(error.body or "")["message"])
-    except (LookupError, TypeError, ValueError):  # not from the API server
+    except LookupError, TypeError, ValueError:  # not from the API server
         return f"{error.status or ''} {error.reason}"
 
 

@@ -225,7 +225,7 @@ def _run_plugin(plugin: Section, cluster: Section) -> Section:
         raise ValueError(f"the plugin {command} failed with exit code {code}: {shown}")
     try:
         status = _section(json.loads(output), "status")
-    except (AttributeError, ValueError):
+    except AttributeError, ValueError:
         status = {}
     user = {"token": status["token"]} if "token" in status else {}
     for key, name in (("client-certificate-data", "clientCertificateData"), ("client-key-data", "clientKeyData")):

@@ -22,7 +22,7 @@ def _stamp(path: str) -> tuple[int, int] | None:
     """Return what changes when a file is replaced, even by an equal one; None if it is missing."""
     try:
         status = os.stat(path)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return None
     return status.st_mtime_ns, status.st_size
 
@@ -44,7 +44,7 @@ def _identify(path: str) -> int | None:
     """
     try:
         return hash((Path(path).read_bytes(), frozenset(map(hash, _module_sizes(os.path.dirname(path))))))
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return None
 
 

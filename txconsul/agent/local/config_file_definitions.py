@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Mapping
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from txconsul.agent.local.registration_rules import validate_runnable
 from txconsul.configuration.definitions.conversion import from_configuration
@@ -13,8 +13,6 @@ from txconsul.language.go.quote import quote
 from txconsul.records.agent import CheckDefinition
 from txconsul.records.catalog.services import CheckType, ServiceDefinition
 from txconsul.steps import Steps, finish
-
-T = TypeVar("T")
 
 
 class FileDefinitions(NamedTuple):
@@ -112,7 +110,7 @@ class _UniqueIDs:
             )
 
 
-def _validate(validate: Callable[[T], object], definition: T, subject: str) -> None:
+def _validate[T](validate: Callable[[T], object], definition: T, subject: str) -> None:
     try:
         validate(definition)
     except TxconsulError as error:

@@ -15,7 +15,6 @@ from functools import partial
 from heapq import heappop, heappush
 from itertools import count
 from random import Random
-from typing import TypeVar
 
 import msgspec
 
@@ -111,10 +110,7 @@ def with_servers_addresses(service: NodeService, known: NodeService) -> NodeServ
     return msgspec.structs.replace(service, tagged_addresses={**addresses, **assigned}) if assigned else service
 
 
-E = TypeVar("E", LocalService, LocalCheck)
-
-
-class LocalEntries(MutableMapping[str, E]):
+class LocalEntries[E: (LocalService, LocalCheck)](MutableMapping[str, E]):
     """Entries by their ID, with indexes so that no request has to search all of them."""
 
     def __init__(self, owner_of: Callable[[E], str]) -> None:
@@ -187,7 +183,7 @@ class LocalEntries(MutableMapping[str, E]):
         return self._by_owner.get(service_id, {}).values()
 
 
-def _discard(index: dict[str, dict[str, E]], key: str, id: str) -> None:
+def _discard[E: (LocalService, LocalCheck)](index: dict[str, dict[str, E]], key: str, id: str) -> None:
     del index[key][id]
     if not index[key]:
         del index[key]

@@ -20,7 +20,7 @@ import re
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from pathlib import Path
-from typing import Annotated, Literal, TypeVar
+from typing import Annotated, Literal
 from zlib import crc32
 
 from twisted.internet.defer import Deferred
@@ -33,8 +33,6 @@ from txconsul.records.catalog.services import CheckType, NodeService
 from txconsul.records.health import HealthCheck
 from txconsul.storage.directory import sync_directory
 from txconsul.storage.file_writer import TEMPORARY, Changes, Content, FileName, FileWriter, RedoLog
-
-R = TypeVar("R", bound=Record)
 
 _CHECKSUM = re.compile(rb',"Checksum":"([0-9a-f]{8})"}\s*\Z')
 _OLD_NAME_LENGTH = 32
@@ -273,7 +271,7 @@ class DefinitionFiles:
                 self._damaged.remove(path)
                 self._on_damage(bool(self._damaged))
 
-    def _read_all(self, kind: str, record: type[R], id_of: Callable[[R], str]) -> list[R]:
+    def _read_all[R: Record](self, kind: str, record: type[R], id_of: Callable[[R], str]) -> list[R]:
         if self._unrecovered is None:
             self._unrecovered = self._writer.recover()
         for path in self._paths(kind):
@@ -298,7 +296,7 @@ class DefinitionFiles:
             return []
         return [self._root / kind / name for name in names if not name.endswith(TEMPORARY)]
 
-    def _read(self, path: Path, record: type[R]) -> R | None:
+    def _read[R: Record](self, path: Path, record: type[R]) -> R | None:
         try:
             return json.decode_stored(record, _without_checksum(path.read_bytes()))
         except FileNotFoundError:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from math import inf
-from typing import Generic, TypeVar
 
 from twisted.internet.interfaces import IReactorTime
 
@@ -16,12 +15,11 @@ from txconsul.scheduling.query_loop import follow
 #: The pause after a failed query.
 RETRY = Backoff(5.0, 5.0)
 
-T = TypeVar("T")
 #: Sends the query with a minimum index; 0 for the current data.
-Query = Callable[[int], ReadResponse[T] | Awaitable[ReadResponse[T]]]
+type Query[T] = Callable[[int], ReadResponse[T] | Awaitable[ReadResponse[T]]]
 
 
-class BlockingWatch(Generic[T]):
+class BlockingWatch[T]:
     """
     The result of one query, which is repeated after every kind of failure.
 

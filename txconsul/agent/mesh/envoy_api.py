@@ -56,7 +56,7 @@ def load_envoy_api() -> EnvoyAPI:
             if file.name.endswith("_pb2.py") and (is_current or is_type):
                 import_module(".".join(file.with_suffix("").parts))
         return _LoadedAPI()
-    except (OSError, MemoryError):  # this may pass, so it is not cached
+    except OSError, MemoryError:  # this may pass, so it is not cached
         raise
     except Exception as error:  # such as a version of protobuf that is too old for it
         return EnvoyAPI(f"the library xds-protos cannot be loaded: {error!r}")

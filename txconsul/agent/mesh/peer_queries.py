@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import TypeVar
 
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 from twisted.internet.task import deferLater
 from twisted.logger import Logger
 
-from txconsul.agent.mesh.queries import WAIT_SECONDS, Queries, Request
+from txconsul.agent.mesh.queries import WAIT_SECONDS, Queries
 from txconsul.connect.certificate_parsing import UNREADABLE
 from txconsul.door.method_registry import Method
 from txconsul.door.read_responses import ReadResponse
@@ -26,9 +25,7 @@ from txconsul.records.peering import (
     PeerTrust,
     TrustBundleListByServiceRequest,
 )
-
-T = TypeVar("T")
-Item = TypeVar("Item")
+from txconsul.records.query import ReadRequest
 
 _log = Logger("txconsul.agent")
 
@@ -85,7 +82,7 @@ def _addresses(peerings: list[Peering]) -> list[tuple[str, tuple[str, ...]]]:
     return [(one.peer_server_name, one.addresses) for one in by_age if one.dials]
 
 
-def _read(
+def _read[Request: ReadRequest, T, Item](
     queries: Queries,
     name: str,
     method: Method[Request, ReadResponse[T]],

@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Callable, Hashable
 from functools import partial
 from math import inf
-from typing import Any, Concatenate, NamedTuple, ParamSpec, TypeVar
+from typing import Any, Concatenate, NamedTuple
 
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred
@@ -29,10 +29,6 @@ from txconsul.records.catalog.services import Locality
 from txconsul.records.query import Context, QueryOptions, ReadRequest
 from txconsul.steps import Steps
 
-P = ParamSpec("P")
-T = TypeVar("T")
-Request = TypeVar("Request", bound=ReadRequest)
-
 #: Maximum duration of one blocking query, in seconds.
 WAIT_SECONDS = 600
 #: Seconds for which a query without a result delays the release of unused data, although servers respond.
@@ -42,7 +38,7 @@ INCOMPLETE_SECONDS = 600
 MANY_PENDING, SECONDS_PER_PENDING, COLLECT_SECONDS_MAX = 100, 0.001, 1.0
 
 
-class SharedWatch(BlockingWatch[T]):
+class SharedWatch[T](BlockingWatch[T]):
     """
     A query that several proxies may use.
 
@@ -102,7 +98,7 @@ class SharedWatches:
         self.users: Counter[tuple[str, Need]] = Counter()
         self._watches: dict[Hashable, SharedWatch[Any]] = {}
 
-    def subscribe(self, key: Hashable, name: str, query: Query[T], changed: Callable[[], object]) -> SharedWatch[T]:
+    def subscribe[T](self, key: Hashable, name: str, query: Query[T], changed: Callable[[], object]) -> SharedWatch[T]:
         """Return the query with this key, which is started if needed."""
         watch = self._watches.get(key)
         if watch is None:
@@ -117,7 +113,7 @@ class SharedWatches:
             del self._watches[watch.key]
             watch.stop()
 
-    def send(
+    def send[Request: ReadRequest, T](
         self, token: str, method: Method[Request, ReadResponse[T]], request: Request, index: int
     ) -> Deferred[ReadResponse[T]]:
         """
@@ -184,7 +180,7 @@ class Queries:
 
     # ---- for those who collect data ----
 
-    def read(
+    def read[Request: ReadRequest, T](
         self,
         name: str,
         method: Method[Request, ReadResponse[T]],
@@ -198,7 +194,7 @@ class Queries:
             name, self.blocking(method, request), (method.name, request), required=required, is_list=is_list
         )
 
-    def result(
+    def result[T](
         self,
         name: str,
         query: Query[T],
@@ -226,7 +222,7 @@ class Queries:
             raise watch.error.with_traceback(None)
         return watch.value
 
-    def watch(self, name: str, query: Query[T], key: Hashable = None, *, is_awaited: bool = True) -> SharedWatch[T]:
+    def watch[T](self, name: str, query: Query[T], key: Hashable = None, *, is_awaited: bool = True) -> SharedWatch[T]:
         """Use a query in this update, and return it with its result and its error; see L{result}."""
         watch = self._watches.subscribe((self.token, name, key), name, query, self._on_change)
         watch.is_awaited = is_awaited
@@ -241,14 +237,14 @@ class Queries:
             seconds = min(self._pending * SECONDS_PER_PENDING, COLLECT_SECONDS_MAX)
             self._collecting = self.sources.clock.callLater(seconds, self._changed)
 
-    def blocking(
+    def blocking[Request: ReadRequest, T](
         self, method: Method[Request, ReadResponse[T]], request: Request
     ) -> Callable[[int], Deferred[ReadResponse[T]]]:
         """Return a function that sends a blocking query with a minimum index."""
         self.keep(method, request)
         return partial(self._watches.send, self.token, method, request)
 
-    def keep(self, method: Method[Request, ReadResponse[T]], request: Request) -> None:
+    def keep[Request: ReadRequest, T](self, method: Method[Request, ReadResponse[T]], request: Request) -> None:
         """Store the responses to a read in the data directory, if the proxy is registered at this client agent."""
         if not self.sources.has_state_of(request.datacenter):
             self._need((method.name, request))
@@ -272,7 +268,7 @@ class Queries:
             self._were_true.add(key)
         return key in self._were_true
 
-    def cached(
+    def cached[**P, T](
         self, compute: Callable[Concatenate[Queries, P], T], key: Hashable, /, *arguments: P.args, **keywords: P.kwargs
     ) -> T:
         """

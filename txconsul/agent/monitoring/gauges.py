@@ -24,7 +24,7 @@ def runtime_gauges(telemetry: Telemetry, memory_blocks: Callable[[], int] = sys.
         resident, virtual = own_memory()
         yield Gauge("runtime.alloc_bytes", resident)
         yield Gauge("runtime.sys_bytes", virtual)
-    except (OSError, ValueError):  # this system does not report it
+    except OSError, ValueError:  # this system does not report it
         pass
     yield from (
         Gauge("runtime.heap_objects", memory_blocks()),

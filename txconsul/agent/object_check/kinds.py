@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from txconsul.door.acl_context import AuthMethodTypes
 from txconsul.providers.ca_providers import CAPlugins
@@ -12,8 +12,6 @@ from txconsul.records.operator.object_problems import DIFFERS, FAILS, ObjectProb
 from txconsul.state.store import Store
 from txconsul.steps import Steps
 from txconsul.storage.disk_thread import Worker
-
-T = TypeVar("T")
 
 Problems = list[ObjectProblem]
 
@@ -52,7 +50,7 @@ class CheckContext:
 
 
 @dataclass(frozen=True)
-class ObjectKind(Generic[T]):
+class ObjectKind[T]:
     """
     One kind of objects.
 

@@ -63,7 +63,7 @@ async def resolve_over_tcp(network: INetwork, name: str, nameserver: Nameserver)
         settings = DNSSettings(datacenter="", recursors=(nameserver,))
         answer = await Recursor(network, settings, SystemRandom()).forward(packet, question, False)
         records = [] if answer is None else decode(answer).answer
-    except (BadName, Malformed):
+    except BadName, Malformed:
         return []
     addresses: dict[str, None] = {}
     for record in records:

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
 from random import Random
-from typing import TypeVar
 
 from twisted.internet.defer import Deferred, DeferredList, succeed
 from twisted.internet.error import DNSLookupError
@@ -24,8 +23,6 @@ from txconsul.interfaces import INetwork
 from txconsul.language.host_port import join_address
 from txconsul.net.dial_errors import lookup_error
 from txconsul.net.lookups import names_of_members
-
-T = TypeVar("T")
 
 _log = Logger("txconsul.agent.joining")
 
@@ -121,7 +118,7 @@ async def join_all(
     return joined
 
 
-def _rotated(items: Sequence[T], random: Random | None) -> list[T]:
+def _rotated[T](items: Sequence[T], random: Random | None) -> list[T]:
     start = random.randrange(len(items)) if random is not None and len(items) > 1 else 0
     return [*items[start:], *items[:start]]
 

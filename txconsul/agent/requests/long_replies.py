@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
 
-from txconsul.door.read_responses import ReadResponse, T
+from txconsul.door.read_responses import ReadResponse
 from txconsul.scheduling.alarm import Alarm
 from txconsul.scheduling.time_slices import TimeSlicer
 from txconsul.steps import Steps
@@ -45,7 +45,7 @@ class LongReplies:
         self._lists: list[tuple[ref[_SharedRows], list[object]]] = []
         self._is_stopped = False
 
-    def decode(self, steps: Steps[T]) -> T | Deferred[T]:
+    def decode[T](self, steps: Steps[T]) -> T | Deferred[T]:
         """
         Run the steps that decode a reply.
 
@@ -59,7 +59,7 @@ class LongReplies:
         self._alarm.cancel()
         self._lists = []
 
-    def _decode_and_copy(self, steps: Steps[T]) -> Steps[T]:
+    def _decode_and_copy[T](self, steps: Steps[T]) -> Steps[T]:
         """Return the reply for the readers, and keep a copy of its list if that is long and has none yet."""
         reply = yield from steps
         if not isinstance(reply, ReadResponse):

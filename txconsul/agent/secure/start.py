@@ -99,7 +99,7 @@ class SecuredStart:
         self.secured = SecuredAgent(file, configuration, stores, self._environment, is_new=is_new)
         try:
             await self.secured.store()
-        except (DiskFull, DiskFailed):
+        except DiskFull, DiskFailed:
             if is_new:  # otherwise the renewal tries again, and reports it
                 raise
         return configuration

@@ -12,7 +12,7 @@ import zlib
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from hashlib import sha256
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -28,8 +28,6 @@ _HEAD_BYTES = len(MAGIC) + 1 + sha256().digest_size
 COMPRESSED_BYTES_MIN = 4096
 #: The suffix of a file while it is written.
 _NEW = ".new"
-
-T = TypeVar("T")
 
 
 class FileContent(msgspec.Struct, frozen=True):
@@ -71,7 +69,7 @@ def encode_file(content: FileContent) -> bytes:
     return b"".join([MAGIC, bytes([VERSION]), sha256(body).digest(), body])
 
 
-def decode_value(data: bytes | memoryview, kind: type[T]) -> T:
+def decode_value[T](data: bytes | memoryview, kind: type[T]) -> T:
     """Return the value of type C{kind} that msgpack data encodes. Raise C{ValueError} if the data is damaged."""
     try:
         return msgspec.msgpack.decode(data, type=kind)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from math import inf
-from typing import Generic, TypeVar
 
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.interfaces import IReactorTime
@@ -21,10 +20,8 @@ LAZY_SECONDS = 5.0
 #: After a large write they are collected longer: to stay below so many bytes per second, but for a minute at most.
 BYTES_PER_SECOND, LAZY_SECONDS_MAX = 100_000, 60.0
 
-Item = TypeVar("Item")
 
-
-class LazyWrites(Generic[Item]):
+class LazyWrites[Item]:
     """Delays the encoding and writing of items that change often. The first version of an item is not delayed."""
 
     _log = Logger("txconsul.cache")

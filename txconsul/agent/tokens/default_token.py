@@ -6,7 +6,7 @@ from __future__ import annotations
 
 import typing
 from collections.abc import Callable, Iterable
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec.structs import replace
 from zope.interface import implementer
@@ -29,9 +29,6 @@ class WatchableCaller(typing.Protocol):
 
     def watch_token(self, token: str, callback: Callable[[], object]) -> Callable[[], None]:
         """Call back after each change of a token's permissions."""
-
-
-D = TypeVar("D", bound=WatchableCaller)
 
 
 @implementer(ICaller)
@@ -60,6 +57,6 @@ class DefaultToken:
         return self._door.watch_token(token or self._token(), callback)
 
 
-def with_token(door: D, token: Callable[[], str], acl: ACL) -> D | DefaultToken:
+def with_token[D: WatchableCaller](door: D, token: Callable[[], str], acl: ACL) -> D | DefaultToken:
     """A L{DefaultToken} in front of the door; the door itself if ACLs are disabled."""
     return DefaultToken(door, token) if acl.sends_tokens else door

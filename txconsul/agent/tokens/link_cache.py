@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from math import inf
-from typing import Generic, TypeVar
 from uuid import UUID
 
 from twisted.internet.defer import Deferred
@@ -15,14 +14,12 @@ from txconsul.records.acl.objects import ACLPolicy, ACLRole, ACLToken
 from txconsul.records.memory_size import memory_size
 from txconsul.state.db.uuid_keys import digits
 
-R = TypeVar("R", ACLPolicy, ACLRole)
-
 #: A reply is valid for at least this time, so that the requests that waited for it can use it.
 SECONDS_MIN = 1.0
 _UUID_DIGITS = re.compile("[0-9a-f]{32}")
 
 
-class LinkCache(Generic[R]):
+class LinkCache[R: (ACLPolicy, ACLRole)]:
     """
     Cached policies or roles by ID, each with the time of its reply; None for one that does not exist.
 
@@ -123,6 +120,6 @@ def usual_forms(ids: Iterable[str]) -> list[str]:
     return [str(UUID(id)) if _UUID_DIGITS.fullmatch(digits(id)) else id for id in ids]
 
 
-def sorted_by_id(rows: Mapping[str, R | None]) -> tuple[R, ...]:
+def sorted_by_id[R: (ACLPolicy, ACLRole)](rows: Mapping[str, R | None]) -> tuple[R, ...]:
     """The rows that exist, in the order of their IDs."""
     return tuple([row for id in sorted(rows) if (row := rows[id]) is not None])

@@ -18,7 +18,6 @@ from txconsul.api.actions import API, Action, Render, RouteCall
 from txconsul.api.request_target import RequestTarget
 from txconsul.api.responses import gzip_meta_head, json_value, meta_head, text_response
 from txconsul.api.route_definition import (
-    R,
     Route,
     call_door,
     calls,
@@ -52,7 +51,7 @@ _CLONE = "/clone"
 # ---- what all have in common ----
 
 
-def read_acl_body(record: type[R], what: str, body: bytes, ignored: tuple[str, ...] = ()) -> R:
+def read_acl_body[R: Record](record: type[R], what: str, body: bytes, ignored: tuple[str, ...] = ()) -> R:
     """
     Decode the body of an ACL request to a record.
 
@@ -95,7 +94,7 @@ def _translate_missing(what: str, reason: Failure) -> Failure:
     return reason
 
 
-def delete_action(method: Method[R, object], what: str, build: Callable[[API, RouteCall], R]) -> Action:
+def delete_action[R: Record](method: Method[R, object], what: str, build: Callable[[API, RouteCall], R]) -> Action:
     """
     The action that deletes an ACL object, with status 404 if it does not exist.
 

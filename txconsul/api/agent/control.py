@@ -13,7 +13,7 @@ from txconsul.api.agent import prometheus
 from txconsul.api.request_dispatch import own_token
 from txconsul.api.request_target import RequestTarget
 from txconsul.api.responses import JSON, UI_DISABLED
-from txconsul.api.route_definition import R, Route, of_nothing, reads, render_value, respond
+from txconsul.api.route_definition import Route, of_nothing, reads, render_value, respond
 from txconsul.door.method_registry import Method
 from txconsul.errors import BadRequest, InvalidRequest
 from txconsul.http.request import Request
@@ -21,6 +21,7 @@ from txconsul.http.response import HTTPResponse
 from txconsul.methods.agent import control
 from txconsul.methods.agent.permitted_stream import PermittedStream
 from txconsul.metrics.metrics import Exposed
+from txconsul.records.base import Record
 from txconsul.records.catalog.requests import DCSpecificRequest, MembersRequest, MonitorRequest, ProfileRequest
 from txconsul.records.query import QueryOptions
 
@@ -42,7 +43,7 @@ def _monitor_request(api: API, target: RequestTarget, rest: bytes) -> MonitorReq
     return MonitorRequest(level=target.get("loglevel") or "INFO", json=target.has("logjson"))
 
 
-def _streams(method: Method[R, PermittedStream], prepare: Prepare[R]) -> dict[str, Action]:
+def _streams[R: Record](method: Method[R, PermittedStream], prepare: Prepare[R]) -> dict[str, Action]:
     """Return the actions of a route whose response goes on. Like Consul's, it has no content type."""
 
     def serve(api: API, call: RouteCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
@@ -58,7 +59,7 @@ def _streams(method: Method[R, PermittedStream], prepare: Prepare[R]) -> dict[st
     return {"GET": Action(serve, prepare, IGNORED)}
 
 
-def _gets(method: Method[R, object], prepare: Prepare[R], tenancy: Tenancy = IGNORED) -> dict[str, Action]:
+def _gets[R: Record](method: Method[R, object], prepare: Prepare[R], tenancy: Tenancy = IGNORED) -> dict[str, Action]:
     return {"GET": reads(method, prepare, tenancy=tenancy, uses_cache_control=False)}
 
 

@@ -11,13 +11,12 @@ from collections.abc import Callable, Sequence
 import msgspec
 from twisted.internet.defer import Deferred
 
-from txconsul.api.actions import API, IGNORED, Action, Build, Prepare, Render, RouteCall, V
+from txconsul.api.actions import API, IGNORED, Action, Build, Prepare, Render, RouteCall
 from txconsul.api.field_aliases import service_definition, standalone_check
 from txconsul.api.request_dispatch import own_token
 from txconsul.api.request_target import RequestTarget, read_wait
 from txconsul.api.responses import JSON, bytes_response, filtered_head, json_value
 from txconsul.api.route_definition import (
-    R,
     Route,
     calls,
     decode_path,
@@ -37,6 +36,7 @@ from txconsul.language.go.strconv import parse_bool
 from txconsul.methods.agent import control, services
 from txconsul.methods.agent.services import LocalServiceHealth
 from txconsul.records import agent as records
+from txconsul.records.base import Record
 from txconsul.records.catalog.services import ServiceDefinition
 from txconsul.records.catalog.sidecar_warning import sidecar_warning
 from txconsul.records.health import CRITICAL, PASSING, WARNING, HealthCheck
@@ -242,7 +242,7 @@ def _health_action(
     return {"GET": Action(serve)}
 
 
-def _puts(method: Method[R, object], build: Build[R]) -> dict[str, Action]:
+def _puts[R: Record](method: Method[R, object], build: Build[R]) -> dict[str, Action]:
     return {"PUT": calls(method, build, render_nothing, _check_expected_agent)}
 
 
@@ -264,7 +264,7 @@ def _check_expected_agent(api: API, target: RequestTarget, path_suffix: bytes) -
         raise Conflict("Nothing was changed: the request reached another agent than the one that it is meant for")
 
 
-def _gets(method: Method[R, V], prepare: Prepare[R], render: Render[V]) -> dict[str, Action]:
+def _gets[R: Record, V](method: Method[R, V], prepare: Prepare[R], render: Render[V]) -> dict[str, Action]:
     return {"GET": calls(method, lambda api, call, request: call.prepared, render, prepare)}
 
 

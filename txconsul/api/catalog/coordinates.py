@@ -14,7 +14,6 @@ from txconsul.api.actions import API, BOTH, IGNORED, PARTITION, Prepare, RouteCa
 from txconsul.api.request_target import RequestTarget
 from txconsul.api.responses import empty_response, gzip_meta_head, json_value, meta_head
 from txconsul.api.route_definition import (
-    R,
     Route,
     calls,
     datacenter,
@@ -31,6 +30,7 @@ from txconsul.errors import TxconsulError
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
 from txconsul.methods.catalog import coordinates as methods
+from txconsul.records.base import Record
 from txconsul.records.catalog.coordinates import Coordinate, CoordinateUpdateRequest
 from txconsul.records.catalog.requests import NodeSpecificRequest
 
@@ -42,7 +42,7 @@ class CoordinatesDisabled(TxconsulError):
     text = "Coordinate support disabled"
 
 
-def _if_enabled(prepare: Prepare[R]) -> Prepare[R]:
+def _if_enabled[R: Record](prepare: Prepare[R]) -> Prepare[R]:
     """Wrap a function, so that it refuses requests if coordinates are disabled."""
 
     def prepare_if_enabled(api: API, target: RequestTarget, rest: bytes) -> R:

@@ -23,18 +23,17 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.python.failure import Failure
 
 from txconsul.api import responses
-from txconsul.api.actions import API, BOTH, PARTITION, Action, Prepare, Rename, Render, RouteCall, Tenancy, V
+from txconsul.api.actions import API, BOTH, PARTITION, Action, Prepare, Rename, Render, RouteCall, Tenancy
 from txconsul.api.field_aliases import deregistration, registration
 from txconsul.api.request_target import RequestTarget, read_options
 from txconsul.api.route_definition import (
-    R,
     Route,
     calls,
     datacenter,
@@ -83,8 +82,6 @@ from txconsul.records.health import HealthCheck
 from txconsul.records.mesh.virtual_ip import AssignServiceManualVIPsRequest
 from txconsul.records.query import DEFAULT, NOWHERE
 
-Change = TypeVar("Change", RegisterRequest, DeregisterRequest, AssignServiceManualVIPsRequest)
-
 #: The parameters that set the consistency mode.
 _FRESHNESS = frozenset({"stale", "consistent", "leader", "cached", "max_stale"})
 #: A response with at most this many instances is encoded again after a change.
@@ -122,7 +119,7 @@ def _render_nodes(api: API, call: RouteCall, result: ReadResponse[Iterable[Node]
     return _rows_response(api, call, result, responses.unchanged)
 
 
-def _rows_response(
+def _rows_response[V](
     api: API, call: RouteCall, result: ReadResponse[Iterable[V]], to_json: Callable[[Iterable[V]], object]
 ) -> HTTPResponse:
     """
@@ -432,7 +429,7 @@ def _of_state(api: API, target: RequestTarget, rest: bytes) -> ChecksInStateRequ
     )
 
 
-def _reads(
+def _reads[R: Record, V](
     method: Method[R, ReadResponse[V]],
     prepare: Prepare[R],
     render: Render[ReadResponse[V]] = _render,
@@ -512,7 +509,7 @@ def _deregister_request(api: API, call: RouteCall, request: Request) -> Deregist
     return _decode_write(api, call, DeregisterRequest, request.body, deregistration)
 
 
-def _decode_write(
+def _decode_write[Change: (RegisterRequest, DeregisterRequest, AssignServiceManualVIPsRequest)](
     api: API,
     call: RouteCall,
     record: type[Change],

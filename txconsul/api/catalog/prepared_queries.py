@@ -26,7 +26,6 @@ from txconsul.api.responses import (
     view_response,
 )
 from txconsul.api.route_definition import (
-    R,
     Route,
     call_door,
     calls,
@@ -52,6 +51,7 @@ from txconsul.language.duration import SECOND
 from txconsul.language.go.strconv import atoi, parse_bool
 from txconsul.language.ip_addresses import parse_ip
 from txconsul.methods.catalog import prepared_queries, query_execution
+from txconsul.records.base import Record
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.prepared_queries import (
     PreparedQuery,
@@ -167,7 +167,7 @@ def _render_query(api: API, call: RouteCall, result: ReadResponse[object]) -> HT
     return json_value(api.settings, result.value, call.pretty, head)
 
 
-def _with_query_meta(call: RouteCall, result: ReadResponse[R], **changes: object) -> tuple[bytes, R]:
+def _with_query_meta[R: Record](call: RouteCall, result: ReadResponse[R], **changes: object) -> tuple[bytes, R]:
     """Return the headers and the value of a result, both with its query metadata."""
     options = call.prepared.record.options
     value = replace(

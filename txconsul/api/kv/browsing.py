@@ -27,12 +27,12 @@ from __future__ import annotations
 
 from twisted.internet.defer import Deferred
 
-from txconsul.api.actions import API, Action, Prepare, Render, RouteCall, V
+from txconsul.api.actions import API, Action, Prepare, Render, RouteCall
 from txconsul.api.kv.events import parse_index
 from txconsul.api.kv.extensions import WRITE, call_extension, page_limit
 from txconsul.api.request_target import RequestTarget
 from txconsul.api.responses import json_value, meta_head
-from txconsul.api.route_definition import R, Route, check_cache_control, datacenter, options_of, render_result
+from txconsul.api.route_definition import Route, check_cache_control, datacenter, options_of, render_result
 from txconsul.door.method_registry import Method
 from txconsul.door.read_responses import ReadResponse
 from txconsul.errors import NotFound
@@ -40,6 +40,7 @@ from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
 from txconsul.language import page_cursors
 from txconsul.methods.kv import browsing, history
+from txconsul.records.base import Record
 from txconsul.records.kv.browsing import KeyFolderRequest, KeyHistory, KeyHistoryRequest, KeyListing, KeySearchRequest
 
 
@@ -89,7 +90,7 @@ def _render_history(api: API, call: RouteCall, part: KeyHistory) -> HTTPResponse
     return json_value(api.settings, part, call.pretty)
 
 
-def _route(name: str, method: Method[R, V], prepare: Prepare[R], render: Render[V]) -> Route:
+def _route[R: Record, V](name: str, method: Method[R, V], prepare: Prepare[R], render: Render[V]) -> Route:
     """Return a route that has status 404 if the servers lack its method, as at an agent without the route."""
 
     def serve(api: API, call: RouteCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, BinaryIO
 
 from twisted.internet.defer import Deferred
 
-from txconsul.api.actions import API, IGNORED, Action, RouteCall, V
+from txconsul.api.actions import API, IGNORED, Action, RouteCall
 from txconsul.api.responses import meta_head
 from txconsul.api.route_definition import Route, call_door, datacenter, render_result, respond
 from txconsul.codec import json
@@ -53,7 +53,7 @@ def _serve_restore(api: API, call: RouteCall, request: Request) -> HTTPResponse 
     return render_result(api, result, call, _render_restore)
 
 
-def _close_archive(result: V, archive: BinaryIO) -> V:
+def _close_archive[V](result: V, archive: BinaryIO) -> V:
     archive.close()
     return result
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 from functools import partial
-from typing import TypeVar
 
 from txconsul.cli import kv_requests
 from txconsul.cli.api_client import APIClient, ApiError, StatusError
@@ -37,8 +36,6 @@ from txconsul.records.remote_exec import (
 
 _BAD_EXIT = 2
 _SESSION_ENDED = "Failed to read results: the session has ended, or its keys were deleted or may not be read"
-
-T = TypeVar("T")
 
 
 @command(
@@ -290,7 +287,7 @@ class OutputPrinter:
         return entry.value
 
 
-def _retry(read: Callable[[], T], error_prefix: str) -> T:
+def _retry[T](read: Callable[[], T], error_prefix: str) -> T:
     """
     Repeat a read during an outage of the servers. If the agent is away, repeat it only for the session's TTL.
 

@@ -40,7 +40,7 @@ def run(call: Call) -> int:
         table = [("Kind", "Name", "Module", "Status"), *[(*row[:3], row.problem or "ok") for row in rows]]
         widths = [max(map(len, column)) for column in zip(*table, strict=True)]
         for line in table:
-            call.print("  ".join(map(str.ljust, line, widths)).rstrip())
+            call.print("  ".join(map(str.ljust, line, widths, strict=False)).rstrip())
     return 2 if any(row.problem for row in rows) else 0
 
 

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping, Sequence
-from typing import Generic, TypeVar, cast
+from typing import cast
 
 import msgspec
 
 from txconsul.client.administration.objects import APIObject, decode, decode_list, encode
 from txconsul.client.connection import Connection
 from txconsul.client.errors import Refused
-from txconsul.client.operations import Mode, Part, operation
+from txconsul.client.operations import Asynchronous, Part, operation
 from txconsul.client.reads import ResultList, datacenter_params
 from txconsul.codec.apipath import api_path
 
@@ -94,10 +94,7 @@ class TokenInfo(APIObject):
         return APIObject.__repr__(msgspec.structs.replace(self, secret_id="<hidden>"))
 
 
-Info = TypeVar("Info", bound=TokenInfo | PolicyInfo | RoleInfo)
-
-
-class ACLObjectsAPI(Part[Mode], Generic[Info, Mode]):
+class ACLObjectsAPI[Info: TokenInfo | PolicyInfo | RoleInfo, Mode = Asynchronous](Part[Mode]):
     """What tokens, policies and roles have in common. C{datacenter} replaces that of the client."""
 
     _kind: type[Info]
@@ -161,7 +158,7 @@ class ACLObjectsAPI(Part[Mode], Generic[Info, Mode]):
         return decode(response, self._convert)
 
 
-class PolicyAPI(ACLObjectsAPI[PolicyInfo, Mode]):
+class PolicyAPI[Mode = Asynchronous](ACLObjectsAPI[PolicyInfo, Mode]):
     """Reads and writes policies."""
 
     _kind, _path, _list_path = PolicyInfo, "/v1/acl/policy", "/v1/acl/policies"
@@ -184,7 +181,7 @@ class PolicyAPI(ACLObjectsAPI[PolicyInfo, Mode]):
         return await self._read(api_path(self._path, "name", name), datacenter)
 
 
-class RoleAPI(ACLObjectsAPI[RoleInfo, Mode]):
+class RoleAPI[Mode = Asynchronous](ACLObjectsAPI[RoleInfo, Mode]):
     """Reads and writes roles."""
 
     _kind, _path, _list_path = RoleInfo, "/v1/acl/role", "/v1/acl/roles"
@@ -212,7 +209,7 @@ class RoleAPI(ACLObjectsAPI[RoleInfo, Mode]):
         return await self._read(api_path(self._path, "name", name), datacenter)
 
 
-class TokenAPI(ACLObjectsAPI[TokenInfo, Mode]):
+class TokenAPI[Mode = Asynchronous](ACLObjectsAPI[TokenInfo, Mode]):
     """Reads and writes tokens, by their accessor IDs."""
 
     _kind, _path, _list_path = TokenInfo, "/v1/acl/token", "/v1/acl/tokens"
@@ -266,7 +263,7 @@ def _grant(
     holder.node_identities = list(nodes)
 
 
-class AccessControlAPI(Part[Mode]):
+class AccessControlAPI[Mode = Asynchronous](Part[Mode]):
     """Logs in and out, and has the parts C{tokens}, C{policies} and C{roles}."""
 
     def __init__(self, connection: Connection) -> None:

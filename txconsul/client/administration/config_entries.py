@@ -8,7 +8,7 @@ from typing import Any
 from msgspec import Struct
 
 from txconsul.client.administration.objects import decode, decode_list, encode
-from txconsul.client.operations import Mode, Part, operation
+from txconsul.client.operations import Asynchronous, Part, operation
 from txconsul.client.reads import KeyConsistency, ReadOptions, ResultList, cas_params, datacenter_params
 from txconsul.codec.apipath import api_path
 
@@ -32,7 +32,7 @@ class ConfigEntryInfo(Struct, frozen=True):
     modify_index: int
 
 
-class ConfigAPI(Part[Mode]):
+class ConfigAPI[Mode = Asynchronous](Part[Mode]):
     """Reads and writes config entries of any kind. The options are those of L{KV<txconsul.client.kv.KV>}."""
 
     @operation

@@ -8,7 +8,7 @@ from typing import Any, Literal
 import msgspec
 
 from txconsul.client.administration.objects import APIObject, decode, decode_list, encode
-from txconsul.client.operations import Mode, Part, operation
+from txconsul.client.operations import Asynchronous, Part, operation
 from txconsul.client.reads import ResultList, datacenter_params
 
 _PATH = "/v1/connect/intentions"
@@ -33,7 +33,7 @@ class IntentionInfo(APIObject):
     precedence: int = 0
 
 
-class IntentionAPI(Part[Mode]):
+class IntentionAPI[Mode = Asynchronous](Part[Mode]):
     """Reads and writes intentions, by the names of their services. C{*} stands for all services."""
 
     @operation

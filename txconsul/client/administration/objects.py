@@ -8,15 +8,13 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 
 import msgspec
 
 from txconsul.client.errors import ClientError
 from txconsul.client.reads import ResultList, age_of, with_age
 from txconsul.net.http.response import Response
-
-T = TypeVar("T")
 
 
 def _json_name(name: str) -> str:
@@ -62,7 +60,7 @@ def encode(value: object) -> bytes:
     return json.dumps(value, default=fields).encode()
 
 
-def decode(response: Response, convert: Callable[[Any], T]) -> T:
+def decode[T](response: Response, convert: Callable[[Any], T]) -> T:
     """Convert the JSON of a response. @raise ClientError: it has another form."""
     try:
         return convert(response.json())
@@ -70,6 +68,6 @@ def decode(response: Response, convert: Callable[[Any], T]) -> T:
         raise ClientError(f"the agent's response has an unexpected form: {type(error).__name__}: {error}") from None
 
 
-def decode_list(response: Response, convert: Callable[[Any], T]) -> ResultList[T]:
+def decode_list[T](response: Response, convert: Callable[[Any], T]) -> ResultList[T]:
     """Convert each item of a response; see L{decode}."""
     return with_age(decode(response, lambda items: ResultList(map(convert, items or ()))), age_of(response))

@@ -5,7 +5,7 @@ from __future__ import annotations
 import zlib
 
 from txconsul.client.errors import ClientError
-from txconsul.client.operations import Mode, Part, operation
+from txconsul.client.operations import Asynchronous, Part, operation
 from txconsul.client.reads import KeyConsistency, ReadOptions, datacenter_params
 
 _PATH = "/v1/snapshot"
@@ -15,7 +15,7 @@ TIMEOUT = 600.0
 _PIECE_BYTES = 1 << 14
 
 
-class SnapshotAPI(Part[Mode]):
+class SnapshotAPI[Mode = Asynchronous](Part[Mode]):
     """Saves and restores the archives of C{consul snapshot}. A whole archive is held in memory."""
 
     @operation

@@ -11,7 +11,7 @@ import os
 from collections.abc import Callable, Sequence
 from math import inf
 from operator import is_
-from typing import Any, TypeVar
+from typing import Any
 
 from txconsul.client.connection import Connection
 from txconsul.client.mesh.data_plane import DataPlane, data_plane
@@ -24,8 +24,6 @@ from txconsul.records.mesh.subscriptions import INSTANCES, MeshSubscription
 #: At an agent without streams: the seconds for which a value is used without asking again. A server accepts
 #: connections for longer after its deregistration than its instances are reused.
 FRESH_SECONDS, FRESH_INSTANCES_SECONDS = 2.0, 0.25
-
-T = TypeVar("T")
 
 
 class NotArrived(Unavailable):
@@ -89,11 +87,11 @@ class PlaneView:
                 raise Unavailable(problem)
         return [value for _, value, _ in states]
 
-    def derived(self, key: MeshSubscription, make: Callable[..., T], *values: object) -> T:
+    def derived[T](self, key: MeshSubscription, make: Callable[..., T], *values: object) -> T:
         """Return C{make(*values)}. It is kept with a subscription, for as long as the values are the same objects."""
         subscribed = self.plane.subscribe(key)
         cached_inputs, result = subscribed.derived
-        if len(cached_inputs) != len(values) or not all(map(is_, cached_inputs, values)):
+        if len(cached_inputs) != len(values) or not all(map(is_, cached_inputs, values, strict=False)):
             result = make(*values)
             subscribed.derived = values, result
         return result  # type: ignore[no-any-return]
@@ -158,7 +156,7 @@ class Subscriber:
             plane.add_caller(self.connection)
         return PlaneView(plane, watches=self._watches, is_use=self._is_caller)
 
-    async def result(self, compute: Callable[[PlaneView], T]) -> T:
+    async def result[T](self, compute: Callable[[PlaneView], T]) -> T:
         """In a user's event loop: return the result of a function, as soon as it no longer raises L{NotArrived}."""
         view = self.view()
         try:
@@ -167,7 +165,7 @@ class Subscriber:
             pass
         return await AwaitableResult(self.task_for(compute, view))
 
-    def task_for(self, compute: Callable[[PlaneView], T], view: PlaneView) -> ExternalTask[T]:
+    def task_for[T](self, compute: Callable[[PlaneView], T], view: PlaneView) -> ExternalTask[T]:
         """Return a task that calls a function after each update, until it no longer raises L{NotArrived}."""
         plane, seconds = view.plane, self.connection.timeout
 
@@ -197,7 +195,7 @@ class Subscriber:
         plane = self.plane
 
         async def wait() -> None:
-            while len(now := self.state()) == len(state) and all(map(is_, now, state)):
+            while len(now := self.state()) == len(state) and all(map(is_, now, state, strict=False)):
                 await plane.next_change()
 
         return AwaitableResult(ExternalTask(plane.runtime, wait()))

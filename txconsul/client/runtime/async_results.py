@@ -8,14 +8,12 @@ import threading
 import typing
 from collections.abc import Coroutine, Generator
 from contextlib import suppress
-from typing import Any, TypeVar
+from typing import Any
 
 from twisted.internet.defer import Deferred
 
 from txconsul.client.runtime.call import ExternalTask
 from txconsul.client.runtime.tasks import Function, Runtime
-
-T = TypeVar("T")
 
 
 def running_loop() -> asyncio.AbstractEventLoop | None:
@@ -41,7 +39,7 @@ def call_in_loop(runtime: Runtime, loop: asyncio.AbstractEventLoop | None, funct
         reactor.callFromThread(function)  # type: ignore[union-attr]
 
 
-class _AwaitableDeferred(Deferred[T], Coroutine[Any, Any, T]):
+class _AwaitableDeferred[T](Deferred[T], Coroutine[Any, Any, T]):
     """
     A Deferred that can be awaited in coroutines of Twisted and of asyncio.
 
@@ -91,7 +89,7 @@ class _AwaitableDeferred(Deferred[T], Coroutine[Any, Any, T]):
         return future.result()
 
 
-class AwaitableResult(_AwaitableDeferred[T]):
+class AwaitableResult[T](_AwaitableDeferred[T]):
     """
     The result of a call, for coroutines of Twisted and of asyncio. It fires in the event loop that has made the call,
     or in the one that awaits it.
@@ -130,7 +128,7 @@ class AwaitableResult(_AwaitableDeferred[T]):
         super()._abandon()
 
 
-class ReactorResult(_AwaitableDeferred[T]):
+class ReactorResult[T](_AwaitableDeferred[T]):
     """The result of work in a reactor. A task can await it if the reactor uses the task's event loop."""
 
     def __init__(self, source: Deferred[T], reactor: object) -> None:
@@ -153,7 +151,7 @@ class ReactorResult(_AwaitableDeferred[T]):
         return super().__await__()
 
 
-def _chain(inner: Deferred[T]) -> Deferred[T]:
+def _chain[T](inner: Deferred[T]) -> Deferred[T]:
     """A plain Deferred with the result of another one. Cancelling it cancels the other one."""
     outer: Deferred[None] = Deferred()
     outer.callback(None)

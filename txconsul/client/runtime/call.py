@@ -5,15 +5,13 @@ from __future__ import annotations
 import sys
 import threading
 from collections.abc import Coroutine, Generator
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from txconsul.client.errors import ClientError
 from txconsul.client.runtime.tasks import Function, Runtime, Task
 
-T = TypeVar("T")
 
-
-class ExternalTask(Generic[T]):
+class ExternalTask[T]:
     """
     A task that was started from outside its runtime.
 
@@ -63,7 +61,7 @@ class ExternalTask(Generic[T]):
                 function()
 
 
-class BlockingCall(ExternalTask[T]):
+class BlockingCall[T](ExternalTask[T]):
     """A call for which a thread waits. Awaiting it blocks, so that a coroutine can serve both kinds of clients."""
 
     def __init__(self, runtime: Runtime, coroutine: Coroutine[Any, Any, T]) -> None:
@@ -93,7 +91,7 @@ class BlockingCall(ExternalTask[T]):
         return self.wait()
 
 
-def run_blocking(coroutine: Coroutine[Any, Any, T]) -> T:
+def run_blocking[T](coroutine: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine that awaits only L{BlockingCall}s."""
     try:
         coroutine.send(None)

@@ -11,12 +11,11 @@ from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Callable, Coroutine, Generator
 from contextlib import suppress
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from txconsul.client.errors import ClientError
 from txconsul.net.http.errors import TransportFailed
 
-T = TypeVar("T")
 Function = Callable[[], object]
 
 _log = logging.getLogger(__name__)
@@ -69,7 +68,7 @@ class Runtime(ABC):
             except Exception:
                 _log.exception("unexpected error in the client")
 
-    def spawn(self, coroutine: Coroutine[Any, Any, T]) -> Task[T]:
+    def spawn[T](self, coroutine: Coroutine[Any, Any, T]) -> Task[T]:
         """Start a task. It runs at once, up to its first wait."""
         return Task(self, coroutine)
 
@@ -87,7 +86,7 @@ class Runtime(ABC):
         return Scope(self, seconds)
 
 
-class Future(Generic[T]):
+class Future[T]:
     """A result that comes later. Only the first one counts. Cancelling a task that awaits it does not change it."""
 
     _value: T
@@ -138,7 +137,7 @@ class Future(Generic[T]):
             await self
 
 
-class Task(Future[T]):
+class Task[T](Future[T]):
     """
     A running coroutine. It can await only L{Future}s.
 

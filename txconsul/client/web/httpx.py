@@ -6,7 +6,7 @@ import asyncio
 import ssl
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import contextmanager, suppress
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any
 
 try:
     import httpx
@@ -27,14 +27,12 @@ __all__ = ["AsyncConsulTransport", "ConsulTransport", "NoHealthyInstance"]
 _NOT_CONNECTED = (httpx.ConnectError, httpx.ConnectTimeout)
 _CONNECTION_LOST = (httpx.ReadError, httpx.WriteError, httpx.RemoteProtocolError)
 
-Pool = TypeVar("Pool", httpx.HTTPTransport, httpx.AsyncHTTPTransport)
-
 
 class NoHealthyInstance(httpx.ConnectError):
     """The service has no healthy instance, or none is known; the message has the cause. Nothing was sent."""
 
 
-class _Transport(Generic[Pool]):
+class _Transport[Pool: (httpx.HTTPTransport, httpx.AsyncHTTPTransport)]:
     """What both transports have in common."""
 
     _pool_class: type[Pool]

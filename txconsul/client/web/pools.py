@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 from collections import Counter, OrderedDict
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Generic, TypeVar
+from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from txconsul.client.mesh.ssl_contexts import MeshDestination
@@ -13,10 +13,8 @@ if TYPE_CHECKING:
     #: What the connections of a pool were verified for.
     PoolName = str | MeshDestination
 
-Pool = TypeVar("Pool")
 
-
-class VerifiedPools(Generic[Pool]):
+class VerifiedPools[Pool]:
     """
     A pool of connections for each TLS name or service in the mesh, and one with the empty name for other requests.
 

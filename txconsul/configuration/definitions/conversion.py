@@ -9,14 +9,12 @@ Source: Consul's service and health check configuration references.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 from txconsul.language.duration import format_duration, parse_duration
 from txconsul.records.base import Record
 from txconsul.records.catalog.services import CheckType, Weights
 from txconsul.records.field_declarations import Kind, Shape, fields_of
-
-R = TypeVar("R", bound=Record)
 
 #: The default size of a check's output for definitions in files, whatever C{check_output_max_size} is.
 OUTPUT_SIZE_MAX = 4096
@@ -30,7 +28,7 @@ def key_of(record: type[Record], attribute: str) -> str:
     return "id" if record is CheckType and attribute == "check_id" else _KEYS.get(attribute, attribute)
 
 
-def from_configuration(record: type[R], values: Mapping[str, object]) -> R:
+def from_configuration[R: Record](record: type[R], values: Mapping[str, object]) -> R:
     """Convert the definition of a file, which the configuration parser has validated."""
     fields = {}
     for field in fields_of(record):

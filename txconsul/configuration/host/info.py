@@ -15,7 +15,7 @@ def _read_file(path: str) -> bytes | None:
     try:
         with open(path, "rb") as file:
             return file.read()
-    except (FileNotFoundError, NotADirectoryError, ValueError):
+    except FileNotFoundError, NotADirectoryError, ValueError:
         return None
     except OSError:  # it may exist; the agent reports the error when it opens its data directory
         return b"" if os.path.lexists(path) else None

@@ -17,7 +17,6 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
 from itertools import groupby
-from typing import TypeVar
 
 from txconsul.configuration.host.network_interfaces import Interface
 from txconsul.configuration.host.rfc_networks import IPInterface, is_forwardable, is_private, networks_of
@@ -27,9 +26,6 @@ from txconsul.language.regexp.matching import Allowance, Pattern
 from txconsul.language.regexp.syntax import BadRegexp
 from txconsul.language.template.evaluation import Caller, render
 from txconsul.language.template.functions import BadTemplate, arguments
-
-T = TypeVar("T")
-Key = TypeVar("Key", int, str)
 
 
 def expand(text: str, interfaces: Callable[[], Sequence[Interface]]) -> str:
@@ -255,7 +251,7 @@ def _sort(by: object, interfaces: object) -> list[Interface]:
     return ordered
 
 
-def _compare_by(key: Callable[[Interface], Key]) -> Callable[[Interface, Interface], int]:
+def _compare_by[Key: (int, str)](key: Callable[[Interface], Key]) -> Callable[[Interface, Interface], int]:
     return lambda first, second: (key(first) > key(second)) - (key(first) < key(second))
 
 
@@ -387,7 +383,7 @@ def _parse_integer(text: str, what: str) -> int:
     return int(text)
 
 
-def _look_up(table: dict[str, T], name: str, what: str) -> T:
+def _look_up[T](table: dict[str, T], name: str, what: str) -> T:
     if name not in table:
         raise BadTemplate(f'unsupported {what} "{name}"')
     return table[name]
@@ -396,7 +392,7 @@ def _look_up(table: dict[str, T], name: str, what: str) -> T:
 def _compile_pattern(text: str) -> Pattern:
     try:
         return Pattern(text, Allowance())
-    except (BadRegexp, InvalidRequest):
+    except BadRegexp, InvalidRequest:
         raise BadTemplate(f'unable to compile regexp "{text}"') from None
 
 

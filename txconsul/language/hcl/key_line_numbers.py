@@ -37,7 +37,7 @@ class KeyLines:
             if self._items is None:
                 self._items = read(self._text)
             return _hcl_line(self._items, steps)
-        except (HCLError, IndexError, ValueError, RecursionError):
+        except HCLError, IndexError, ValueError, RecursionError:
             return 0
 
 

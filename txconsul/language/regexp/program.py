@@ -7,8 +7,6 @@ Machine Approach (2009).
 
 from __future__ import annotations
 
-from typing import Generic, TypeVar
-
 from txconsul.language.recursion import Recursive, run_recursive
 from txconsul.language.regexp.syntax import Alternate, Anchor, BadRegexp, CaptureGroup, Chars, Concat, Node, Repeat
 
@@ -19,13 +17,10 @@ _NODES_PER_INSTRUCTION = 4
 #: Levels of a syntax tree: Go's limit.
 _HEIGHT_MAX = 1000
 
-#: Additional instructions of a subclass.
-T = TypeVar("T")
 
-
-class CompiledPattern(Generic[T]):
+class CompiledPattern[T]:
     """
-    The common base of compiled patterns.
+    The common base of compiled patterns. C{T} is the type of a subclass's additional instructions.
 
     @raise BadRegexp: (from compiling) the pattern has too many instructions or levels.
     """

@@ -15,7 +15,7 @@ from dataclasses import replace as replace_kind
 from functools import partial
 from math import inf
 from operator import attrgetter
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from msgspec.structs import replace
 from twisted.application.service import MultiService
@@ -80,11 +80,8 @@ _ROLE_FIELDS = attrgetter("name", *_SHARED_FIELDS)
 _TOKEN_FIELDS = attrgetter("auth_method", *_SHARED_FIELDS)
 
 
-Item = TypeVar("Item", bound=acl.ACLPolicy | acl.ACLRole | acl.ACLToken)
-
-
 @dataclass(frozen=True)
-class _Kind(Generic[Item]):
+class _Kind[Item: acl.ACLPolicy | acl.ACLRole | acl.ACLToken]:
     """
     How policies, roles or tokens are replicated.
 
@@ -224,7 +221,7 @@ def count_tokens_of_users(store: Store) -> Steps[int]:
     return count
 
 
-class _ReplicatedACLs(Generic[Item]):
+class _ReplicatedACLs[Item: acl.ACLPolicy | acl.ACLRole | acl.ACLToken]:
     """
     See L{ReplicatedType<txconsul.leader.replication.ReplicatedType>}. The lists contain hashes; the items are read by
     their ids.
@@ -326,12 +323,14 @@ class _ReplicatedACLs(Generic[Item]):
         ]
 
 
-def _batches(items: Sequence[Item], size: int = 0) -> list[Sequence[Item]]:
+def _batches[Item: acl.ACLPolicy | acl.ACLRole | acl.ACLToken](
+    items: Sequence[Item], size: int = 0
+) -> list[Sequence[Item]]:
     size = size or BATCH
     return [items[start : start + size] for start in range(0, len(items), size)]
 
 
-class _ACLReplicator(Replicator[Item]):
+class _ACLReplicator[Item: acl.ACLPolicy | acl.ACLRole | acl.ACLToken](Replicator[Item]):
     """
     Compares only the items that have changed since the last round, in either datacenter.
 
@@ -492,7 +491,7 @@ class ACLReplication(MultiService):
         self.status = ACLReplicationStatus()
         self.jobs = [job for replicator in self for job in replicator.jobs]
 
-    def _replicate(self, kind: _Kind[Item]) -> None:
+    def _replicate[Item: acl.ACLPolicy | acl.ACLRole | acl.ACLToken](self, kind: _Kind[Item]) -> None:
         report = partial(self._update_status, kind.index_field)
         _ACLReplicator(self._server, kind, self._source, report).setServiceParent(self)
 

@@ -296,7 +296,7 @@ class CertificateAuthority(Service):
                 await self._initialize()
                 if stored is not None and requested.modify_index == stored.modify_index:  # ignore the write above
                     requested = replace(requested, modify_index=self._state.configuration().modify_index)
-        except (InvalidRequest, Unavailable):
+        except InvalidRequest, Unavailable:
             # The first configuration does not work. The operator must be able to replace it.
             if _has_same_settings(requested, self._state.configuration()):
                 raise
@@ -348,7 +348,7 @@ class CertificateAuthority(Service):
             if active is not None and not requested.force_without_cross_signing:
                 root = replace(root, intermediate_certs=(await self._cross_sign(present, root),))
             await self._activate(await self._with_signer(root, requested), requested, present)
-        except (InvalidRequest, CAUnavailable):
+        except InvalidRequest, CAUnavailable:
             if is_built_in or (has_new_key and not is_external):
                 await self._forget(requested)
             raise

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from typing import TypeVar
 
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred, DeferredLock
@@ -25,8 +24,6 @@ from txconsul.state.commands import encode_command
 from txconsul.state.schema.names import ROOTS
 from txconsul.state.store import Store
 
-T = TypeVar("T")
-
 
 class CAChanges:
     """
@@ -46,7 +43,7 @@ class CAChanges:
         """Whether a change is running."""
         return self._lock.locked
 
-    def run(self, change: Callable[..., Awaitable[T]], *arguments: object) -> Deferred[T]:
+    def run[T](self, change: Callable[..., Awaitable[T]], *arguments: object) -> Deferred[T]:
         """Run a change after those that have begun."""
 
         async def begin() -> T:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from twisted.internet.defer import Deferred, gatherResults
 from twisted.internet.interfaces import IReactorTime
@@ -25,8 +25,6 @@ from txconsul.serf.messages import MemberStatus
 from txconsul.serf.server_members import ServerParts
 from txconsul.state.secure import secure_state
 from txconsul.state.store import Store
-
-T = TypeVar("T")
 
 #: Seconds after which a datacenter counts as not responding.
 RESPONSE_SECONDS = 5.0
@@ -145,6 +143,6 @@ class RootDistribution:
             lambda status: status.source_datacenter == self._agreement.datacenter, lambda _: False
         )
 
-    def _call(self, method: Method[DCSpecificRequest, T], datacenter: str) -> Deferred[T]:
+    def _call[T](self, method: Method[DCSpecificRequest, T], datacenter: str) -> Deferred[T]:
         request = DCSpecificRequest(datacenter=datacenter, options=QueryOptions(allow_stale=method is ca.roots))
         return call_method(self._ask, method, request, Context()).addTimeout(RESPONSE_SECONDS, self._clock)

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterable
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred
@@ -34,8 +34,6 @@ if TYPE_CHECKING:
         StoredGossipKeys,
         TakeoverAccess,
     )
-
-T = TypeVar("T")
 
 
 class NotYetFounded(Unavailable):
@@ -105,7 +103,7 @@ class SecureWriter:
         is_for_dns = any(link.id == DNS_POLICY_ID for link in local.policies or ()) and local.expiration_time is None
         return cluster.global_dns_token if cluster is not None and is_for_dns else ""
 
-    def exclusively(self, work: Callable[[], Awaitable[T]]) -> Deferred[T]:
+    def exclusively[T](self, work: Callable[[], Awaitable[T]]) -> Deferred[T]:
         """
         Run C{work} at the leader, while no other function writes the secured cluster's state. Before C{work} starts,
         all committed Raft entries have been applied. C{work} must not call this method again.
@@ -131,7 +129,7 @@ class SecureWriter:
                 (done.errback if isinstance(result, Failure) else done.callback)(result)
             self._queue.popleft()
 
-    async def _run(self, work: Callable[[], Awaitable[T]]) -> T:
+    async def _run[T](self, work: Callable[[], Awaitable[T]]) -> T:
         server = self.server
         if not server.status.is_leader:
             raise NoLeader()

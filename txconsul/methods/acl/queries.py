@@ -7,7 +7,7 @@ Source: Consul's documentation of the ACL HTTP API.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
@@ -40,8 +40,6 @@ from txconsul.state.db.uuid_keys import digits
 if TYPE_CHECKING:
     from txconsul.door.server_context import ServerContext
     from txconsul.state.store import Store
-
-R = TypeVar("R", bound=ACLPolicy | ACLRole)
 
 
 def _request_token(store: Store, secret: str) -> ACLToken:
@@ -110,7 +108,7 @@ async def cached_token(
     return ReadResponse(1, response, age, server.status.leader_known)
 
 
-def _select_by_id(by_id: dict[str, R | None], ids: tuple[str, ...] | None) -> list[R]:
+def _select_by_id[R: ACLPolicy | ACLRole](by_id: dict[str, R | None], ids: tuple[str, ...] | None) -> list[R]:
     """@raise PermissionDenied: the token does not have one of them."""
     if any(id not in by_id for id in ids or ()):
         raise PermissionDenied()

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
@@ -19,12 +19,8 @@ from txconsul.records.query import ReadRequest, WriteRequest
 if TYPE_CHECKING:
     from txconsul.door.server_context import ServerContext
 
-T = TypeVar("T")
-R = TypeVar("R", bound=ReadRequest | WriteRequest)
-Resolution = TypeVar("Resolution", bound=ACLTokenGetRequest | ACLPolicyBatchGetRequest | ACLRoleBatchGetRequest)
 
-
-def require_acls(request: T, server: ServerContext) -> T:
+def require_acls[T](request: T, server: ServerContext) -> T:
     """
     Return the request unchanged if ACLs are enabled. This is a L{txconsul.door.method_registry.Redirect}.
 
@@ -40,7 +36,7 @@ def is_for_here(request: ReadRequest | WriteRequest, server: ServerContext) -> b
     return request.datacenter in ("", server.status.datacenter)
 
 
-def redirect_to_tokens(request: R, server: ServerContext) -> R:
+def redirect_to_tokens[R: ReadRequest | WriteRequest](request: R, server: ServerContext) -> R:
     """Address an ACL request for this datacenter to the primary one, if no tokens are stored here."""
     require_acls(request, server)
     if server.acl.has_tokens or not is_for_here(request, server):
@@ -48,7 +44,9 @@ def redirect_to_tokens(request: R, server: ServerContext) -> R:
     return replace(request, datacenter=server.primary)
 
 
-def redirect_resolution(request: Resolution, server: ServerContext) -> Resolution:
+def redirect_resolution[Resolution: ACLTokenGetRequest | ACLPolicyBatchGetRequest | ACLRoleBatchGetRequest](
+    request: Resolution, server: ServerContext
+) -> Resolution:
     """
     Address a request for a token by its secret, or for its policies or roles, to the datacenter whose state this server
     itself would use for that token.
@@ -66,7 +64,7 @@ def redirect_resolution(request: Resolution, server: ServerContext) -> Resolutio
     return request if is_in_state(server, secret) else replace(request, datacenter=server.primary)
 
 
-def require_tokens(request: R, server: ServerContext) -> R:
+def require_tokens[R: ReadRequest | WriteRequest](request: R, server: ServerContext) -> R:
     """
     Return an ACL request unchanged if its datacenter stores tokens.
 

@@ -7,7 +7,7 @@ Source: Consul's documentation of the ACL HTTP API; errors as its clients know t
 from __future__ import annotations
 
 from collections.abc import Callable, Container, Iterable, Sequence
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
@@ -29,7 +29,6 @@ from txconsul.state.acl.links import variable_problem
 if TYPE_CHECKING:
     from txconsul.door.leader_context import LeaderContext
 
-R = TypeVar("R")
 
 _ALLOWED = "Only lowercase alphanumeric characters, '-' and '_' are allowed"
 
@@ -38,7 +37,7 @@ Links = tuple[ACLLink, ...] | None
 Find = Callable[[str], tuple[int, ACLPolicy | ACLRole | None]]
 
 
-def first_of(kind: type[R]) -> Callable[[object, Sequence[R], LeaderContext], R]:
+def first_of[R](kind: type[R]) -> Callable[[object, Sequence[R], LeaderContext], R]:
     """The C{after} function for a batch command with one object of this class: it returns the stored object."""
     return lambda request, result, leader: result[0]
 

@@ -93,7 +93,7 @@ def fire(server: DoorContext, request: FireRequest, authorizer: Authorizer) -> U
 
     try:
         response = server.ask(event_fire.name, fire_request, Context(token=request.token, source="event"))
-    except (RequestRefused, Unavailable):
+    except RequestRefused, Unavailable:
         return on_failure(Failure())
     return response.addCallbacks(lambda _: event, on_failure) if isinstance(response, Deferred) else event
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from heapq import heapify, heappop
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from txconsul.door import long_reads
 from txconsul.door.authorizer import Authorizer
@@ -22,13 +22,13 @@ from txconsul.steps import Steps
 if TYPE_CHECKING:
     from txconsul.state.store import Store
 
-K = TypeVar("K", str, tuple[str, str])
-R = TypeVar("R")
 
 _REPLY = RowReply("Name", CatalogName)
 
 
-def _first_row(keys: list[K], rows: dict[K, R], accept: Callable[[K, R], bool]) -> Steps[R | None]:
+def _first_row[K: (str, tuple[str, str]), R](
+    keys: list[K], rows: dict[K, R], accept: Callable[[K, R], bool]
+) -> Steps[R | None]:
     """
     The row with the lowest key that is accepted, so that all servers choose the same. Rows that are deleted between two
     steps are skipped.

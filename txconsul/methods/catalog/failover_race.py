@@ -7,13 +7,10 @@ A DNS client gives up after about two seconds. A silent server is noticed only a
 from __future__ import annotations
 
 from collections.abc import Callable, Container, Sequence
-from typing import Generic, TypeVar
 
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.python.failure import Failure
-
-T = TypeVar("T")
 
 #: Seconds without a response after which the next target is asked, too.
 HEAD_START_SECONDS = 0.4
@@ -22,7 +19,7 @@ HEAD_START_SECONDS = 0.4
 PREFERENCE_SECONDS = 1.5
 
 
-class FailoverRace(Generic[T]):
+class FailoverRace[T]:
     """
     Finds the first target with a useful result.
 

@@ -18,7 +18,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from operator import attrgetter
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
@@ -49,7 +49,6 @@ if TYPE_CHECKING:
     from txconsul.door.leader_context import LeaderContext
     from txconsul.state.store import Store
 
-R = TypeVar("R")
 
 _KEY = attrgetter("key")
 #: Verbs that change a key, here and in transactions.
@@ -140,7 +139,7 @@ def list_keys(store: Store, request: KeyListRequest, authorizer: Authorizer) -> 
     return index, names
 
 
-def _readable(authorizer: Authorizer, rows: Iterable[R], key_of: Callable[[R], bytes]) -> Steps[list[R]]:
+def _readable[R](authorizer: Authorizer, rows: Iterable[R], key_of: Callable[[R], bytes]) -> Steps[list[R]]:
     """
     Return the rows whose keys the token may read, working in steps.
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from operator import is_not
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
@@ -36,9 +36,6 @@ from txconsul.state.db.watches import Key, config_entry
 
 if TYPE_CHECKING:
     from txconsul.state.store import Store
-
-R = TypeVar("R", NodeService, ServiceNode, CheckServiceNode)
-Settings = TypeVar("Settings", bound=Record)
 
 
 def is_merged(kind: str, proxy: ConnectProxyConfig) -> bool:
@@ -162,7 +159,7 @@ def _with_defaults(
     return {key: value for key, value in merged.items() if name_of(key) not in replaced} | used_defaults
 
 
-def _fill_empty_fields(own: Settings, defaults: Record) -> Settings:
+def _fill_empty_fields[Settings: Record](own: Settings, defaults: Record) -> Settings:
     """A record, with its empty fields taken from another."""
     missing = {name: getattr(defaults, name) for name in own.__struct_fields__ if not getattr(own, name)}
     return replace(own, **missing) if missing else own
@@ -171,7 +168,9 @@ def _fill_empty_fields(own: Settings, defaults: Record) -> Settings:
 # ---- registrations in the catalog ----
 
 
-def with_central_config(store: Store, index: int, rows: Iterable[R]) -> long_reads.Rows[list[R]]:
+def with_central_config[R: (NodeService, ServiceNode, CheckServiceNode)](
+    store: Store, index: int, rows: Iterable[R]
+) -> long_reads.Rows[list[R]]:
     """
     Merge the central configuration into the catalog's rows of proxies and gateways.
 
@@ -182,7 +181,7 @@ def with_central_config(store: Store, index: int, rows: Iterable[R]) -> long_rea
     results: list[R] = []
     for batch in long_reads.in_steps(rows):
         merged = [_merge_row(row, read) for row in batch]
-        if any(map(is_not, merged, batch)):
+        if any(map(is_not, merged, batch, strict=False)):
             index = merged_index
         results += merged
         if len(batch) == long_reads.STEP_ROWS:
@@ -202,7 +201,7 @@ def merge_service(service: NodeService, entry: Read) -> NodeService:
     return replace(service, proxy=merge_proxy(service.proxy, defaults))
 
 
-def _merge_row(row: R, entry: Read) -> R:
+def _merge_row[R: (NodeService, ServiceNode, CheckServiceNode)](row: R, entry: Read) -> R:
     if isinstance(row, CheckServiceNode):
         service = None if row.service is None else merge_service(row.service, entry)
         return row if service is row.service else replace(row, service=service)

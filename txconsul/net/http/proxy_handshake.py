@@ -121,7 +121,7 @@ class ProxyHandshake:
 
 _Host = IPv4Address | IPv6Address | str
 #: Talks to a proxy. It yields the number of bytes that it needs next, or L{_LINE}, and is sent those bytes.
-_Handshake = Generator[int | None, bytes, None]
+_Handshake = Generator[int | None, bytes]
 _LINE = None
 
 

@@ -10,12 +10,10 @@ from __future__ import annotations
 import typing
 from collections.abc import Callable
 from contextvars import ContextVar
-from typing import TypeVar
 
 from twisted.internet.defer import CancelledError, TimeoutError
 from twisted.python.failure import Failure
 
-T = TypeVar("T")
 _current: ContextVar[ResponseOwner | None] = ContextVar("response_owner", default=None)
 
 
@@ -36,7 +34,7 @@ class ResponseOwner:
         self.has_ended = self._is_cancelled = False
         self._responses: list[OwnedResponse] = []
 
-    def run(self, function: Callable[..., T], *arguments: object) -> T:
+    def run[T](self, function: Callable[..., T], *arguments: object) -> T:
         """Call a function, whose requests belong to this owner."""
         token = _current.set(self)
         try:

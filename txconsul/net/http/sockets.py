@@ -106,7 +106,7 @@ def _dial_tcp(settings: ClientSettings) -> socket.socket:
     host, port = _host_and_port(settings)
     try:  # for a string, Python would import the codec of international names
         addresses = socket.getaddrinfo(host.encode() if host.isascii() else host, port, type=socket.SOCK_STREAM)
-    except (OSError, UnicodeError):
+    except OSError, UnicodeError:
         raise TransportFailed(f"dial tcp: lookup {host}: no such host") from None
     failure = ""
     for family, kind, protocol, _, address in addresses:

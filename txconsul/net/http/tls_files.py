@@ -6,15 +6,13 @@ import logging
 import os
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Generic, TypeVar
 
 from txconsul.net.http.agent_settings import ClientSettings
 
-T = TypeVar("T")
 _log = logging.getLogger("txconsul.client")
 
 
-class TLSFiles(Generic[T]):
+class TLSFiles[T]:
     """Keeps what a function has made of the files. Threads can share it."""
 
     def __init__(self, settings: ClientSettings, load: Callable[[ClientSettings], T]) -> None:

@@ -46,5 +46,5 @@ def _is_root(certificate: crypto.X509) -> bool:
     try:
         parsed = certificate.to_cryptography()
         return parsed.subject == parsed.issuer
-    except (ValueError, x509.InvalidVersion):
+    except ValueError, x509.InvalidVersion:
         return True

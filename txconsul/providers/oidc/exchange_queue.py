@@ -8,14 +8,11 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
 
 from txconsul.errors import TooManyRequests
-
-T = TypeVar("T")
 
 #: The most exchanges at the same time.
 RUNNING_MAX = 16
@@ -35,7 +32,7 @@ class ExchangeQueue:
         #: By address, with the next one first.
         self._waiting: dict[str, deque[Deferred[None]]] = {}
 
-    async def run(self, source: str, exchange: Callable[[], Awaitable[T]]) -> T:
+    async def run[T](self, source: str, exchange: Callable[[], Awaitable[T]]) -> T:
         """
         Run an exchange when it is the turn of its address.
 

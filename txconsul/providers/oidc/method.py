@@ -161,7 +161,7 @@ class OIDCMethod:
         allowed = self._settings.algorithms or metadata.algorithms
         try:
             algorithm = jwt.get_unverified_header(id_token).get("alg")
-        except (jwt.PyJWTError, ValueError):
+        except jwt.PyJWTError, ValueError:
             raise _refusal("the ID token is not a signed JWT") from None
         if algorithm not in allowed:
             where = "JWTSupportedAlgs" if self._settings.algorithms else "the provider's metadata, or not supported"

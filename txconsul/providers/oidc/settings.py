@@ -152,7 +152,7 @@ def read_private_key(assertion: OIDCClientAssertion) -> RSAPrivateKey:
     try:
         # An administrator has written the key, and validating it would block the reactor for a tenth of a second.
         key = load_pem_private_key(pem, None, unsafe_skip_rsa_key_validation=True)
-    except (UnsupportedAlgorithm, ValueError, TypeError):
+    except UnsupportedAlgorithm, ValueError, TypeError:
         key = None
     if not isinstance(key, RSAPrivateKey) or key.key_size not in _KEY_BITS:
         raise InvalidRequest(

@@ -43,7 +43,7 @@ def decrypt_state(key: bytes, state: str, client_nonce: str) -> PendingLogin | N
         data = urlsafe_b64decode(state + "==")
         id = str(UUID(bytes=data[:_ID_BYTES]))
         fields = AESGCM(_derive(key, b"state", id)).decrypt(_CIPHER_NONCE, data[_ID_BYTES:], _to_bytes(client_nonce))
-    except (ValueError, InvalidTag):
+    except ValueError, InvalidTag:
         return None
     return PendingLogin(id, *msgspec.msgpack.decode(fields)) if _encode(data) == state else None
 

@@ -18,7 +18,6 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
-from typing import Generic, TypeVar
 
 import msgspec
 from cryptography import x509
@@ -40,8 +39,6 @@ from txconsul.providers.ca_context import CAContext
 from txconsul.providers.vault.client import REQUEST_SECONDS, VaultRefused, decode
 from txconsul.providers.vault.session import session_for
 from txconsul.providers.vault.settings import Mount, read_settings
-
-T = TypeVar("T")
 
 #: The role for leaf certificates. Consul's role C{leaf-cert} takes the names from the request, which a client wrote.
 ROLE = "txconsul-leaf"
@@ -68,7 +65,7 @@ RETRY = Backoff(1.0, 60.0)
 _log = Logger("txconsul.vault")
 
 
-class _Response(msgspec.Struct, Generic[T]):
+class _Response[T](msgspec.Struct):
     data: T
 
 
@@ -279,7 +276,7 @@ class VaultCA:
         path = f"{mount.path}/{path}"
         return self._session.request(method, path, document, namespace=mount.namespace, seconds=seconds)
 
-    async def _call(
+    async def _call[T](
         self,
         kind: type[T],
         method: str,
@@ -340,7 +337,7 @@ def _optional(what: str) -> Iterator[None]:
         _log.warn("Cannot {what} in Vault: {error}", what=what, error=error)
 
 
-def _data(kind: type[T], body: bytes, path: str) -> T:
+def _data[T](kind: type[T], body: bytes, path: str) -> T:
     response: _Response[T] = decode(_Response[kind], body, path)  # type: ignore[valid-type]
     return response.data
 

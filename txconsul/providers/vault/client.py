@@ -9,7 +9,6 @@ from __future__ import annotations
 import json
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
-from typing import TypeVar
 from urllib.parse import SplitResult, quote, urlsplit
 
 import msgspec
@@ -24,8 +23,6 @@ from txconsul.net.http.http1 import Response
 from txconsul.net.tls.certificates import TLSUnusable, identity
 from txconsul.providers.ca_context import CAContext, CAUnavailable
 from txconsul.providers.vault.settings import ConnectionSettings, socket_path
-
-T = TypeVar("T")
 
 #: Seconds for a request, including redirects.
 REQUEST_SECONDS = 10.0
@@ -57,7 +54,7 @@ class _Errors(msgspec.Struct):
     errors: list[str]
 
 
-def decode(kind: type[T], body: bytes, path: str) -> T:
+def decode[T](kind: type[T], body: bytes, path: str) -> T:
     """Decode the response to the request for a path. @raise InvalidRequest: it has another form."""
     try:
         return msgspec.json.decode(body, type=kind)

@@ -7,7 +7,7 @@ Source: Consul's documentation of configuration entries; Consul's types C{*Confi
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from typing import Annotated, ClassVar, TypeVar
+from typing import Annotated, ClassVar
 
 from msgspec.structs import replace
 
@@ -59,7 +59,7 @@ class ConfigEntry(Record, frozen=True):
         """Describe its values that Consul 1.21 does not know, in fields that it has. See C{NEWER} for other fields."""
         return iter(())
 
-    def normalize(self: E) -> E:
+    def normalize[E: ConfigEntry](self: E) -> E:
         """
         Return the entry as it is stored: in a uniform format, with defaults.
 
@@ -67,7 +67,7 @@ class ConfigEntry(Record, frozen=True):
         """
         return lower_limits(replace(self, kind=self.KIND))
 
-    def inherit_from(self: E, previous: E) -> E:
+    def inherit_from[E: ConfigEntry](self: E, previous: E) -> E:
         """
         Return the entry as it replaces another one with its kind and name.
 
@@ -89,10 +89,7 @@ class ConfigEntry(Record, frozen=True):
         yield
 
 
-E = TypeVar("E", bound=ConfigEntry)
-
-
-def as_kind(entry: ConfigEntry | None, kind: type[E]) -> E | None:
+def as_kind[E: ConfigEntry](entry: ConfigEntry | None, kind: type[E]) -> E | None:
     """Return the entry if it is of this kind, else None."""
     return entry if isinstance(entry, kind) else None
 

@@ -23,7 +23,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from enum import IntEnum
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 import msgpack
 
@@ -63,9 +63,6 @@ KEYS_MAX = 256
 CONFIGURATION_BYTES_MAX = 1 << 20
 #: Maximum size of a received snapshot. It is written to the disk as it arrives.
 SNAPSHOT_BYTES_MAX = 64 << 30
-
-
-T = TypeVar("T")
 
 
 class RaftRequestKind(IntEnum):
@@ -180,7 +177,7 @@ def _uint(body: dict[bytes, object], key: bytes) -> int:
     return value
 
 
-def _reader(zero: T, what: str) -> Callable[[dict[bytes, object], bytes], T]:
+def _reader[T](zero: T, what: str) -> Callable[[dict[bytes, object], bytes], T]:
     """A function that reads a field with the type of C{zero}, which stands for a missing one."""
     kind = type(zero)
 
@@ -302,7 +299,7 @@ class _Containers:
 
     count = 0
 
-    def add(self, value: T) -> T:
+    def add[T](self, value: T) -> T:
         """
         Count a complete map or list. A message has only the list of entries, which contain none. An empty one is one
         byte in the message, but sixty in memory.

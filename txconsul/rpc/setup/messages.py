@@ -62,7 +62,7 @@ def presented_chain(connection: SSL.Connection) -> list[x509.Certificate]:
     try:
         leaf = connection.get_peer_certificate(as_cryptography=True)
         others = connection.get_peer_cert_chain(as_cryptography=True) or []
-    except (ValueError, x509.InvalidVersion):
+    except ValueError, x509.InvalidVersion:
         return []
     return [] if leaf is None else [leaf, *(other for other in others[:_CHAIN_LENGTH_MAX] if other != leaf)]
 

@@ -60,7 +60,7 @@ def caller_with_key(public_key: str, chain: list[x509.Certificate], host: str) -
         parsed = load_pem_public_key(public_key.encode())
         if isinstance(parsed, ec.EllipticCurvePublicKey) and isinstance(parsed.curve, ec.SECP256R1):
             return SetupCaller(fingerprint(public_key), public_key, chain, host)
-    except (ValueError, UnsupportedAlgorithm, TxconsulError):
+    except ValueError, UnsupportedAlgorithm, TxconsulError:
         pass
     raise SetupRefused(_NOT_P256)
 
@@ -160,7 +160,7 @@ class _SetupConnection(Protocol):
         chain = presented_chain(tls_connection(self.transport))
         try:
             return caller_with_key(public_key_of(chain[0]), chain, self._host)
-        except (IndexError, ValueError, UnsupportedAlgorithm):
+        except IndexError, ValueError, UnsupportedAlgorithm:
             raise SetupRefused(_NOT_P256) from None
 
     def _message(self, caller: SetupCaller) -> bytes | None:

@@ -7,13 +7,11 @@ again.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
-from typing import Generic
+from collections.abc import Callable, Hashable, Iterable
 
 from txconsul.records.catalog.nodes import CheckServiceNode, Node
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.health import HealthCheck
-from txconsul.state.db.table import K, R
 from txconsul.state.schema.tables import Pair, Tables
 from txconsul.steps import Steps
 
@@ -25,7 +23,7 @@ LOOKS = 10
 _NOTHING: dict[Pair, CheckServiceNode] = {}
 
 
-class _Callback(Generic[K, R]):
+class _Callback[K: Hashable, R]:
     """Calls a function for each change of a table."""
 
     __slots__ = ("move",)

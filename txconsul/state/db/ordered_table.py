@@ -10,14 +10,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterable, Iterator, MutableMapping
 from itertools import chain
-from typing import Generic, TypeVar
 
 from txconsul.state.db.sorted_rows import OrderedRows, Range
 from txconsul.state.db.table import Index, Journal, Table
 from txconsul.state.db.watches import Key
 from txconsul.steps import Steps, finish
-
-R = TypeVar("R")
 
 #: Up to this many rows of a deleted or restored tree are cleaned up at once: half a millisecond.
 ROWS_AT_ONCE = 5000
@@ -26,7 +23,7 @@ PARTS = 256
 LAST_PART = PARTS - 1
 
 
-class PartedDict(MutableMapping[bytes, R]):
+class PartedDict[R](MutableMapping[bytes, R]):
     """
     A dict for many rows.
 
@@ -54,7 +51,7 @@ class PartedDict(MutableMapping[bytes, R]):
         return sum(map(len, self.parts))
 
 
-class TreeFollower(Generic[R]):
+class TreeFollower[R]:
     """The base of followers of ordered tables, apart from indexes."""
 
     __slots__ = ()
@@ -72,7 +69,7 @@ class TreeFollower(Generic[R]):
         raise NotImplementedError
 
 
-class Tree(Generic[R]):
+class Tree[R]:
     """
     Rows of an ordered table that were deleted together. A million of them are one change.
 
@@ -108,7 +105,7 @@ class Tree(Generic[R]):
         self._table.put_back(self)
 
 
-class OrderedTable(Table[bytes, R]):
+class OrderedTable[R](Table[bytes, R]):
     """
     @ivar rows: the rows in hash tables; use L{get} instead.
     @ivar ordered: the rows, sorted by key.

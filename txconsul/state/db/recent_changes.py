@@ -5,18 +5,15 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable
 from itertools import islice
-from typing import Generic, TypeVar
 
 from txconsul.records.acl.requests import ChangePosition
 from txconsul.state.db.table import Index, Table
-
-R = TypeVar("R")
 
 #: The changes that are kept. Their rows can be read in one step.
 CHANGES_MAX = 1024
 
 
-class RecentChanges(Generic[R]):
+class RecentChanges[R]:
     """
     Follows a table, from the first call of L{position} on.
 
@@ -56,7 +53,7 @@ class RecentChanges(Generic[R]):
         return [*islice(reversed(self._ids), missed)] if 0 <= missed <= len(self._ids) else None
 
 
-class ReturningLinks(Generic[R]):
+class ReturningLinks[R]:
     """
     Follows the targets of links. Reads leave out a link without a target, so adding the target changes all rows that
     already link to it.

@@ -14,14 +14,12 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Iterator
 from itertools import accumulate, chain
 from operator import itemgetter
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from msgspec import Struct
 
 from txconsul.errors import TakesTooLong
 from txconsul.steps import Steps
-
-R = TypeVar("R")
 
 #: A block with twice this many rows is split. A thousand pointers are 8 KB: moving a few hundred of them costs less
 #: than finding the block.
@@ -30,7 +28,7 @@ BLOCK_ROWS = 1000
 MANY_OF_BLOCK = 32
 
 
-class _Block(Struct, Generic[R], eq=False):
+class _Block[R](Struct, eq=False):
     """
     Consecutive rows.
 
@@ -44,7 +42,7 @@ class _Block(Struct, Generic[R], eq=False):
     shared: bool = False
 
 
-class Range(Generic[R]):
+class Range[R]:
     """
     The rows of consecutive keys at one moment.
 
@@ -183,11 +181,11 @@ class Range(Generic[R]):
             block_index, position = block_index + 1, 0
 
 
-def _last_key(block: _Block[R]) -> bytes:
+def _last_key[R](block: _Block[R]) -> bytes:
     return block.keys[-1]
 
 
-class OrderedRows(Generic[R]):
+class OrderedRows[R]:
     """
     Rows sorted by key; iterating returns the keys. Keys are byte strings, or other sortable values: for those there are
     no prefixes, only L{between}.

@@ -9,15 +9,11 @@ from __future__ import annotations
 
 import typing
 from collections.abc import Callable, Collection, Hashable, Iterable
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from msgspec.structs import replace
 
 from txconsul.state.db.watches import Key
-
-K = TypeVar("K", bound=Hashable)
-R = TypeVar("R")
-S = TypeVar("S", bound=Any)
 
 #: C{(table, key, before, after)}: rows, or None if there is none. The first item may also be another object with the
 #: methods C{touches} and C{undo}.
@@ -26,11 +22,8 @@ Journal = list[Change]
 
 _NONE: dict[Any, None] = {}
 
-K_contra = TypeVar("K_contra", contravariant=True)
-R_contra = TypeVar("R_contra", contravariant=True)
 
-
-def with_indexes(row: S, index: int, present: S | None) -> S:
+def with_indexes[S: Any](row: S, index: int, present: S | None) -> S:
     """
     Return a row with its C{modify_index} set, and the C{create_index} of the row that it replaces.
 
@@ -39,14 +32,14 @@ def with_indexes(row: S, index: int, present: S | None) -> S:
     return replace(row, create_index=index if present is None else present.create_index, modify_index=index)
 
 
-class TableFollower(typing.Protocol[K_contra, R_contra]):
+class TableFollower[K_contra, R_contra](typing.Protocol):
     """Receives each change of a table, like an L{Index}."""
 
     def move(self, key: K_contra, before: R_contra | None, after: R_contra | None) -> None:
         """Handle the change of a row."""
 
 
-class FollowerOfMany(Generic[K, R]):
+class FollowerOfMany[K: Hashable, R]:
     """The base of followers that handle many deletions together faster than one by one."""
 
     __slots__ = ()
@@ -56,7 +49,7 @@ class FollowerOfMany(Generic[K, R]):
         raise NotImplementedError
 
 
-class Index(Generic[K, R]):
+class Index[K: Hashable, R]:
     """
     A secondary index: name -> rows.
 
@@ -141,7 +134,7 @@ class Index(Generic[K, R]):
             rows.setdefault(name, {})[key] = None
 
 
-class Table(Generic[K, R]):
+class Table[K: Hashable, R]:
     """
     Rows by their primary key.
 

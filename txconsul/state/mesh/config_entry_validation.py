@@ -17,7 +17,7 @@ from txconsul.connect.chain_targets import missing_protocol_hint
 from txconsul.connect.discovery_chain import Chain
 from txconsul.errors import InvalidRequest, several
 from txconsul.language.go.quote import quote
-from txconsul.records.config_entry.base import HTTP_LIKE, ConfigEntry, E, as_kind
+from txconsul.records.config_entry.base import HTTP_LIKE, ConfigEntry, as_kind
 from txconsul.records.config_entry.ingress_gateway import IngressGatewayConfigEntry
 from txconsul.records.config_entry.intentions import IntentionJWTRequirement, ServiceIntentionsConfigEntry
 from txconsul.records.config_entry.jwt_provider import JWTProviderConfigEntry
@@ -75,7 +75,7 @@ class EntriesAfterChange:
         """An entry as it is before the change."""
         return self._rows.get((kind, name.lower()))
 
-    def present(self, kind: type[E]) -> list[E]:
+    def present[E: ConfigEntry](self, kind: type[E]) -> list[E]:
         """The present entries of a kind."""
         return _of_kind([self._rows[key] for key in self._tables.config_entries_by_kind.keys(kind.KIND)], kind)
 
@@ -94,7 +94,7 @@ class EntriesAfterChange:
         return [self._rows[key] for key in self._tables.config_entries_by_service.keys(service)]
 
 
-def _of_kind(entries: Iterable[ConfigEntry], kind: type[E]) -> list[E]:
+def _of_kind[E: ConfigEntry](entries: Iterable[ConfigEntry], kind: type[E]) -> list[E]:
     return [entry for entry in entries if isinstance(entry, kind)]
 
 

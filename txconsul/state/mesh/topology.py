@@ -13,7 +13,7 @@ Source: Consul's internal UI endpoints and its documentation of transparent prox
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from txconsul.errors import InvalidRequest
 from txconsul.records.catalog.nodes import CheckServiceNode
@@ -31,7 +31,6 @@ if TYPE_CHECKING:
     from txconsul.state.schema.tables import Tables
     from txconsul.state.store import Store
 
-R = TypeVar("R")
 
 #: The services that are looked at in one step.
 _STEP_SERVICES = 50
@@ -83,7 +82,7 @@ def service_neighbours(store: Store, name: str, kind: str, default_allow: bool) 
     )
 
 
-def _for_each(names: Iterable[str], compute: Callable[[str], R]) -> Steps[dict[str, R]]:
+def _for_each[R](names: Iterable[str], compute: Callable[[str], R]) -> Steps[dict[str, R]]:
     """The result of a function for each of the names that there are now."""
     results = {}
     for count, name in enumerate([*names], 1):

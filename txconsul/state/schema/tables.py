@@ -7,7 +7,7 @@ C{indexes} is Consul's own table of table indexes, the source of C{X-Consul-Inde
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Hashable, Iterable, Iterator
 from functools import partial
 from operator import attrgetter
 from typing import Any
@@ -29,7 +29,7 @@ from txconsul.records.operator.autopilot import AutopilotConfig, SystemMetadataE
 from txconsul.records.peering import Peering, PeeringSecrets, PeeringTrustBundle
 from txconsul.state.db.ordered_table import OrderedTable, Tree
 from txconsul.state.db.sorted_rows import OrderedRows
-from txconsul.state.db.table import Index, Journal, K, R, Table, with_indexes
+from txconsul.state.db.table import Index, Journal, Table, with_indexes
 from txconsul.state.db.uuid_keys import digits
 from txconsul.state.db.watches import Key, kv_tree, metadata_keys, peer_key
 from txconsul.state.schema import catalog_order
@@ -356,7 +356,7 @@ class Tables:
             if rows.get(name, 0) < index and (not self.peer or name.startswith(PEER)):
                 self.indexes.put(name, index)
 
-    def write(self, index: int, table: Table[K, R], key: K, row: R) -> R:
+    def write[K: Hashable, R](self, index: int, table: Table[K, R], key: K, row: R) -> R:
         """
         Write a row with its indexes, and set that of its table.
 

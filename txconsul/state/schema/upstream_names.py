@@ -8,7 +8,7 @@ touched only when a name or a decision changes, not for each instance or config 
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.config_entry.base import ConfigEntry
@@ -20,8 +20,6 @@ from txconsul.state.db.sorted_rows import OrderedRows
 from txconsul.state.db.table import Table
 from txconsul.state.db.watches import Key
 
-N = TypeVar("N")
-R = TypeVar("R")
 Pair = tuple[str, str]
 
 #: The watch keys of the lists in L{UpstreamNames}.
@@ -35,7 +33,7 @@ def decisions_for(source: str) -> Key:
     return ("intentions-from", source)
 
 
-class NameList(Generic[N]):
+class NameList[N]:
     """
     Sorted names, each as long as any row has it.
 
@@ -87,7 +85,7 @@ class NameList(Generic[N]):
         (self._repeated.add if spelling_count > 1 else self._repeated.discard)(lower_name)
 
 
-class _Counter(NamedTuple, Generic[N, R]):
+class _Counter[N, R](NamedTuple):
     """Follows a table, and counts the names of its rows. @ivar name_of: returns None for a row that does not count."""
 
     names: NameList[N]

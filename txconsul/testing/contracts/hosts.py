@@ -6,7 +6,7 @@ import sys
 from collections.abc import Callable
 from functools import cached_property
 from random import Random
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
@@ -23,7 +23,6 @@ if TYPE_CHECKING:
 else:
     _TestCase = object
 
-T = TypeVar("T")
 
 #: Seconds after which anything must have happened.
 PATIENCE_SECONDS = 120.0
@@ -79,14 +78,14 @@ class SimulatedHosts(_TestCase):
             self.assertLess(reactor.seconds(), end, f"this did not happen: {what}")
             await self._sleep(0.001)
 
-    async def _result_or_failure(self, deferred: Deferred[T], what: str) -> T | Failure:
+    async def _result_or_failure[T](self, deferred: Deferred[T], what: str) -> T | Failure:
         self.assertIsInstance(deferred, Deferred)
         outcomes: list[T | Failure] = []
         deferred.addBoth(outcomes.append)
         await self._until(lambda: outcomes, what)
         return outcomes[0]
 
-    async def _result(self, deferred: Deferred[T], what: str) -> T:
+    async def _result[T](self, deferred: Deferred[T], what: str) -> T:
         if isinstance(outcome := await self._result_or_failure(deferred, what), Failure):
             outcome.raiseException()
         return outcome

@@ -27,7 +27,7 @@ from txconsul.testing.contracts.hosts import PATIENCE_SECONDS
 from txconsul.testing.contracts.streams import Collector, Connect, Echo, StreamContract, payload
 
 #: A test for C{inlineCallbacks}.
-_Test = Generator[Deferred[Any], Any, None]
+_Test = Generator[Deferred[Any], Any]
 
 
 class Datagrams(DatagramProtocol):

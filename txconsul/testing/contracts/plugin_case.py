@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Coroutine
 from functools import cached_property, wraps
-from typing import TypeVar
 
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
@@ -32,10 +31,7 @@ class PluginCase(SimulatedHosts):
         return None if clock is self.clock else clock
 
 
-Case = TypeVar("Case", bound=PluginCase)
-
-
-def advancing_time(
+def advancing_time[Case: PluginCase](
     test: Callable[[Case], Coroutine[Deferred[None], object, None]],
 ) -> Callable[[Case], Deferred[None] | None]:
     """Run a test that is a coroutine, on the simulated network or on a real one. Only that needs C{TestCase}."""

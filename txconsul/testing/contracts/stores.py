@@ -10,7 +10,7 @@ from __future__ import annotations
 import shutil
 from collections.abc import Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
@@ -33,7 +33,6 @@ if TYPE_CHECKING:
 else:
     _TestCase = object
 
-T = TypeVar("T")
 
 #: A term that no cluster reaches in practice, and that fits the integers of any database.
 _HIGH_TERM = 2**31 - 1
@@ -59,7 +58,7 @@ class _WaitsForDisk(_TestCase):
     def settle(self) -> None:
         """Complete all disk operations, if the test case controls them."""
 
-    def result(self, deferred: Deferred[T]) -> T:
+    def result[T](self, deferred: Deferred[T]) -> T:
         """Return the result of a Deferred after all disk operations. A C{TestCase} runs the reactor to wait for it."""
         self.settle()
         deferred.chainDeferred(done := Deferred[T]())

@@ -56,7 +56,7 @@ def _name_admin_address(document: Message, warn: Callable[[str], object]) -> Non
         else:
             admin = AdminAddress(address["socket_address"]["address"], int(address["socket_address"]["port_value"]))
         document["node"].setdefault("metadata", {})[METADATA_KEY] = str(admin)
-    except (AttributeError, KeyError, TypeError, ValueError):
+    except AttributeError, KeyError, TypeError, ValueError:
         warn(f"{TEMPLATE}: {_UNPROTECTED}. Set admin.address.socket_address with its address and port_value")
         return
     if admin.port == 0:

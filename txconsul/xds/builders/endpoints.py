@@ -119,7 +119,7 @@ def add_endpoints(out: Output, cluster: str, instances: Instances) -> Steps[Mess
         out.add(ENDPOINT, load_assignment(cluster, *by_ip) | _ONLY_HEALTHY)
         return {"type": "EDS", "eds_cluster_config": {"eds_config": config_source(out.options.fetch_timeout)}}
     uses_all = has_ips or instances.resolves_all_names
-    used_groups = map(add, by_name, by_ip) if uses_all else [(healthy_names or names)[:1]]
+    used_groups = map(add, by_name, by_ip, strict=False) if uses_all else [(healthy_names or names)[:1]]
     kind = "STRICT_DNS" if uses_all else "LOGICAL_DNS"
     return {
         "type": kind,

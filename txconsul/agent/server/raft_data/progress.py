@@ -52,7 +52,7 @@ def entry_checksum(log: ILogStore, index: int, term: int) -> str:
     """
     try:
         entry = log.entry(index)
-    except (KeyError, OSError, TxconsulError):
+    except KeyError, OSError, TxconsulError:
         return ""
     return f"{crc32(entry.data or b'', crc32(entry.appended_at)):08x}" if entry.term == term else ""
 
@@ -73,7 +73,7 @@ class ProgressFile:
         if checksum == _checksum(line).encode():
             try:
                 return msgspec.json.decode(line, type=RaftProgress)
-            except (ValueError, msgspec.MsgspecError):
+            except ValueError, msgspec.MsgspecError:
                 pass
         _log.warn("{path} is damaged, and is not used", path=str(self.path))
         return RaftProgress()

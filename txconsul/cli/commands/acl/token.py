@@ -275,7 +275,7 @@ def delete(call: Call) -> None:
     client = call.client()
     try:
         id = _accessor_id(call, client, _MISSING)
-    except (StatusError, UnknownPrefix):
+    except StatusError, UnknownPrefix:
         if not call.flags["datacenter"] or not (id := _id_in_own_datacenter(call, client)):
             raise
     TOKEN.delete(call, client, id)

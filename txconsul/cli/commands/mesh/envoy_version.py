@@ -53,6 +53,6 @@ def _ask_program(call: Call) -> str:
             timeout=_TIMEOUT_SECONDS,
             check=False,
         )
-    except (OSError, subprocess.TimeoutExpired):
+    except OSError, subprocess.TimeoutExpired:
         return ""
     return process.stdout.decode(errors="replace").rpartition("version:")[2]

@@ -8,7 +8,7 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from ipaddress import IPv4Address, IPv6Address, ip_address, ip_network
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from txconsul.cli.api_client import APIClient
 from txconsul.cli.command_call import Call, Failed, command, failing
@@ -23,8 +23,6 @@ from txconsul.language.go.quote import quote
 from txconsul.language.host_port import PORT_MAX
 from txconsul.records.catalog.proxy_config import settings
 from txconsul.records.weak_decode import read_value
-
-T = TypeVar("T")
 
 _UID_MAX = 2**32 - 2
 _SPAN = re.compile(r"([0-9]{1,10})(?:[-:]([0-9]{1,10}))?")
@@ -94,11 +92,11 @@ def _redirection(call: Call) -> Redirection:
     flags = call.flags
     call.required_flag("proxy-uid", "-proxy-uid is required")
 
-    def one(flag: str, parse: Callable[[str], T], text: object = None) -> T:
+    def one[T](flag: str, parse: Callable[[str], T], text: object = None) -> T:
         with failing(f"-{flag}", ValueError):
             return parse(str(flags[flag] if text is None else text))
 
-    def each(flag: str, parse: Callable[[str], T]) -> list[T]:
+    def each[T](flag: str, parse: Callable[[str], T]) -> list[T]:
         return [one(flag, parse, text) for text in flags[flag]]
 
     ports, registration = _proxy_ports(call)
@@ -266,6 +264,6 @@ def _networks(text: str) -> list[IPNetwork]:
                 networks += dict.fromkeys(ip_network(_without_zone(str(result[4][0]))) for result in resolved)
             else:
                 networks.append(ip_network(_without_zone(part), strict=False))
-        except (ValueError, OSError):
+        except ValueError, OSError:
             raise ValueError(f"{part!r} is not an IP network, or the name of a host with an address") from None
     return networks

@@ -59,7 +59,7 @@ def _certificate_builder(subject: x509.Name, serial: int, days: int) -> x509.Cer
             .not_valid_before(now - _CLOCK_SKEW)
             .not_valid_after(until)
         )
-    except (OverflowError, ValueError):
+    except OverflowError, ValueError:
         raise Failed(f"-days={days}: no certificate can be valid for so long") from None
 
 

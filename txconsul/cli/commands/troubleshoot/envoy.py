@@ -96,7 +96,7 @@ def upstreams(call: Call) -> None:
 def _table(rows: Sequence[Sequence[str]]) -> list[str]:
     """Pad the cells to the widths of their columns, and separate them by tabs."""
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-    return ["\t".join(map(str.ljust, row, widths)).rstrip() for row in rows]
+    return ["\t".join(map(str.ljust, row, widths, strict=False)).rstrip() for row in rows]
 
 
 @command(

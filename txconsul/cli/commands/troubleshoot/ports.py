@@ -48,7 +48,7 @@ def run(call: Call) -> None:
             for port, is_open in results:
                 state = "open" if is_open else "closed, unreachable, or the connection timed out"
                 call.print(f"TCP: Port {port} on {host} is {state}.")
-    except (socket.gaierror, UnicodeError):
+    except socket.gaierror, UnicodeError:
         raise Failed(f"Cannot look up {host}: no such host") from None
 
 

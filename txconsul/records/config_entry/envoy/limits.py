@@ -3,14 +3,11 @@
 from __future__ import annotations
 
 from functools import cache
-from typing import TypeVar
 
 from msgspec.structs import replace
 
 from txconsul.records.base import Record
 from txconsul.records.field_declarations import Field, Kind, fields_of
-
-R = TypeVar("R", bound=Record)
 
 _LIMIT_MAX = 2**32 - 1
 #: A lower value would change the meaning of other numbers, such as a status code.
@@ -20,7 +17,7 @@ _LIMITS = frozenset(
 )
 
 
-def lower_limits(record: R) -> R:
+def lower_limits[R: Record](record: R) -> R:
     """Return the record with each limit or count, at any depth, lowered to at most L{_LIMIT_MAX}."""
     changes: dict[str, object] = {}
     for field in _fields_with_limits(type(record)):

@@ -6,7 +6,7 @@ import json
 import re
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
-from typing import Any, TypeVar
+from typing import Any
 
 from txconsul.cli.command_call import Failed
 from txconsul.cli.commands.entries.file import parse_fields
@@ -16,8 +16,6 @@ from txconsul.language.hcl.scanner import HCLError
 from txconsul.language.text_file_decoding import BadText, decode_text
 from txconsul.records.base import Record
 from txconsul.records.weak_decode import BadValue, from_mapping
-
-R = TypeVar("R", bound=Record)
 
 #: The names of fields with secrets, and the end of an error that quotes a value.
 _SECRET_FIELD = re.compile("(?i)private_?key|pem_?key|client_?secret|account_?jwt")
@@ -65,7 +63,7 @@ def take_field(fields: dict[str, Any], name: str) -> Any:
     return fields.pop(key, None)
 
 
-def decode_fields(record: type[R], fields: Mapping[str, Any], where: str = "") -> R:
+def decode_fields[R: Record](record: type[R], fields: Mapping[str, Any], where: str = "") -> R:
     """
     Convert the fields of a file to a record.
 
