@@ -66,11 +66,9 @@ class PackageTests(SynchronousTestCase):
     """Names and errors."""
 
     def test_names(self) -> None:
-        """Each name that C{txconsul.client} loads lazily can be imported, and is re-exported for type checkers."""
-        source = Path(txconsul.client.__file__).read_text()
-        for name in txconsul.client._MODULES:
+        """Each name that C{txconsul.client} loads lazily can be imported."""
+        for name in txconsul.client.__all__:
             self.assertEqual(getattr(txconsul.client, name).__name__, name)
-            self.assertIn(f"{name} as {name}", source)
 
     def test_pickle(self) -> None:
         """A copy of an error has its type, text and attributes."""

@@ -9,9 +9,8 @@ from __future__ import annotations
 
 import gc
 import sys
-import threading
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from weakref import WeakValueDictionary
 
 from twisted.internet import defer
@@ -162,24 +161,3 @@ def configure_collector(freezer: GarbageCollector) -> None:
     gc.set_threshold(*THRESHOLDS)
     gc.callbacks.append(freezer.on_collection)
     gc.enable()
-
-
-_frames_lock = threading.RLock()
-
-
-@contextmanager
-def reading_frames() -> Iterator[None]:
-    """
-    Disable the collector while the frames of other threads are read.
-
-    Python 3.11 may collect garbage while it creates a frame object. A callback or finalizer then lets the other thread
-    return from that frame, and the process crashes.
-    """
-    with _frames_lock:
-        was_enabled = gc.isenabled()
-        gc.disable()
-        try:
-            yield
-        finally:
-            if was_enabled:
-                gc.enable()

@@ -29,8 +29,6 @@ Ancillary = list[tuple[int, int, bytes]]
 #: Host and port; for IPv6 also the flow label and the number of an interface.
 SocketAddress = tuple[str, int] | tuple[str, int, int, int]
 
-#: Python's module has no name for it before 3.12.
-_IP_PKTINFO = 26 if sys.platform == "darwin" else 8
 _IPV6_PKTINFO: int | None = getattr(socket, "IPV6_PKTINFO", None)
 #: What an IPv6 socket puts before an IPv4 address.
 _MAPPED_PREFIX = bytes(10) + b"\xff\xff"
@@ -121,7 +119,7 @@ def set_datagram_buffers(udp_socket: socket.socket, receive_bytes: int) -> None:
 def receive_destinations(udp_socket: socket.socket) -> None:
     """Ask for the destination address of each datagram, as ancillary data for L{response_source}."""
     if udp_socket.family != socket.AF_INET6:
-        udp_socket.setsockopt(socket.IPPROTO_IP, _IP_PKTINFO, 1)
+        udp_socket.setsockopt(socket.IPPROTO_IP, socket.IP_PKTINFO, 1)
     elif (option := getattr(socket, "IPV6_RECVPKTINFO", None)) is not None:
         udp_socket.setsockopt(socket.IPPROTO_IPV6, option, 1)
 
@@ -129,7 +127,7 @@ def receive_destinations(udp_socket: socket.socket) -> None:
 def response_source(received: Ancillary) -> Ancillary:
     """Return the ancillary data that makes a response come from the address to which its request was sent."""
     for level, kind, info in received:
-        if (level, kind) == (socket.IPPROTO_IP, _IP_PKTINFO):  # interface, local address, destination address
+        if (level, kind) == (socket.IPPROTO_IP, socket.IP_PKTINFO):  # interface, local address, destination address
             return _ipv4_source(info[4:8] if IS_LINUX else info[8:12])  # only Linux fills in the local address
         if (level, kind) == (socket.IPPROTO_IPV6, _IPV6_PKTINFO):  # address, interface
             if not IS_LINUX and info.startswith(_MAPPED_PREFIX):  # IPv4 sends it, and knows only its own options
@@ -140,7 +138,7 @@ def response_source(received: Ancillary) -> Ancillary:
 
 
 def _ipv4_source(address: bytes) -> Ancillary:
-    return [(socket.IPPROTO_IP, _IP_PKTINFO, bytes(4) + address + bytes(4))]
+    return [(socket.IPPROTO_IP, socket.IP_PKTINFO, bytes(4) + address + bytes(4))]
 
 
 def send_from(udp_socket: socket.socket, data: bytes, source: Ancillary, destination: SocketAddress) -> None:

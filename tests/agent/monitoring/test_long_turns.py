@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import gc
 import importlib
 import itertools
 import sys
@@ -97,15 +96,6 @@ class TurnTimerTests(SynchronousTestCase):
             importlib.import_module("slow_module")
         self.now += 1.0
         self.assertIn(f"running=import slow_module < {__name__}:TurnTimerTests.test_import", self.end_turn()[0])
-
-    def test_noCollection(self) -> None:
-        """No garbage is collected while the frames of another thread are read, which can crash Python 3.11."""
-        self.addCleanup(gc.enable if gc.isenabled() else gc.disable)
-        gc.enable()
-        enabled = []
-        self.patch(long_turns, "_format_stack", lambda frame: enabled.append(gc.isenabled()))
-        self.compute()
-        self.assertEqual((enabled, gc.isenabled()), ([False], True))
 
     def test_short(self) -> None:
         """Three turns of 0.2 seconds, with waits of a minute between them, are neither logged nor counted as long."""

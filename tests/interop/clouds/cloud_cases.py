@@ -372,7 +372,7 @@ class KubernetesTests(CloudCase):
         self.assertEqual(token, "Bearer secret")
 
     async def test_withoutKeyIdentifier(self) -> None:
-        """A certificate without a key identifier is accepted despite Python 3.13's strict defaults, and verified."""
+        """A certificate without a key identifier is accepted despite Python's strict defaults, and verified."""
         from urllib3 import connection
         from urllib3.util import ssl_
 

@@ -13,9 +13,9 @@ import socket
 import sys
 import time
 
-#: By module, a pattern of the names that macOS lacks. It has C{waitid} only since Python 3.13.
+#: By module, a pattern of the names that macOS lacks.
 REMOVED = {
-    os: "fdatasync|posix_fa.*|POSIX_FADV_.*|pidfd_open|P_PIDFD|memfd_create|eventfd.*|timerfd.*|pipe2|splice|waitid"
+    os: "fdatasync|posix_fa.*|POSIX_FADV_.*|pidfd_open|P_PIDFD|memfd_create|eventfd.*|timerfd.*|pipe2|splice"
     "|copy_file_range|sched_[gs]et.*|getrandom|.*xattr|[gs]etres[ug]id|unshare|setns|O_(DIRECT|TMPFILE|PATH|NOATIME)",
     select: "epoll|EPOLL.*",
     signal: "pidfd_send_signal|sigtimedwait|sigwaitinfo|SIGRT.*|SIGPWR|SIGPOLL",

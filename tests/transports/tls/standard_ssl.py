@@ -51,8 +51,7 @@ class SSLConnection(ProtocolWrapper):
         try:
             if not self.chain:
                 self._ssl.do_handshake()
-                sent = self._ssl._sslobj.get_unverified_chain()  # public from Python 3.13
-                self.chain = [ssl.PEM_cert_to_DER_cert(one.public_bytes()) for one in sent]
+                self.chain = self._ssl.get_unverified_chain()
                 self.network.connections.append(self)
                 self.verify()
             while self.is_verified and (plain := self._ssl.read(65536)):

@@ -22,7 +22,6 @@ from twisted.internet.task import deferLater
 from twisted.logger import Logger
 
 from txconsul.agent.full_collection import Garbage
-from txconsul.agent.garbage_collector import reading_frames
 from txconsul.codec.pprof import Frame, Measure, Samples, encode_profile, profile_text
 from txconsul.errors import BadRequest, NotFound, TooManyRequests, TxconsulError
 
@@ -130,8 +129,7 @@ def _walk_stack(frame: FrameType | None) -> Iterator[tuple[CodeType, int]]:
 
 
 def _stacks_of_threads() -> dict[int, tuple[tuple[CodeType, int], ...]]:
-    with reading_frames():
-        return {thread: tuple(_walk_stack(frame)) for thread, frame in sys._current_frames().items()}
+    return {thread: tuple(_walk_stack(frame)) for thread, frame in sys._current_frames().items()}
 
 
 def _frame(code: CodeType, line: int) -> Frame:

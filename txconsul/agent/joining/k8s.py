@@ -100,8 +100,8 @@ def _request_pods(connection: ApiClient, settings: Mapping[str, str]) -> bytes:
 
 def _tls_context(configuration: Configuration) -> ssl.SSLContext:
     """
-    Return the library's usual TLS context, without the strict checks that it adds from Python 3.13 on. These refuse
-    certificates without a key identifier, which many clusters have and kubectl accepts. The library adds its files.
+    Return the library's usual TLS context, without its strict checks. These refuse certificates without a key
+    identifier, which many clusters have and kubectl accepts. The library adds its files.
     """
     from urllib3.util.ssl_ import create_urllib3_context
 

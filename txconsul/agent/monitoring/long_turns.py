@@ -21,7 +21,6 @@ from typing import Any
 from twisted.application.service import Service
 from twisted.logger import Logger
 
-from txconsul.agent.garbage_collector import reading_frames
 from txconsul.metrics.jobs import NoJob
 from txconsul.metrics.metrics import Metrics
 from txconsul.scheduling.alarm import Alarm
@@ -115,8 +114,7 @@ class TurnTimer:
         if self._seconds() - started < SAMPLE_SECONDS / 2:
             return
         sampled_turn_start, stacks = self._samples
-        with reading_frames():
-            stack = _format_stack(sys._current_frames().get(self._thread))
+        stack = _format_stack(sys._current_frames().get(self._thread))
         self._samples = started, Counter([stack]) + (stacks if sampled_turn_start == started else Counter())
 
     def _log_long_turn(self, started: float) -> None:

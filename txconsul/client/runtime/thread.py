@@ -3,7 +3,7 @@ The usual runtime: one thread for all clients of a process, which waits for thei
 
 The thread ends when there are none. The child of a fork gets a new runtime, and never runs its parent's tasks.
 
-A client with C{network=} does not use the thread. Python 3.12 and later warn of a fork while any thread runs. A client
+A client with C{network=} does not use the thread. Python warns of a fork while any thread runs. A client
 with C{idle_max=0} has no thread between its requests.
 """
 

@@ -15,7 +15,7 @@ export function useParts(name, readPart, { goesOn = () => false, wait = 0 } = {}
     const { signal } = reading.current;
     setState((shown) => ({ data: shown.data, busy: true }));
     try {
-      for (let busy = true; busy; ) {
+      for (let busy = true; busy;) {
         parts = [...parts, await readPart(parts.at(-1), signal)];
         signal.throwIfAborted();
         busy = goesOn(parts);
