@@ -8,7 +8,7 @@ so does each step of a generator. Functions in C, and the simulated network, dis
 the lower one of two rounds, since periodic work may be due in one.
 
 The exit status is 3 if a workload needs 10 % more calls than `calls.json` has recorded. Those numbers hold for
-CPython 3.11 and a run of all workloads, since earlier ones fill caches.
+CPython 3.15 and a run of all workloads, since earlier ones fill caches.
 """
 
 from __future__ import annotations

@@ -25,13 +25,13 @@ jobs:
         with:
           fetch-depth: 0 # the stage "readme" also installs from a clone of this checkout
           persist-credentials: false
-      # README's commands use the system's Python.
-      - if: matrix.stage == 'readme' || matrix.stage == 'basic'
-        run: sudo script/python-packages
-      - if: matrix.stage == 'lint' || matrix.stage == 'types'
-        uses: actions/setup-python@v6
+      - uses: actions/setup-python@v6
         with:
-          python-version: "3.11"
+          python-version: "3.15"
+      - if: matrix.stage == 'lint'
+        uses: actions/setup-node@v5
+        with:
+          node-version: "26"
       - if: matrix.stage == 'lint'
         run: script/npm-packages
       # With CI=true, the tests that are skipped without Consul's recordings would count as failed.
@@ -42,18 +42,21 @@ jobs:
     name: ${{ matrix.stage }}
     runs-on: ubuntu-24.04
     container:
-      image: node:22-bookworm
+      image: node:26-bookworm
       options: --init --privileged
     timeout-minutes: 180
     strategy:
       fail-fast: false
       matrix:
-        stage: [real, interop, mesh, browser, released, example, slow, searches, planted, tiny, mixed]
+        stage: [real, interop, mesh, browser, released, example, slow, searches, planted, tiny]
     steps:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - run: git config --global --add safe.directory "$PWD" && script/python-packages
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.15"
+      - run: git config --global --add safe.directory "$PWD"
       - if: contains(fromJSON('["real", "interop", "mesh", "browser", "example"]'), matrix.stage)
         run: script/debian-packages
       - if: matrix.stage == 'interop' || matrix.stage == 'browser'

@@ -109,7 +109,7 @@ class Negotiating(Keeping):
 
 
 class NegotiationTests(ConnectionTestCase):
-    """Only Twisted up to 25.5 applies a factory's protocols to these connections. See script/mixed-versions."""
+    """A factory's protocols for ALPN do not disturb these connections."""
 
     def negotiate(self, *offered):
         self.listener.wrappedFactory = Negotiating(b"h2", b"http/1.1")

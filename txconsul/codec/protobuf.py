@@ -13,7 +13,7 @@ Source: the protobuf documentation, "Language Guide (proto 3)" and "Well-Known T
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from functools import cache, partial
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from google.protobuf import any_pb2, duration_pb2, struct_pb2, timestamp_pb2
@@ -52,7 +52,6 @@ _RANGES: dict[int, tuple[int, int]] = {
     FieldDescriptorProto.TYPE_UINT32: (0, 1 << 32),
     FieldDescriptorProto.TYPE_UINT64: (0, 1 << 64),
 }
-_STRUCT = "google.protobuf.Struct"
 _GOOGLES = {"Struct": struct_pb2, "Duration": duration_pb2, "Timestamp": timestamp_pb2, "Any": any_pb2}
 
 
@@ -90,79 +89,14 @@ def declare_messages(package: str, table: str) -> dict[str, type[Message]]:
 Conversion = Callable[[Any], object]
 
 
-def _takes_dicts() -> bool:
-    """Whether protobuf accepts dicts for messages in maps and for C{Struct}."""
-    try:
-        struct_pb2.Struct(fields={"a": {"bool_value": True}})  # type: ignore[dict-item]
-        struct_pb2.Value(struct_value={"a": True})  # type: ignore[arg-type]
-    except TypeError, ValueError:
-        return False
-    return True
-
-
-_TAKES_DICTS = _takes_dicts()
-
-
 def build_message(message: type[Message], **fields: object) -> Message:
     """
-    Create a message from plain values: dicts represent messages, including C{Struct}.
-
-    Protobuf 5 accepts them except in maps and for C{Struct}, which are converted here.
+    Create a message from plain values: dicts represent messages, including C{Struct}. Type checkers do not
+    know the fields of a declared message, and would refuse a call of its class.
 
     @raise TypeError: a value has the wrong type; C{ValueError} likewise, or for an unknown field.
     """
-    converters = {} if _TAKES_DICTS else _converters(message.DESCRIPTOR)
-    if converters:
-        fields = {
-            name: converters[name](value) if value is not None and name in converters else value
-            for name, value in fields.items()
-        }
     return message(**fields)
-
-
-@cache
-def _converters(message: _Descriptor) -> dict[str, Conversion]:
-    """The conversions for fields whose values, or nested values, protobuf 5 does not accept."""
-    return {
-        field.name: _converter(field)
-        for field in message.fields
-        if field.message_type is not None and _has_maps(field.message_type, set())
-    }
-
-
-def _has_maps(descriptor: _Descriptor, seen: set[str]) -> bool:
-    """Whether a message type contains, at any level, a map of messages or a C{Struct}."""
-    if descriptor.full_name in seen:
-        return False
-    seen.add(descriptor.full_name)
-    if descriptor.full_name == _STRUCT:
-        return True
-    inside = [field.message_type for field in descriptor.fields if field.message_type is not None]
-    return bool(inside and descriptor.GetOptions().map_entry) or any(_has_maps(message, seen) for message in inside)
-
-
-def _converter(field: Any) -> Conversion:
-    descriptor = field.message_type
-    if descriptor.GetOptions().map_entry:
-        value_class = GetMessageClass(descriptor.fields_by_name["value"].message_type)
-        return lambda content: {key: _to_message(value_class, item) for key, item in content.items()}
-    message_class = GetMessageClass(descriptor)
-    return lambda content: (
-        _to_message(message_class, content)
-        if isinstance(content, (dict, Message))
-        else [_to_message(message_class, item) for item in content]
-    )
-
-
-def _to_message(message: type[Message], content: Message | dict[str, object]) -> object:
-    """Convert a dict to a message; a message is returned unchanged."""
-    if isinstance(content, Message):
-        return content
-    if message.DESCRIPTOR.full_name != _STRUCT:
-        return build_message(message, **content)
-    struct: Any = message()
-    struct.update(content)
-    return struct
 
 
 # ---- from bytes ----

@@ -72,10 +72,7 @@ class IdentitySchema:
             for parent in parents:
                 holder = holder.setdefault(parent, {})  # type: ignore[assignment]
             holder[last] = value
-        try:
-            record = msgspec.convert(nested, self._record)
-        except msgspec.ValidationError as error:  # no ValueError in older releases of msgspec
-            raise ValueError(str(error)) from None
+        record = msgspec.convert(nested, self._record)
         variables = {
             variable: values[name] if key is None else values[name].get(key, "")
             for variable, (name, key) in self._variables.items()

@@ -2,7 +2,6 @@
 
 import contextlib
 import re
-import sys
 
 from OpenSSL import SSL
 from twisted.internet.protocol import Factory, Protocol
@@ -107,15 +106,13 @@ class SettingTests(ConfigurationTestCase, Files):
         self.assertRaises(SSL.Error, shake, "enable_agent_tls_for_checks = true")
 
 
-class OldLibraryTests(ConfigurationTestCase, Files):
-    """C{cryptography} before 47 cannot limit the curves. C{script/minimum-versions} runs this with a real one."""
+class ChangedLibraryTests(ConfigurationTestCase, Files):
+    """A release of C{cryptography} lacks the private function that limits the curves."""
 
     def setUp(self):
-        """Hide OpenSSL's function for lists, if the library has it."""
+        """Hide OpenSSL's function for lists."""
         super().setUp()
-        binding = sys.modules["OpenSSL._util"]
-        if hasattr(binding.lib, "SSL_CTX_set1_curves_list"):
-            self.patch(curves, "_set_list", lambda context, names: False)
+        self.patch(curves, "_set_list", lambda context, names: False)
         for cached in (curves._can_limit, curves._is_available):
             cached.cache_clear()
             self.addCleanup(cached.cache_clear)
@@ -132,7 +129,7 @@ class OldLibraryTests(ConfigurationTestCase, Files):
     def test_listIsRefused(self):
         """A configured list is never ignored, even if it equals the default."""
         hcl = f'tls {{ defaults {{ tls_min_version = "TLSv1_3" tls_ecdh_curves = "{HYBRID},X25519" }} }}'
-        self.assertIn("cryptography 47", str(self.assertRaises(TLSUnusable, InternalTLS, self.load(hcl=hcl))))
+        self.assertIn("cannot be set", str(self.assertRaises(TLSUnusable, InternalTLS, self.load(hcl=hcl))))
 
 
 class AgentTests(OperatedTestCase, Files):

@@ -58,10 +58,6 @@ class _AwaitableDeferred[T](Deferred[T], Coroutine[Any, Any, T]):
             self._steps = self.__await__()
         return self._steps.send(value)
 
-    def __next__(self) -> Any:
-        """The same as C{send(None)}. Older releases of Twisted inherit another implementation."""
-        return self.send(None)
-
     def throw(self, *error: Any) -> Any:
         if self._steps is None:  # a task was cancelled before its first step
             self._steps = self.__await__()

@@ -3,7 +3,7 @@ Limits the curves for the key exchange of TLS. OpenSSL has the same names for th
 
 pyOpenSSL has no method for a list of curves, so this uses its private names. It comes with the OpenSSL of
 C{cryptography}, which may differ from that of the module C{ssl}. OpenSSL has X25519MLKEM768 since 3.5.
-Before C{cryptography} 47, no list can be set at all.
+A release without these names cannot set a list at all.
 """
 
 from __future__ import annotations
@@ -19,6 +19,8 @@ from twisted.logger import Logger
 from txconsul.net.tls.certificates import TLSUnusable
 from txconsul.net.tls.errors import clear_error_queue
 from txconsul.records.config_entry.tls import curves_in_use
+
+_UNKNOWN_RELEASE = "txconsul does not know this cryptography or pyOpenSSL. Upgrade txconsul, or install earlier ones"
 
 _log = Logger("txconsul.net")
 
@@ -36,7 +38,7 @@ def chosen_curves(configured: Sequence[str] | None, min_version: str) -> tuple[s
 def curves_problem(curves: Sequence[str]) -> str:
     """Why none of these curves can be used; empty if one can, or if there is no limit."""
     if curves and not _can_limit():
-        return "a list of curves needs the package cryptography 47 or later: upgrade it and pyOpenSSL"
+        return f"a list of curves cannot be set: {_UNKNOWN_RELEASE}"
     if not curves or [*filter(_is_available, curves)]:  # all are checked, so that each missing one is logged
         return ""
     return f"{_library()} has none of the curves {', '.join(curves)}: upgrade the packages cryptography and pyOpenSSL"
@@ -59,7 +61,7 @@ def limit_curves(context: SSL.Context, curves: Sequence[str]) -> None:
 def _can_limit() -> bool:
     if _set_list(SSL.Context(SSL.TLS_METHOD), "P-256"):  # every OpenSSL has this curve
         return True
-    _log.warn("TLS cannot be limited to some curves: that needs the package cryptography 47 or later")
+    _log.warn("TLS cannot be limited to some curves: {reason}", reason=_UNKNOWN_RELEASE)
     return False
 
 
