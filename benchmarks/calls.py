@@ -26,6 +26,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from functools import cache
 from pathlib import Path
 from statistics import median
+from types import CodeType
 
 from benchmarks.calls_cluster import SimulatedCluster
 from benchmarks.report import ABOVE_LIMIT, print_header, print_row
@@ -46,7 +47,7 @@ NAMES = CONNECTIONS + ROUNDS * OPERATIONS
 _OF_REAL_HOST = "GET agent/host"
 #: The benchmark and the simulation, whose disk handles many paths.
 _NOT_COUNTED = re.compile(
-    r"/(benchmarks/\w+|asyncio/\w+|cProfile|txconsul/(testing/\w+|\w+/memory(/\w+)?))\.py$"
+    r"/(benchmarks/\w+|asyncio/\w+|profiling/tracing/\w+|txconsul/(testing/\w+|\w+/memory(/\w+)?))\.py$"
     r"|^<frozen posixpath>"
 )
 
@@ -62,7 +63,7 @@ def _short_name(path: str) -> str:
 
 async def count_round(cluster: SimulatedCluster, workload: Workload, numbers: range) -> Calls:
     """Run one operation for each number."""
-    profiler = cProfile.Profile(subcalls=False, builtins=False)
+    profiler = cProfile.Profile()
     async with workload.prepare(cluster, numbers) as run:
         await asyncio.sleep(0.03)  # until the work of the preparation has ended
         with cluster.profiled(profiler):
@@ -70,7 +71,7 @@ async def count_round(cluster: SimulatedCluster, workload: Workload, numbers: ra
             await asyncio.sleep(REPLICATION_SECONDS if workload.is_replicated else TRAILING_SECONDS)
     calls: Calls = Counter()
     for entry in profiler.getstats():
-        if file := _short_name(entry.code.co_filename):
+        if isinstance(entry.code, CodeType) and (file := _short_name(entry.code.co_filename)):
             calls[f"{file} {entry.code.co_qualname}"] += entry.callcount / len(numbers)
     return calls
 

@@ -26,8 +26,8 @@ from tests.real.process import Process, ProcessTestCase, fetch, until
 KILLS = int(os.environ.get("TXCONSUL_TEST_PATRONI_KILLS", "1"))
 #: Of Debian's packages.
 PROGRAMS = Path("/usr/lib/postgresql")
-#: Whether Patroni finds its client.
-PYTHON_CLIENT = ("/usr/bin/python3", "-c", "import consul")
+#: Whether Patroni finds its client. Trial gives its workers a C{PYTHONPATH} of another Python, which -I ignores.
+PYTHON_CLIENT = ("/usr/bin/python3", "-I", "-c", "import consul")
 #: PostgreSQL refuses to run as root.
 USER = "postgres"
 #: Of Patroni's REST API, and of PostgreSQL.

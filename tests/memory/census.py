@@ -121,7 +121,7 @@ def _parts(one: object, place: str) -> Iterator[Found]:
             yield from ((f"{one.__qualname__}.{variable}", value) for value in gc.get_referents(cell))
         return
     owner = place if kind.__name__ in _GENERAL else f"cache {one.name}" if kind is SizedCache else kind.__qualname__
-    attributes = vars(one) if kind.__dictoffset__ else {}
+    attributes = getattr(one, "__dict__", {}) if kind.__dictoffset__ else {}
     for name in _slots(kind):
         yield f"{owner}.{name}", getattr(one, name, None)
     for name, value in attributes.items():

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from typing import Any
 from weakref import WeakValueDictionary
 
@@ -32,7 +33,7 @@ from txconsul.xds.builders.upstreams import (
     service_target,
 )
 from txconsul.xds.config_snapshot import ConfigSnapshot, Proxy, make_proxy
-from txconsul.xds.envoy_protobuf import FILTER, LISTENER, delimited
+from txconsul.xds.envoy_protobuf import FILTER, LISTENER, URLS, delimited
 from txconsul.xds.kinds.sidecar import Sidecar
 from txconsul.xds.output import Output, ProxyResources
 from txconsul.xds.proxy_config import upstream_settings
@@ -93,6 +94,13 @@ def configuration(snapshot: ConfigSnapshot) -> ProxyResources:
     for error in result.faults.values():
         raise error
     return result
+
+
+def deep_listener_json() -> str:
+    """Return valid JSON of a listener, whose log format has more levels than Python's functions can recurse."""
+    log = {"@type": URLS["FileAccessLog"], "log_format": {"json_format": "deep"}}
+    listener = json.dumps({"@type": URLS["Listener"], "access_log": [{"typed_config": log}]})
+    return listener.replace('"deep"', '{"a":' * 10_000 + "1" + "}" * 10_000)
 
 
 def current_resources(configuration: ProxyResources) -> object:

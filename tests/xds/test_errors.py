@@ -11,7 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 import txconsul.xds
 from tests.connect.chains import compiled
-from tests.xds.snapshots import configuration, instance, known, reach
+from tests.xds.snapshots import configuration, deep_listener_json, instance, known, reach
 from txconsul.records.catalog.services import EnvoyExtension
 from txconsul.records.config_entry.headers import HTTPHeaderModifiers
 from txconsul.records.config_entry.intentions import IntentionJWTProvider, IntentionJWTRequirement
@@ -67,7 +67,7 @@ INVALID = {
     "no port 70000": lambda: known(local_service_port=70000),
     "surrogates not allowed": lambda: known(local_service_address="\udc80"),
     "Expecting value": lambda: known(config={"envoy_local_cluster_json": "nothing"}),
-    "recursion depth": lambda: known(config={"envoy_local_cluster_json": "[" * 20_000}),
+    "recursion depth": lambda: known(config={"envoy_public_listener_json": deep_listener_json()}),
     "-1 is out of range": lambda: cluster_json(per_connection_buffer_limit_bytes=-1),
     "string to float": lambda: cluster_json(common_lb_config={"healthy_panic_threshold": {"value": "half"}}),
     "too large to convert": lambda: cluster_json(common_lb_config={"healthy_panic_threshold": {"value": 10**400}}),

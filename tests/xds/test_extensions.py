@@ -13,7 +13,7 @@ from twisted.trial.unittest import SkipTest, SynchronousTestCase
 from tests.connect.chains import HTTP, compiled
 from tests.xds.reading import content
 from tests.xds.rules import HAS_RULES, real_descriptor
-from tests.xds.snapshots import DB, configuration, found, generated, instance, known, reach
+from tests.xds.snapshots import DB, configuration, deep_listener_json, found, generated, instance, known, reach
 from txconsul.agent.mesh.envoy_api import load_envoy_api
 from txconsul.records.catalog.services import EnvoyExtension
 from txconsul.records.config_entry.envoy.fields import message as api_message
@@ -413,7 +413,7 @@ class OwnJSONTests(SynchronousTestCase):
         for text, why in (
             ("{}", "@type"),
             ({"name": "own"}, "expected a string"),
-            ("[" * 50_000, "recursion"),
+            (deep_listener_json(), "recursion"),
             (" " * (JSON_CHARACTERS_MAX + 1), "longer than"),
             (self.listener(filter_chains={}), "Listener.filter_chains: expected a list"),
             (self.listener(per_connection_buffer_limit_bytes=-1), "out of range"),

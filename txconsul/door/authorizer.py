@@ -11,7 +11,6 @@ import typing
 from collections.abc import Callable
 from functools import cache, partial
 from itertools import filterfalse
-from os.path import commonprefix
 from typing import Any
 
 from msgspec import Struct
@@ -21,6 +20,7 @@ from txconsul.acl.authorizer import PolicyAuthorizer
 from txconsul.acl.rules import read_rules
 from txconsul.errors import PermissionDenied, TokenUnchecked, Unavailable
 from txconsul.language.go.quote import quote
+from txconsul.language.prefixes import common_prefix
 from txconsul.records.acl.builtin_policies import ANONYMOUS, ANONYMOUS_SECRET
 
 _WRITE_PREFIX = "write-prefix"
@@ -190,7 +190,7 @@ class TokenAuthorizer(Authorizer):
             return set()
         # Neighbours in a sorted list often share a prefix that decides for all of them. Testing it visits each rule.
         if len(names) >= _MANY_NAMES and sum(map(len, decision.names_with_rules(resource))) <= _FEW_RULES:
-            prefix = commonprefix([min(names), max(names)])  # noqa: RUF071
+            prefix = common_prefix(names)
             if decision.may_every("read", resource, prefix):
                 return set()
             if not decision.may_some("read", resource, prefix):
