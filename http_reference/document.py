@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import inspect
 import re
-from collections.abc import Generator
-from types import NoneType, UnionType
+from types import NoneType
 from typing import Any, Union, get_args, get_origin
 
 from twisted.internet.defer import Deferred
@@ -19,8 +18,10 @@ from txconsul.api.actions import Action
 from txconsul.api.agent.readiness import readiness_routes
 from txconsul.api.route_definition import render_id, render_nothing, render_true
 from txconsul.api.route_table import ROUTES_WITH_ACL
+from txconsul.door.long_reads import Rows
 from txconsul.door.method_registry import METHODS, AgentResponse, Read, Rule
 from txconsul.door.read_responses import ReadResponse
+from txconsul.steps import Steps
 from txconsul.ui.files import web_routes
 
 ROUTES = {
@@ -28,7 +29,7 @@ ROUTES = {
 }
 
 #: The last argument of these leads to the value, as in C{T | Deferred[T]} or C{tuple[int, T]}.
-_WRAPPERS = (Union, UnionType, tuple, Generator, Deferred, ReadResponse, AgentResponse)
+_WRAPPERS = (Union, tuple, Steps, Rows, Deferred, ReadResponse, AgentResponse)
 _RENDERED = {render_nothing: None, render_true: bool, render_id: {"ID": str}}
 #: The headers of responses, with the parameter that each belongs to.
 _HEADERS = [

@@ -30,6 +30,14 @@ from txconsul.records.catalog.prepared_queries import PreparedQueryExecuteReques
 from txconsul.records.catalog.requests import DCSpecificRequest, NodeSpecificRequest, ServiceSpecificRequest
 from txconsul.records.query import DEFAULT, Context, QueryOptions, QuerySource
 
+type _Request = (
+    DCSpecificRequest
+    | NameSuffixRequest
+    | NodeSpecificRequest
+    | PreparedQueryExecuteRequest
+    | ReverseLookupRequest
+    | ServiceSpecificRequest
+)
 #: A method and its request.
 Read = tuple[str, Record]
 #: The instances of a service, healthy or not. They are shared, and nobody may change them.
@@ -99,17 +107,7 @@ class DNSReader:
         self.missing = MissingMethods(seconds)
         self.metrics = metrics
 
-    def read[
-        Request: (
-            DCSpecificRequest,
-            NameSuffixRequest,
-            NodeSpecificRequest,
-            PreparedQueryExecuteRequest,
-            ReverseLookupRequest,
-            ServiceSpecificRequest,
-        ),
-        Value,
-    ](
+    def read[Request: _Request, Value](
         self, method: Method[Request, ReadResponse[Value]], request: Request
     ) -> ReadResponse[Value] | Deferred[ReadResponse[Value]]:
         """
@@ -123,17 +121,7 @@ class DNSReader:
             return result.addCallback(self._check_age, method, request)
         return self._check_age(result, method, request)
 
-    def _check_age[
-        Value,
-        Request: (
-            DCSpecificRequest,
-            NameSuffixRequest,
-            NodeSpecificRequest,
-            PreparedQueryExecuteRequest,
-            ReverseLookupRequest,
-            ServiceSpecificRequest,
-        ),
-    ](
+    def _check_age[Value, Request: _Request](
         self, response: ReadResponse[Value], method: Method[Request, ReadResponse[Value]], request: Request
     ) -> ReadResponse[Value] | Deferred[ReadResponse[Value]]:
         if response.last_contact > self.settings.max_stale and self.settings.allow_stale:
@@ -195,17 +183,7 @@ class Lookups:
         """Count that the query has failed."""
         self._reader.metrics.count_failure(error, has_own_token=not self._reader.context.token)
 
-    async def _read[
-        Request: (
-            DCSpecificRequest,
-            NameSuffixRequest,
-            NodeSpecificRequest,
-            PreparedQueryExecuteRequest,
-            ReverseLookupRequest,
-            ServiceSpecificRequest,
-        ),
-        Value,
-    ](
+    async def _read[Request: _Request, Value](
         self,
         method: Method[Request, ReadResponse[Value]],
         request: Request,
@@ -235,16 +213,9 @@ class Lookups:
         self.view = response.view
         return response.value
 
-    async def _read_extension[
-        Request: (
-            DCSpecificRequest,
-            NameSuffixRequest,
-            NodeSpecificRequest,
-            PreparedQueryExecuteRequest,
-            ReverseLookupRequest,
-            ServiceSpecificRequest,
-        )
-    ](self, method: Method[Request, ReadResponse[CatalogName | None]], request: Request) -> CatalogName | None:
+    async def _read_extension[Request: _Request](
+        self, method: Method[Request, ReadResponse[CatalogName | None]], request: Request
+    ) -> CatalogName | None:
         """
         L{_read} for a method that Consul and older releases do not have.
 

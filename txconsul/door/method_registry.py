@@ -49,7 +49,7 @@ if TYPE_CHECKING:
     from txconsul.state.store import Store
 
 #: C{(request, server) -> request}: called before a request is routed. It may choose the datacenter, or refuse.
-type Redirect[T] = Callable[[T, "ServerContext"], T]
+type Redirect[T] = Callable[[T, ServerContext], T]
 
 
 class Rule(Enum):
