@@ -54,10 +54,11 @@ class ExportTests(SetTestCase):
         self.assertIn("adopt service-intentions b\n    its intentions lose their IDs\nSet", output)
 
     def test_intentionWithMeta(self):
-        """An intention with C{Meta} is left out, since adopting it would drop that."""
+        """An intention with C{Meta} gets its file, so that a rebuilt cluster denies too. A warning names the loss."""
         self.create_intention(Meta={"ticket": "7"})
-        message = "Left out: service-intentions b: one of its intentions has Meta, which a file cannot say\n"
-        self.assertEqual(self.export(), (set(), message))
+        _, messages = self.export()
+        self.assertIn('"deny"', (self.directory / "config/service-intentions/b.json").read_text())
+        self.assertIn("service-intentions b: its intentions lose their Meta when its file is applied", messages)
 
     def test_private(self):
         """Only their owner may read the files and folders."""

@@ -67,6 +67,8 @@ def run(call: Call) -> None:
                 if one.reserved != OF_THE_CLUSTER:
                     _export(root, one, name, key_prefix)
                     written += 1
+                    for loss in one.losses:
+                        call.print_error(one_line(f"Warning: {one}: {loss} when its file is applied"))
             except TxconsulError as error:
                 risk = ". It has the set's mark, so -prune would delete it" if one.mark.owner == name else ""
                 call.print_error(one_line(f"Left out: {one}: {str(error).rstrip()}{risk}"))

@@ -75,8 +75,6 @@ class ConfigEntryKind(SetKind):
     def to_file(self, stored: SetObject, key_prefix: str) -> tuple[str, bytes]:
         if stored.type == InlineCertificateConfigEntry.KIND:
             raise Failed("it has a private key")
-        if _any_source_has(stored.stored, "LegacyMeta"):
-            raise Failed("one of its intentions has Meta, which a file cannot say")
         if unknown := _decode(stored.stored)[1]:
             raise Failed(f"this release does not know its field {unknown[0]}")
         name = quote(stored.name, safe="")
