@@ -65,7 +65,9 @@ def as_owner(directory: Path) -> Iterator[Path]:
     """
     with ExitStack() as undo:
         if sys.platform != "win32" and other_owner(directory):
+            import glob  # noqa: F401  pathlib imports it at its first use
             import pwd
+            import shutil  # noqa: F401  likewise
 
             descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
             undo.callback(os.close, descriptor)

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import os
+import subprocess
+import sys
 from pathlib import Path
 
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import ROOT
 from tests.cli.invoking import invoke
 from tests.cli.other_users import can_give_files_to
 from txconsul.agent.lifecycle.startup import explain_error
@@ -46,6 +49,16 @@ class OtherOwnerTests(SynchronousTestCase):
             self.successResultOf(log.close())
         directory.close()
         give(self.data)
+
+    def test_lazyImports(self):
+        """Listing files as the owner imports no module, since the owner may be unable to read Python's library."""
+        program = (
+            "import sys; from pathlib import Path; from txconsul.system.owners import as_owner\n"
+            "with as_owner(Path(sys.argv[1])) as path:\n"
+            "    sys.path.clear(); print(next(path.rglob('node-id')).name)"
+        )
+        run = subprocess.run([sys.executable, "-c", program, self.data], cwd=ROOT, capture_output=True, text=True)
+        self.assertEqual(run.stdout, "node-id\n", run.stderr)
 
     def recover(self, path):
         return invoke("operator", "raft", "recover", f"-data-dir={path}", "-alone", "-address=127.0.0.1:8300")
