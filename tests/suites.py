@@ -4,6 +4,7 @@ The tests that need no other program, in suites for trial: C{trial -j3 tests.sui
   - C{slow} and C{searches} have the tests that are marked with L{tests.slow} and L{tests.long_search}.
   - C{planted} has those with L{tests.planted_error}.
   - C{basic} has all others.
+  - C{vectors} has the basic tests of the modules that read L{tests.vectors}, which a plain clone lacks.
   - C{agents} has the basic tests with whole agents, for L{tests.tiny_thresholds}.
   - C{changed} has the rules for the whole project, and the basic tests of the packages that have changed.
 """
@@ -56,16 +57,16 @@ def nearest_modules(changed: Path) -> set[Path]:
     return modules_in(folder, f"test_{changed.stem}.py")
 
 
-def modules_with_agents() -> set[Path]:
-    """Return the test modules that import C{MemoryCluster}, or import a support module that does."""
+def modules_importing(name: str) -> set[Path]:
+    """Return the test modules that import a name, or import a support module that does."""
 
     def importing(names: Iterable[str], paths: set[Path]) -> set[Path]:
         statement = re.compile(rf"^from .*\b({'|'.join(map(re.escape, names))})\b", re.M)
         return {path for path in paths if statement.search((ROOT / path).read_text())}
 
     modules = modules_in(Path("tests"))
-    support = importing(["MemoryCluster"], modules_in(Path("tests"), "**/*.py") - modules)
-    return importing(["MemoryCluster", *map(_module_name, support)], modules)
+    support = importing([name], modules_in(Path("tests"), "**/*.py") - modules)
+    return importing([name, *map(_module_name, support)], modules)
 
 
 def uses_cluster(test: TestCase) -> bool:
@@ -111,8 +112,11 @@ def __getattr__(name: str) -> TestSuite:
     """Load a suite when trial asks for it."""
     if name in ("basic", "slow", "searches", "planted"):
         return _load(modules_in(Path("tests")), name)
+    if name == "vectors":
+        return _load(modules_importing("vectors"), "basic")
     if name == "agents":
-        modules = modules_with_agents().difference(*(modules_in(Path("tests", folder)) for folder in SMALL_DATA))
+        small = (modules_in(Path("tests", folder)) for folder in SMALL_DATA)
+        modules = modules_importing("MemoryCluster").difference(*small)
         tests = _tests(_load(modules, "basic"))
         return DestructiveTestSuite([test for test in tests if isinstance(test, ErrorHolder) or uses_cluster(test)])
     if name == "changed":

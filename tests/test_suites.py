@@ -12,7 +12,7 @@ from twisted.trial.runner import TestLoader
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import ROOT, long_search, planted_error, slow
-from tests.suites import OWN_STAGES, modules_in, modules_with_agents, nearest_modules, suite_of, uses_cluster
+from tests.suites import OWN_STAGES, modules_importing, modules_in, nearest_modules, suite_of, uses_cluster
 from tests.tiny_thresholds import tiny_sources, with_values
 
 LOG = """
@@ -105,8 +105,8 @@ class TinyThresholdTests(SynchronousTestCase):
 
     @slow
     def test_modules(self) -> None:
-        """C{modules_with_agents} includes the tests in C{tests/agent/cluster}, but not those in C{tests/raft}."""
-        folders = {path.parent.as_posix() for path in modules_with_agents()}
+        """C{modules_importing} includes the tests in C{tests/agent/cluster}, but not those in C{tests/raft}."""
+        folders = {path.parent.as_posix() for path in modules_importing("MemoryCluster")}
         self.assertEqual(folders & {"tests/agent/cluster", "tests/raft"}, {"tests/agent/cluster"})
 
 

@@ -14,8 +14,8 @@ from twisted.trial.unittest import SkipTest, SynchronousTestCase
 
 from tests.cli.invoking import FakeAgent, answer, invoke
 from tests.cli.other_users import can_give_files_to
+from tests.cli.snapshot_files import archive_of, state_of
 from tests.sources import modules
-from tests.vectors import load
 from txconsul.agent.logs.file import LogFile
 from txconsul.process.own_process import PidFile
 from txconsul.records.raft.log import Entry, EntryType
@@ -23,7 +23,7 @@ from txconsul.storage.directory import DataDirectory
 from txconsul.storage.disk_thread import Inline
 from txconsul.storage.segments import SegmentLog
 
-SNAPSHOT = bytes.fromhex(load("snapshot_archive")[0]["hex"])
+SNAPSHOT = archive_of(state_of())
 RESPONSES = {
     "GET /v1/snapshot": SNAPSHOT,
     "POST /v1/acl/login": '{"SecretID": "secret"}',
