@@ -1,0 +1,90 @@
+"""Tests for L{txconsul.records.hidden_fields}."""
+
+import json
+from random import Random
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from txconsul.records.hidden_fields import credential_fields, hide, hide_change, with_credentials
+
+ROUTER = "service-router"
+
+
+def route(path, token=""):
+    return {"Match": {"PathPrefix": path}} | ({"Set": {"Authorization": token}} if token else {})
+
+
+def router(*routes):
+    return {"Kind": ROUTER, "Name": "token-service", "Routes": list(routes)}
+
+
+def undone(before, after):
+    return with_credentials(ROUTER, *hide_change(ROUTER, before, after), after)
+
+
+class HideTests(SynchronousTestCase):
+    def test_credentials_of_entries_are_hidden(self):
+        for fields in (
+            {"PrivateKey": "s3cret"},
+            {"Add": {"proxy-authorization": "s3cret"}},
+            {"Header": [{"Name": "X-API-Key", "Regex": "s3cret"}]},
+            {"AuthorizationRequest": {"HeadersToAdd": [{"key": "Cookie", "value": "s3cret"}]}},
+            {"Config": {"credentials": {"user": ["s3cret"]}}},
+            {"Remote": {"URI": "https://me:s3cret@idp/keys"}},
+        ):
+            self.assertNotIn("s3cret", json.dumps(hide("proxy-defaults", fields)))
+
+    def test_password_of_digits_is_hidden(self):
+        self.assertEqual(credential_fields("mesh", {"Config": {"password": 1234}}), ["Config.password"])
+
+    def test_settings_with_similar_names_stay(self):
+        fields = {
+            "Sources": [{"Name": "token-service", "Action": "allow"}],
+            "CookieConfig": {"Path": "/"},
+            "Locations": [{"Cookie": {"Name": "session"}}],
+            "Remove": ["Authorization"],
+            "token_read_rate": 5,
+            "PrivateKey": "",
+        }
+        self.assertEqual(hide("mesh", fields), fields)
+
+    def test_auth_method_hides_only_its_config(self):
+        self.assertEqual(credential_fields("auth-method", {"MaxTokenTTL": "1h", "Config": {"A": 1}}), ["Config"])
+
+    def test_token_hides_its_secret(self):
+        self.assertEqual(credential_fields("token", {"AccessorID": "a", "SecretID": "s"}), ["SecretID"])
+
+
+class ChangeTests(SynchronousTestCase):
+    def test_exchanged_credentials_are_new(self):
+        before, after = router(route("/a", "1"), route("/b", "2")), router(route("/a", "2"), route("/b", "1"))
+        self.assertEqual(json.dumps(hide_change(ROUTER, before, after)[1]).count("<hidden, new>"), 2)
+
+    def test_credentials_return_after_routes_were_added_moved_and_edited(self):
+        before = router(route("/a", "1"), route("/b", "2"))
+        self.assertEqual(undone(before, router(route("/new"), route("/b", "2"), route("/c", "1"))), before)
+
+    def test_added_credential_does_not_prevent_an_undo(self):
+        before = router(route("/a", "1"))
+        self.assertEqual(undone(before, router(route("/new", "2"), route("/a", "1"))), before)
+
+    def test_replaced_or_removed_credential_does_not_return(self):
+        for after in (router(route("/a", "2")), router(route("/a")), None):
+            self.assertIsNone(undone(router(route("/a", "1")), after))
+
+    def test_credential_that_the_server_hides_does_not_return(self):
+        method = {"Config": {"OIDCClientSecret": "s"}}
+        hidden = hide_change("auth-method", method, method)
+        self.assertIsNone(with_credentials("auth-method", *hidden, {"Config": {"OIDCClientSecret": "<hidden>"}}))
+
+    def test_no_credential_returns_to_a_wrong_place(self):
+        random = Random(1)
+        results = set()
+        for _ in range(500):
+            before, after = (
+                router(*(route(random.choice("ab"), random.choice(["", "1", "2"])) for _ in range(random.randrange(4))))
+                for _ in range(2)
+            )
+            self.assertIn(undone(before, after), (before, None))
+            results.add(undone(before, after) is None)
+        self.assertEqual(results, {True, False})

@@ -1,0 +1,48 @@
+"""Tells other commands which set has an object."""
+
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+from copy import copy
+from typing import Any
+
+from txconsul.cli.api_client import APIClient, ApiError
+from txconsul.cli.commands.sets.cluster import find_datacenters
+from txconsul.cli.commands.sets.last_run import DamagedRecord, LastRun, sets_with_record
+from txconsul.cli.commands.sets.marks import META_KEY, read_mark, split_mark
+from txconsul.cli.commands.sets.record_format import digest_of
+
+#: The folder of each kind that is no config entry's, and whether the primary datacenter has its record.
+_FOLDERS = {
+    "key": ("keys", False),
+    "policy": ("policies", True),
+    "role": ("roles", True),
+    "auth-method": ("auth-methods", False),
+}
+
+
+def find_sets(client: APIClient, kind: str, objects: Iterable[Mapping[str, Any] | None]) -> list[str]:
+    """
+    Return the names of the sets that have any of some objects, as far as the token can find that out. It never fails.
+
+    @param kind: that of a config entry, or C{key}, C{policy}, C{role}, C{auth-method}, C{binding-rule} or C{token}.
+    @param objects: the API's JSON, also of deleted objects and of earlier versions. For a key, C{Key} is enough.
+    """
+    given = [one for one in objects if one]
+    if kind == "token" or not given:
+        return []
+    field = {"key": "Key", "binding-rule": "AuthMethod"}.get(kind, "Name")
+    names = [one.get(field) or kind for one in given]  # the entry of the kind mesh has no Name
+    marks = [(one.get("Meta") or {}).get(META_KEY) or split_mark(one.get("Description") or "")[1] for one in given]
+    found = {read_mark(mark, kind, name, None).owner for mark, name in zip(marks, names, strict=True)} - {""}
+    if not found:
+        kind = "auth-method" if kind == "binding-rule" else kind
+        digests = {digest_of((kind, name if kind == "key" else name.lower())) for name in names}
+        folder, is_shared = _FOLDERS.get(kind, ("config", True))
+        with suppress(ApiError):
+            cluster = find_datacenters(copy(client))  # filtered records are no hidden results of the command
+            datacenter = cluster.primary if is_shared else cluster.local
+            for owner in sets_with_record(datacenter, folder):
+                with suppress(DamagedRecord):
+                    if not digests.isdisjoint(LastRun.read(datacenter, owner, folder).versions):
+                        found.add(owner)
+    return sorted(found)

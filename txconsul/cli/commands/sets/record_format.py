@@ -1,0 +1,83 @@
+"""
+The format of the records in which a set remembers its last run. It is stored, and the web UI reads it too.
+
+The set C{NAME} has one record for each kind of objects that it has had: the key C{txconsul/sets/NAME/FOLDER}. Those of
+C{config}, C{policies} and C{roles} are in the primary datacenter; those of C{keys} and C{auth-methods} are beside their
+objects. The key C{txconsul/sets/NAME/receipt} is no record. A record is a JSON object:
+
+  - C{Format}: 1. A reader must not interpret another one.
+  - C{KeyPrefix}: in the record of the keys, all of them start with it. Otherwise it is empty.
+  - C{Count}: the number of objects.
+  - C{Objects}: base64 of a zlib stream (C{deflate} for a browser's C{DecompressionStream}) of C{12 * Count} bytes.
+
+Each object has a row of 12 bytes, and the rows are sorted by digest. The bytes are stored column by column, which
+compresses well: byte C{b} of row C{r} is at C{b * Count + r}. A row has two unsigned big-endian numbers:
+
+  - 8 bytes: its digest minus that of the row before; for the first row, its digest.
+  - 4 bytes: its version, plus L{PENDING} and L{MAY_BE_MISSING}.
+
+The digest is the first 6 bytes, big-endian, of the SHA-256 of C{TYPE:NAME} in UTF-8. C{TYPE} is C{key}, C{policy},
+C{role}, C{auth-method}, or the kind of a config entry. C{NAME} is a key's whole name; other names are in lower case.
+
+An object belongs to the set if its digest has a row, whatever its version is, unless it has the mark of another set.
+
+>>> digest_of(("key", "shop/colour")), digest_of(("key", "shop/größe"))
+(31135984248877, 204849161836697)
+>>> decode_record(
+...     b'{"Format": 1, "KeyPrefix": "shop/", "Count": 2,'
+...     b' "Objects": "eJxjYGBgkJkb+DfzgLvdCwPdHAYwYOcEAE/bBXc="}'
+... )
+('shop/', {31135984248877: 7, 204849161836697: 9})
+"""
+
+import json
+import struct
+import zlib
+from base64 import b64decode, b64encode
+from collections.abc import Mapping
+from hashlib import sha256
+from itertools import accumulate, pairwise
+
+#: The prefix of the keys with the records of all sets.
+RECORDS = "txconsul/sets/"
+#: Added to a version while a run writes the object.
+PENDING = 1 << 31
+#: Also added while a run creates or deletes it.
+MAY_BE_MISSING = 1 << 30
+#: The largest value of a key, unless servers are configured otherwise.
+RECORD_BYTES_MAX = 512 << 10
+
+_FORMAT = 1
+_ROW = struct.Struct(">QI")
+
+
+def digest_of(id: tuple[str, str]) -> int:
+    """Return what stands for an object's type and name."""
+    return int.from_bytes(sha256(":".join(id).encode("utf-8", "surrogatepass")).digest()[:6])
+
+
+def as_version(number: int) -> int:
+    """Return what stands for a checksum or an index. It is never 0, which is the version of a missing object."""
+    return number % (MAY_BE_MISSING - 1) + 1
+
+
+def encode_record(key_prefix: str, versions: Mapping[int, int]) -> bytes:
+    """Return the value of a record's key. @param versions: by digest."""
+    rows = b"".join(_ROW.pack(digest - last, versions[digest]) for last, digest in pairwise([0, *sorted(versions)]))
+    objects = b64encode(zlib.compress(b"".join(rows[at :: _ROW.size] for at in range(_ROW.size)))).decode()
+    return json.dumps({"Format": _FORMAT, "KeyPrefix": key_prefix, "Count": len(versions), "Objects": objects}).encode()
+
+
+def decode_record(value: bytes) -> tuple[str, dict[int, int]] | None:
+    """Return the key prefix of a record, and its versions by digest; None if it is damaged, or has another format."""
+    try:
+        fields = json.loads(value)
+        count, key_prefix, stream = fields["Count"], fields["KeyPrefix"], zlib.decompressobj()
+        columns = stream.decompress(b64decode(fields["Objects"]), 16 * RECORD_BYTES_MAX)
+        is_whole = stream.eof and len(columns) == count * _ROW.size and isinstance(key_prefix, str)
+        if fields["Format"] != _FORMAT or not is_whole:
+            return None
+        rows = [_ROW.unpack(columns[at::count]) for at in range(count)]
+    except ValueError, TypeError, KeyError, RecursionError, zlib.error:
+        return None
+    return key_prefix, dict(zip(accumulate(step for step, _ in rows), (version for _, version in rows), strict=True))
