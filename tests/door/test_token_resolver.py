@@ -192,8 +192,8 @@ class TokensTests(SynchronousTestCase):
             served.door.call("Catalog.Deregister", DeregisterRequest(datacenter="dc2"), Context(token=secret))
             logout = ACLLogoutRequest(datacenter="dc2", token=secret)
             served.door.call("ACL.Logout", logout, Context(token=secret))
-        self.assertEqual([context.token for _, context in sent], ["boss"] * 3 + [""] * 3)
-        self.assertEqual(sent[3], (KeyRequest(datacenter="dc2", key=b"a"), FromAgent(source="s")))
+        self.assertEqual([context.token for _, context in sent], ["boss"] * 3 + ["anonymous", "", ""])
+        self.assertEqual(sent[3], (KeyRequest(datacenter="dc2", key=b"a"), FromAgent(token="anonymous", source="s")))
         self.assertEqual([request.token for request, _ in (sent[2], sent[5])], ["boss", ""])
 
 

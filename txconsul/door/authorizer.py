@@ -43,7 +43,7 @@ class Authorizer(Struct, eq=False, gc=False):
     @ivar decision: the same object for all tokens with the same permissions; None if everything is allowed.
     @ivar key_lists: whether listing keys needs a permission of its own (C{acl.enable_key_list_policy}).
     @ivar filtered: whether rows were left out of the response.
-    @ivar reports_filtered: whether the response says so; the anonymous token never learns that.
+    @ivar reports_filtered: whether the response says so. For the anonymous token it does only by L{for_agent}.
     @ivar is_unchecked: the token has no permissions only because the primary datacenter cannot be asked about it.
     """
 
@@ -112,6 +112,13 @@ class Authorizer(Struct, eq=False, gc=False):
 
     def for_response(self) -> Authorizer:
         """An authorizer with the same permissions and its own C{filtered} flag, for one response."""
+        return self
+
+    def for_agent(self) -> Authorizer:
+        """
+        The same permissions for a request of another agent. That agent is told of filtered rows also if it presents the
+        anonymous token's secret, which may stand for a local token. It decides whether its caller learns of them.
+        """
         return self
 
     def for_imported(self) -> Authorizer:
@@ -214,6 +221,13 @@ class TokenAuthorizer(Authorizer):
         copy.filtered = False
         return copy
 
+    def for_agent(self) -> Authorizer:
+        if self.secret != ANONYMOUS_SECRET:
+            return self
+        copy: Authorizer = self.__copy__()  # type: ignore[attr-defined]
+        copy.reports_filtered = True
+        return copy
+
     def for_imported(self) -> Authorizer:
         """
         See L{Authorizer}. A token that may write any service here sees all imported ones, since that service may use
@@ -221,7 +235,9 @@ class TokenAuthorizer(Authorizer):
         """
         resources = [kind for kind in ("node", "service") if self.decision.writes_service or self.reads_every(kind)]
         decision = _read_only_decision(*resources)
-        return TokenAuthorizer(self.accessor, decision, secret=self.secret, is_unchecked=self.is_unchecked)
+        imported = TokenAuthorizer(self.accessor, decision, secret=self.secret, is_unchecked=self.is_unchecked)
+        imported.reports_filtered = self.reports_filtered
+        return imported
 
     def require_key_list(self, prefix: bytes) -> None:
         if self.key_lists:

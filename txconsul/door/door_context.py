@@ -24,9 +24,10 @@ from txconsul.door.authorizer import ALLOW_ALL, Authorizer, TokenResolver, Token
 from txconsul.door.read_responses import ReadResponse, View
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.throttled_log import ThrottledLog
+from txconsul.records.acl.builtin_policies import ANONYMOUS_SECRET
 from txconsul.records.base import Record
 from txconsul.records.catalog.coordinates import Position
-from txconsul.records.query import ITSELF, Context
+from txconsul.records.query import ITSELF, Context, FromAgent
 from txconsul.scheduling.load_meter import Load
 from txconsul.scheduling.time_slices import FairQueue, TimeSlicer
 from txconsul.serf.coordinate import ORIGIN
@@ -205,6 +206,8 @@ class DoorContext:
         """
         if context is ITSELF or not checks_token:
             return ALLOW_ALL
+        if context.token == ANONYMOUS_SECRET and isinstance(context, FromAgent):
+            return self.authorizer(context.token).for_agent()
         return self.authorizer(context.token)
 
     def read_response[T](self, index: int, value: T, view: View | None = None, hidden: bool = False) -> ReadResponse[T]:

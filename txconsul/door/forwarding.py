@@ -6,14 +6,16 @@ from collections.abc import Callable
 from typing import Any
 
 from msgspec.structs import replace
-from twisted.internet.defer import maybeDeferred
 from twisted.python.failure import Failure
 
 from txconsul.door.door_context import DoorContext, NextHop
 from txconsul.door.method_registry import AnyMethod, Read, as_server
+from txconsul.door.read_responses import ReadResponse
 from txconsul.door.retries import Hold, Retry, blocking_seconds, is_read, may_repeat
 from txconsul.errors import CallLost, NoKnownServers, NoPathToDatacenter, PermissionDenied, TxconsulError
+from txconsul.records.acl.builtin_policies import ANONYMOUS_SECRET
 from txconsul.records.base import Record
+from txconsul.records.member import PoolMembers
 from txconsul.records.query import Context, FromAgent
 
 # Enum members that each request needs: looking them up in their class is slow.
@@ -36,7 +38,12 @@ class Forwarding:
         self._seconds = agent.clock.seconds
 
     def forward(self, method: AnyMethod, request: Any, context: Context, retry: Retry | None, where: NextHop) -> object:
-        """Forward a request. The caller gets the response as if the method had run here."""
+        """
+        Forward a request. The caller gets the response as if the method had run here.
+
+        A read whose token is local goes to another datacenter with the anonymous token's secret. By that secret,
+        servers tell other agents whether ACLs have left something out. Only callers with a token may learn that.
+        """
         forwarder = self._agent.forwarder
         if forwarder is None:
             if where is _DATACENTER:
@@ -47,30 +54,32 @@ class Forwarding:
         if where is _DATACENTER and context.token and not self._agent.status.caught_up:
             # it is not known yet whether the token exists only here
             return self._hold(method, request, context, retry, None)
-        if where is _DATACENTER and (token := self._token_elsewhere(method, context.token)) != context.token:
-            context = not_relayed(context, token)
+        sent_request, sent_context = request, context
+        if where is _DATACENTER and (token := self._token_elsewhere(method, request, context.token)) != context.token:
+            sent_context = not_relayed(context, token)
             if getattr(request, "token", ""):
-                request = replace(request, token="")
-            if not token:
-                anonymous_call = maybeDeferred(self.forward, method, request, context, retry, where)
-                return anonymous_call.addErrback(self._name_local_token)
+                sent_request = replace(request, token="")
         after = self._after_primary(method, request) if where is _DATACENTER else None
         if after is not None:  # it needs the decoded reply
-            context = not_relayed(context, context.token)
+            sent_context = not_relayed(sent_context, sent_context.token)
         is_query = type(method) is Read and (request.options.min_query_index or context.source in WATCHING_SOURCES)
         if is_query and self._agent.query_forwarder is not None:
             forwarder = self._agent.query_forwarder
         started = self._seconds()
         try:
-            response = forwarder.send(where, method.name, request, context)
+            response = forwarder.send(where, method.name, sent_request, sent_context)
         except TxconsulError as error:
             held = self._on_forward_failed(Failure(error), method, request, context, retry, where, started)
             if not isinstance(held, Failure):
                 return held
             del held  # the traceback refers to this frame
             raise
+        if not context.token or (context.token == ANONYMOUS_SECRET and not isinstance(context, FromAgent)):
+            response.addCallback(_without_filtered_flag)
+        elif sent_context.token != context.token and sent_context.token in ("", ANONYMOUS_SECRET):
+            response.addErrback(self._name_local_token)
         if after is not None:
-            response.addCallback(after, request, context.token)
+            response.addCallback(after, sent_request, sent_context.token)
         return response.addErrback(self._on_forward_failed, method, request, context, retry, where, started)
 
     def _after_primary(self, method: AnyMethod, request: Any) -> Callable[[Any, Any, str], object] | None:
@@ -79,18 +88,20 @@ class Forwarding:
             return None
         return server.after_primary.get(method.name)
 
-    def _token_elsewhere(self, method: AnyMethod, secret: str) -> str:
+    def _token_elsewhere(self, method: AnyMethod, request: Record, secret: str) -> str:
         """
-        Return the token to send to another datacenter, which would refuse a local token. That is replaced by none, or
-        by a global one if it is a secured agent's DNS token. ACL methods never get that one: they could show it.
+        Return the token to send to another datacenter, which would refuse a local token. That is replaced by the
+        anonymous one, or by a global one if it is a secured agent's DNS token. ACL methods could show that one, and
+        get none.
         """
         server = as_server(self._agent)
         token = None if server is None else server.store.tables.acl.tokens.rows.get(secret)
         if server is None or token is None or not token.local:
             return secret
-        if server.secure is None or method.name.startswith("ACL."):
+        if method.name.startswith("ACL."):
             return ""
-        return server.secure.global_token_for(token)
+        substitute = "" if server.secure is None else server.secure.global_token_for(token)
+        return substitute or (ANONYMOUS_SECRET if is_read(method, request) else "")
 
     def _name_local_token(self, failure: Failure) -> Failure:
         """Add the cause to the refusal of a request that went without its local token. Consul's text stays first."""
@@ -129,6 +140,18 @@ class Forwarding:
         if context.source == CACHE_SOURCE and options is not None:  # it may have missed a restore, so it must not wait
             request = replace(request, options=replace(options, min_query_index=0))
         return self._hold(method, request, context, retry, failure)
+
+
+def _without_filtered_flag(response: object) -> object:
+    """Clear a response's flag C{hidden}, which says that ACLs have left out rows, and the copy of it in some values."""
+    if type(response) is PoolMembers:
+        return replace(response, filtered=False)
+    if type(response) is not ReadResponse or not response.hidden:
+        return response
+    value = response.value
+    if getattr(value, "results_filtered_by_acls", False):
+        value = replace(value, results_filtered_by_acls=False)
+    return replace(response, value=value, hidden=False)
 
 
 def not_relayed(context: Context, token: str) -> Context:

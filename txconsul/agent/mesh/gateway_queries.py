@@ -81,8 +81,8 @@ def _watch_catalog(queries: Queries, datacenter: str) -> SharedWatch[_Listing]:
     """
     Follow the mesh gateways in a datacenter's catalog.
 
-    A local token is anonymous in other datacenters, and is not told that rows are hidden. So with ACLs, an empty
-    response from there counts only if the token has seen the last gateway go.
+    A local token is anonymous in other datacenters, and not all servers tell it that rows are hidden. So with ACLs,
+    an empty response from there counts only if the token has seen the last gateway go.
     """
     request = ServiceDumpBody(
         datacenter=datacenter, service_kind="mesh-gateway", use_service_kind=True, nodes_only=True
