@@ -271,8 +271,10 @@ def _files_in(path: str) -> Iterator[str]:
         file = os.path.normpath(os.path.join(path, name))
         if os.path.islink(file):
             file = os.path.realpath(file)
-            if not os.path.exists(file):
-                raise ConfigurationError(f"lstat {file}: no such file or directory", file=file)
+            try:
+                os.lstat(file)
+            except OSError as error:
+                raise ConfigurationError(f"lstat {file}: {str(error.strerror).lower()}", file=file) from None
         if not os.path.isdir(file):
             yield file
 

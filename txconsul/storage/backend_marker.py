@@ -26,6 +26,7 @@ from txconsul.storage.disk_thread import Worker
 from txconsul.storage.file_system import DiskErrors, Files
 from txconsul.storage.repairs import Repair
 from txconsul.storage.segment_backend import BUILT_IN_NAMES, has_built_in_files
+from txconsul.system.paths import exists, is_directory
 
 #: The name of the built-in backend in messages.
 BUILT_IN = BUILT_IN_NAMES[0]
@@ -56,10 +57,11 @@ def stored_backend(directory: DataDirectory) -> str | None:
     @raise DiskFailed: it cannot be read.
     """
     with DiskErrors(str(directory.raft), is_lost=True):
-        names = {path.name for path in directory.backends.glob("*/")}
+        backends = directory.backends.iterdir() if is_directory(directory.backends) else ()
+        names = {path.name for path in backends if is_directory(path)}
         if marker := _read_marker(directory):
             names.add(marker.name)
-        if not names and (directory.format == PLUGIN_FORMAT or directory.backend_marker.exists()):
+        if not names and (directory.format == PLUGIN_FORMAT or exists(directory.backend_marker)):
             raise RaftDataRefused(
                 f"data directory {directory.path} belongs to a Raft backend of a plugin, whose data in"
                 f" {directory.backends} is missing. Put back a copy of the whole directory"
@@ -110,7 +112,7 @@ class MarkerFile:
         with DiskErrors(str(directory.backend_marker)):
             stored = _read_marker(directory)
             self._marker, self._is_stored = stored or Marker(name), stored is not None
-            if stored is None and (directory.backends / name).exists():
+            if stored is None and exists(directory.backends / name):
                 _log.warn("{path} is missing or damaged", path=str(directory.backend_marker))
                 self._marker = Marker(name, has_vote=True, has_entries=True)  # stored when the stores have both
             else:

@@ -17,6 +17,7 @@ from typing import BinaryIO, runtime_checkable
 from txconsul.errors import DiskFailed, DiskFull
 from txconsul.system import files as system_files
 from txconsul.system.owners import explain_denial
+from txconsul.system.paths import is_directory
 
 #: No space: on the device, in the user's quota, under the process's file size limit, or in its table of open files.
 _NO_ROOM = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EMFILE, errno.ENFILE})
@@ -116,7 +117,7 @@ class Files:
 
     def is_directory(self, path: str) -> bool:
         """Whether the path is a directory."""
-        return os.path.isdir(path)
+        return is_directory(path)
 
     def reader(self, path: str) -> BinaryIO:
         """Open a file for reading."""

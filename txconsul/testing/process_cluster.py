@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Any, Self
 from urllib.parse import quote
 
+from txconsul.system.paths import exists
 from txconsul.system.ports import PortReservation
 from txconsul.testing.supervisor import ClusterError, Supervisor, supervising
 
@@ -259,7 +260,7 @@ class ProcessCluster:
 
     def is_cut(self, one: str, other: str) -> bool:
         """Return whether the link between two datacenters is cut."""
-        return self._cut_files(one, other)[0].exists()
+        return exists(self._cut_files(one, other)[0])
 
     def heal(self) -> None:
         """Undo all cuts. The servers need some seconds to notice."""

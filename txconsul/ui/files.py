@@ -140,7 +140,7 @@ def _directory_action(root: Path, run_blocking: RunBlocking) -> Action:
     def read(head: bytes, path: str) -> HTTPResponse:
         """The file for a path, if there is one in the directory; else the page. Guessing a type reads files too."""
         file = Path(os.path.normpath(root / path.lstrip("/")))
-        if not (path and file.is_relative_to(root) and file.is_file()):
+        if not (path and file.is_relative_to(root) and os.path.isfile(file)):
             file = root / _INDEX
         kind = guess_type(file.name)[0] or "application/octet-stream"
         charset = "; charset=utf-8" if kind.startswith("text/") else ""

@@ -7,6 +7,7 @@ upgrade cannot mix old and new modules.
 
 from __future__ import annotations
 
+import os
 from hashlib import sha256
 from pathlib import Path
 from typing import NamedTuple
@@ -33,7 +34,7 @@ def read_files(root: Path, earlier: UIFiles | None) -> UIFiles:
 
     @raise OSError: a file cannot be read.
     """
-    stat_by_name = {path.relative_to(root).as_posix(): path.stat() for path in root.rglob("*") if path.is_file()}
+    stat_by_name = {path.relative_to(root).as_posix(): path.stat() for path in root.rglob("*") if os.path.isfile(path)}
     stats = sorted([(name, stat.st_size, stat.st_mtime_ns) for name, stat in stat_by_name.items()])
     if earlier is not None and earlier.stats == stats:
         return earlier

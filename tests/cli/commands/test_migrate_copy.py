@@ -208,3 +208,10 @@ class CopyTests(SynchronousTestCase):
         self.patch(copy, "sync", full)
         self.refused("no space left on device")
         self.assertEqual(os.listdir(self.new), [])
+
+    def test_unreadableRaft(self):
+        """A server whose Raft data cannot be read is not taken for a client agent."""
+        (self.old / "raft").rename(self.old / "elsewhere")
+        (self.old / "raft").symlink_to("raft")  # unlike a mode, a loop also stops root
+        outcome = invoke("migrate", "copy", str(self.old), str(self.new))
+        self.assertEqual((outcome.status, self.new.exists()), (1, False))

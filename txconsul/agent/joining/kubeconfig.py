@@ -24,6 +24,7 @@ from txconsul.language.text_file_decoding import BadText, decode_text
 from txconsul.process.child_processes import CannotStartProgram, signal_group, start_program
 from txconsul.system.authorities import system_authorities
 from txconsul.system.files import unnamed_file
+from txconsul.system.paths import exists
 
 #: Where a pod has the files of its service account.
 SERVICE_ACCOUNT = "/var/run/secrets/kubernetes.io/serviceaccount"
@@ -100,7 +101,10 @@ def _of_own_pod() -> ClusterAccess:
 
 def _current_context(paths: str) -> ClusterAccess:
     """Return the cluster and the user of the current context. Of several files, the first one with a value wins."""
-    existing = [path for path in map(os.path.expanduser, paths.split(os.pathsep)) if os.path.exists(path)]
+    try:
+        existing = [path for path in map(os.path.expanduser, paths.split(os.pathsep)) if exists(path)]
+    except OSError as error:
+        raise ValueError(f"{error.filename}: {error.strerror}") from None
     if not existing:
         raise ValueError("there is no such file")
     files = {os.path.abspath(path): _read_document(path) for path in existing}

@@ -43,6 +43,7 @@ from txconsul.interfaces import INetwork
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.dialing import OutgoingTLS
 from txconsul.net.reactor import ReactorNetwork
+from txconsul.system.paths import is_directory
 from txconsul.transports.context import AgentTLS
 
 #: Configuration keys, and the rule that checks them. The rule raises an error, or adds a warning.
@@ -194,10 +195,11 @@ def _check_file_path(key: str, path: str, data_dir: str) -> None:
     """
     directory = os.path.dirname(path) or os.curdir
     is_created = bool(data_dir) and Path(os.path.abspath(data_dir)).is_relative_to(os.path.abspath(directory))
-    if path and not os.path.isdir(directory) and not is_created:
-        raise ConfigurationError(f"{key} {path}: directory {directory} does not exist")
-    if os.path.isdir(path):
-        raise ConfigurationError(f"{key} {path}: is a directory")
+    with suppress(OSError):  # another user may validate the agent's files; the agent reports its own errors
+        if path and not is_directory(directory) and not is_created:
+            raise ConfigurationError(f"{key} {path}: directory {directory} does not exist")
+        if is_directory(path):
+            raise ConfigurationError(f"{key} {path}: is a directory")
 
 
 def _unusable(configuration: AgentConfiguration) -> Iterator[str]:

@@ -33,6 +33,7 @@ from txconsul.records.catalog.services import CheckType, NodeService
 from txconsul.records.health import HealthCheck
 from txconsul.storage.directory import sync_directory
 from txconsul.storage.file_writer import TEMPORARY, Changes, Content, FileName, FileWriter, RedoLog
+from txconsul.system.paths import exists
 
 _CHECKSUM = re.compile(rb',"Checksum":"([0-9a-f]{8})"}\s*\Z')
 _OLD_NAME_LENGTH = 32
@@ -252,9 +253,9 @@ class DefinitionFiles:
         """Give the file of Consul 1.10 its current name. If a file has that name already, it is newer and stays."""
         name = hashlib.md5(id.encode("utf-8", "surrogateescape"), usedforsecurity=False).hexdigest()
         old, new = Path(f"{self._root}/{kind}/{name}"), Path(self._path(kind, id))
-        if not old.exists():
+        if not exists(old):
             return
-        if new.exists():
+        if exists(new):
             old.unlink()
         else:
             old.rename(new)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
@@ -18,6 +17,7 @@ from txconsul.records.operator.client_problems import FORMER_SERVER, NEW_AUTHORI
 from txconsul.remedies import data_files
 from txconsul.remedies.data_directory import regain_raft_data
 from txconsul.remedies.first_start import found_after_copy
+from txconsul.system.paths import exists
 
 if TYPE_CHECKING:
     from txconsul.agent.agent_warnings import AgentWarnings
@@ -70,7 +70,7 @@ def _had_raft_data(configuration: AgentConfiguration, secured: SecuredAgent | No
     if secured is not None:
         return secured.server_copy is not None and secured.founding is None
     path = last_seen_file(configuration)
-    return path is not None and os.path.exists(path)
+    return path is not None and exists(path)
 
 
 class ProtectionComparison:

@@ -9,6 +9,7 @@ from txconsul.configuration.own_files import PROTECTION_FILE
 from txconsul.configuration.secured import lost_agent_file
 from txconsul.errors import ConfigurationError, Corrupt
 from txconsul.storage.directory import load_node_id
+from txconsul.system.paths import exists, is_file
 
 _CHUNK_BYTES = 1 << 20
 
@@ -24,14 +25,16 @@ def refuse_secured_raft_data(configuration: AgentConfiguration) -> None:
     """
     directory, acl = Path(configuration.data_dir), configuration.acl
     is_closed = configuration.is_secured or (acl.enabled and acl.default_policy == "deny")
-    if is_closed or not configuration.server or not configuration.data_dir or (directory / PROTECTION_FILE).exists():
+    if is_closed or not configuration.server or not configuration.data_dir:
         return
     try:
+        if exists(directory / PROTECTION_FILE):
+            return
         node_id = configuration.node_id.lower() or load_node_id(directory / "node-id")
-    except Corrupt:  # the start reports that
+    except Corrupt, OSError:  # the start reports that
         return
     record = f'"NodeID":"{node_id}","Role":"server"'.encode()
-    if node_id and any(_contains(path, record) for path in (directory / "raft").rglob("*") if path.is_file()):
+    if node_id and any(_contains(path, record) for path in (directory / "raft").rglob("*") if is_file(path)):
         raise ConfigurationError(lost_agent_file(configuration.data_dir, ["this server's record in raft/"]))
 
 

@@ -18,6 +18,7 @@ from txconsul.records.raft.log import Configuration, Server, Suffrage
 from txconsul.remedies.data_files import write_peers_file
 from txconsul.storage.directory import replace_text, sync_directory
 from txconsul.storage.file_system import DiskErrors
+from txconsul.system.paths import exists
 
 #: The most bytes of a valid file.
 _BYTES_MAX = 1 << 20
@@ -54,6 +55,11 @@ class PeersFile:
     def __init__(self, raft: Path) -> None:
         """@param raft: the directory of the log."""
         self.path = raft / "peers.json"
+
+    def is_present(self) -> bool:
+        """Return whether the file exists. Raises L{DiskFailed} if that cannot be found out."""
+        with DiskErrors(str(self.path)):
+            return exists(self.path)
 
     def configuration(self, latest: Configuration) -> Configuration:
         """
@@ -124,7 +130,7 @@ def find_peers_file(raft: Path) -> PeersFile | None:
     """
     info = raft / INFO_NAME
     with DiskErrors(str(info)):
-        if not info.exists():
+        if not exists(info):
             replace_text(info, write_peers_file())
     peers_file = PeersFile(raft)
-    return peers_file if peers_file.path.exists() else None
+    return peers_file if peers_file.is_present() else None

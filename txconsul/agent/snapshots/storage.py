@@ -11,6 +11,7 @@ from typing import BinaryIO
 from txconsul.errors import TxconsulError
 from txconsul.storage.file_system import Files, write_all
 from txconsul.system.files import uncached
+from txconsul.system.paths import is_directory
 
 
 class StorageFailed(TxconsulError):
@@ -56,8 +57,11 @@ class Storage(typing.Protocol):
 
 def check_directory(path: str) -> None:
     """Raise L{StorageFailed} unless this is a directory that the agent can write to."""
-    if not os.path.isdir(path):
-        raise StorageFailed(f"{path} is no directory, and the agent does not create it")
+    try:
+        if not is_directory(path):
+            raise StorageFailed(f"{path} is no directory, and the agent does not create it")
+    except OSError as error:
+        raise StorageFailed(f"{path} cannot be reached: {error.strerror}") from None
     if not os.access(path, os.W_OK | os.X_OK):
         raise StorageFailed(f"{path} is read-only, or this user may not write there")
 

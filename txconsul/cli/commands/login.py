@@ -15,6 +15,7 @@ from txconsul.cli.http_flags import HTTP_WRITE_FLAGS
 from txconsul.cli.input_data import read_text
 from txconsul.language.go.flags import KEY_VALUES, OPTIONAL_BOOL, STRING, Flag
 from txconsul.net.os_errors import file_error
+from txconsul.system.paths import exists
 from txconsul.system.special_files import is_special
 
 _CALLBACK_ADDRESS = "localhost:8550"
@@ -145,9 +146,9 @@ def _show_logout_url(call: Call) -> str:
     flags, environment = call.flags, call.environment
     token_file = flags["token-file"] or ("" if flags["token"] else environment.get("CONSUL_HTTP_TOKEN_FILE", ""))
     name = token_file + _LOGOUT_SUFFIX
-    if not token_file or not os.path.exists(name):
-        return ""
     with failing(f"Error reading {name}", OSError):
+        if not token_file or not exists(name):
+            return ""
         url = read_text(name).strip()
     if not (url.startswith("https://") and url.isprintable()):
         call.print_error(f"{name} does not contain an https URL")

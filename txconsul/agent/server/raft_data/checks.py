@@ -59,7 +59,7 @@ class RaftData:
         self._folders_id = read_group_id(directory.raft)
         self.group_id = self._folders_id or self._snapshots_id
         self._peers = PeersFile(directory.raft)
-        self._has_peers_file = self._peers.path.exists()
+        self._has_peers_file = self._peers.is_present()
         self._progress_path = ProgressFile(directory.path).path
         self.is_empty = not (self._term or log.last or self.snapshot.index)
         self.erases_log = not continues_snapshot(log, self.snapshot.index, self.snapshot.term)

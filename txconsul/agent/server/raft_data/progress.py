@@ -17,6 +17,7 @@ from txconsul.errors import TxconsulError
 from txconsul.interfaces import ILogStore
 from txconsul.storage.directory import replace_text, sync_directory
 from txconsul.storage.file_system import DiskErrors, Files
+from txconsul.system.paths import exists
 
 PROGRESS_NAME = "raft-progress"
 #: The most bytes of a valid file.
@@ -66,7 +67,7 @@ class ProgressFile:
     def read(self) -> RaftProgress:
         """Return the content; the defaults if the file is missing or damaged."""
         with DiskErrors(str(self.path), is_lost=True):
-            if not self.path.exists():
+            if not exists(self.path):
                 return RaftProgress()
             with self.path.open("rb") as file:
                 line, _, checksum = file.read(_BYTES_MAX).partition(b"\n")

@@ -13,6 +13,7 @@ from pathlib import Path
 
 from txconsul.storage.directory import sync_directory
 from txconsul.storage.file_system import DiskErrors, Files, open_descriptor
+from txconsul.system.paths import exists, is_directory, is_file
 
 _PREFIX = "raft.set-aside-"
 _UNFINISHED = "raft.set-aside.new"
@@ -30,8 +31,9 @@ def set_aside(raft: Path, snapshot_id: str) -> None:
     @raise DiskFull, DiskFailed: it cannot be written.
     """
     copy, unfinished = raft.parent / f"{_PREFIX}{snapshot_id.replace(os.sep, '-')}", raft.parent / _UNFINISHED
-    if copy.exists():
-        return
+    with DiskErrors(str(copy)):
+        if exists(copy):
+            return
     shutil.rmtree(unfinished, ignore_errors=True)
     try:
         with DiskErrors(str(copy)):
@@ -47,9 +49,9 @@ def _copy_folder(source: Path, target: Path, snapshot: Path) -> None:
     for path in source.iterdir():
         if path == snapshot or path.name == "lost+found":
             continue
-        if path.is_dir():
+        if is_directory(path):
             _copy_folder(path, target / path.name, snapshot)
-        elif path.is_file():
+        elif is_file(path):
             _copy_file(path, target / path.name, is_final=path.parent.parent == snapshot.parent)
     sync_directory(target)
 

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import os
 import shutil
 import subprocess
 from collections.abc import Mapping
 
-from txconsul.cli.command_call import Failed, failing_on_os_error
+from txconsul.cli.command_call import Failed, failing, failing_on_os_error
 from txconsul.cli.commands.mesh.redirection_rules import (
     NFT_DUAL_TABLE,
     NFT_TABLE,
@@ -17,6 +16,7 @@ from txconsul.cli.commands.mesh.redirection_rules import (
     nft_removal,
     nft_script,
 )
+from txconsul.system.paths import exists
 
 IPTABLES, NFTABLES = "iptables", "nftables"
 #: The program of each firewall, the preferred one first.
@@ -46,8 +46,9 @@ class Firewall:
         self._environment = dict(environment)
         if name and name not in _PROGRAMS:
             raise Failed(f"-firewall must be {IPTABLES} or {NFTABLES}, not {name!r}")
-        if namespace and not os.path.exists(namespace):
-            raise Failed(f"-netns {namespace}: there is no such file. It must be a path such as /var/run/netns/web")
+        with failing(f"-netns {namespace}", OSError):
+            if namespace and not exists(namespace):
+                raise Failed(f"-netns {namespace}: there is no such file. It must be a path such as /var/run/netns/web")
         installed = [firewall for firewall, program in _PROGRAMS.items() if self._find(program)]
         if not name and not installed:
             raise Failed("neither iptables nor nft is in the PATH")

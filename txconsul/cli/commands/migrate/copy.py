@@ -20,6 +20,7 @@ from txconsul.remedies.first_start import start_on_copy
 from txconsul.system.file_locks import lock_shared
 from txconsul.system.files import sync
 from txconsul.system.owners import as_owner, other_owner
+from txconsul.system.paths import exists, is_file
 from txconsul.system.processes import process_with_open_file
 
 assert sys.platform != "win32"
@@ -62,21 +63,22 @@ def run(call: Call) -> None:
     try:
         _validate_old(old)
         _validate_new(old, new)
-        found = [name for name in _COPIED if os.path.lexists(old / name)]
+        found = [name for name in _COPIED if exists(old / name) or (old / name).is_symlink()]
         is_from_group = had_other_servers(old)
+        next_steps = [*_next_steps(old, new, found, is_from_group)]
         _copy(old, new, found, is_from_group)
     except OSError as error:
         advice = ". Run this command as root or as the agent's user" if isinstance(error, PermissionError) else ""
         raise Failed(f"Nothing was copied: {file_error(error, str(error.filename or new))}{advice}") from None
     call.print(f"Copied to {new}: {', '.join(found)}" if found else f"Created {new}. The agent has no files to copy.")
-    call.print_lines(_next_steps(old, new, found, is_from_group))
+    call.print_lines(next_steps)
 
 
 def _validate_old(old: Path) -> None:
     """Check the old data directory. @raise Failed: it is none, belongs to a secured agent, or is in use."""
     if not {"node-id", "serf", "raft"} & set(os.listdir(old)):
         raise Failed(f"{old} is not a data directory: it has neither node-id nor serf")
-    if (old / SECURED_AGENT_FILE).exists() or (old / LISTENERS_FILE).exists():
+    if exists(old / SECURED_AGENT_FILE) or exists(old / LISTENERS_FILE):
         raise Failed(f"{old} belongs to a secured agent. Use 'txconsul operator export-for-consul'.")
     process = process_with_open_file(old / _MEMBERS)
     if process is not None or any(_is_locked(old / name) for name in _LOCKED):
@@ -84,7 +86,7 @@ def _validate_old(old: Path) -> None:
 
 
 def _is_locked(path: Path) -> bool:
-    if not path.is_file():
+    if not is_file(path):
         return False
     with path.open("rb") as file:
         return not lock_shared(file.fileno())
@@ -94,7 +96,7 @@ def _validate_new(old: Path, new: Path) -> None:
     """@raise Failed: it is not empty, or the copy would change the old directory."""
     if new.is_relative_to(old):
         raise Failed(f"{new} is {'the same as' if new == old else 'within'} {old}. Name another directory.")
-    if new.exists() and set(os.listdir(new)) - {"lost+found"}:  # a new file system has this folder
+    if exists(new) and set(os.listdir(new)) - {"lost+found"}:  # a new file system has this folder
         raise Failed(f"{new} is not empty. Name a new directory.")
 
 
@@ -190,8 +192,8 @@ def _finish(path: str | Path, original: os.stat_result) -> None:
 
 
 def _next_steps(old: Path, new: Path, found: list[str], is_from_group: bool) -> Iterator[str]:
-    program = "consul" if (old / "format").exists() else "txconsul"
-    is_server = any((old / name).exists() for name in _RAFT_DATA)
+    program = "consul" if exists(old / "format") else "txconsul"
+    is_server = any(exists(old / name) for name in _RAFT_DATA)
     yield from start_on_copy(
         program, str(new), has_tokens="acl-tokens.json" in found, is_server=is_server, is_from_group=is_from_group
     )

@@ -11,6 +11,8 @@ from pathlib import Path
 import msgpack
 import msgspec
 
+from txconsul.system.paths import is_directory, is_file
+
 #: How the data of a configuration entry begins. Each backend stores that data unchanged.
 _CONFIGURATION = re.compile(rb"\x81\xa7Servers(?:[\x91-\x9f]|\xdc..)\x83\xa7Address", re.DOTALL)
 #: The most bytes that are read for such an entry.
@@ -26,17 +28,23 @@ def had_other_servers(directory: Path) -> bool:
     @raise OSError: a file cannot be read.
     """
     raft, id_file = directory / "raft", directory / "node-id"
-    logs = [path for path in sorted([*raft.glob("*"), *raft.glob("wal/*.wal")]) if path.is_file()]
+    segments = [path for path in _entries(raft / "wal") if path.suffix == ".wal"]
+    logs = filter(is_file, sorted([*_entries(raft), *segments]))
     groups = [*_groups_of_snapshots(raft), *[group for path in logs for group in _groups_of_log(path)]]
     _, ids = max(reversed(groups), key=lambda group: group[0], default=(0, []))
-    if len(ids) == 1 and id_file.is_file() and (node_id := id_file.read_text(errors="replace").strip().lower()):
+    if len(ids) == 1 and is_file(id_file) and (node_id := id_file.read_text(errors="replace").strip().lower()):
         return ids != [node_id] and any(node_id in earlier for _, earlier in groups)  # node_id may override the file
     return len(ids) > 1
 
 
+def _entries(folder: Path) -> list[Path]:
+    """Return what is in a folder, if there is one. C{glob} would hide that it cannot be read."""
+    return [*folder.iterdir()] if is_directory(folder) else []
+
+
 def _groups_of_snapshots(raft: Path) -> Iterator[tuple[float, list[str]]]:
     """Yield the index of each snapshot, and the IDs of its servers."""
-    for path in filter(Path.is_file, raft.glob("snapshots/*/meta.json")):
+    for path in filter(is_file, [folder / "meta.json" for folder in _entries(raft / "snapshots")]):
         with suppress(*_DAMAGE):
             meta = msgspec.json.decode(path.read_bytes())
             yield int(meta["Index"]), [server["ID"] for server in meta["Configuration"]["Servers"]]

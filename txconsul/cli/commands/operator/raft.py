@@ -161,6 +161,7 @@ def recover(call: Call) -> None:
     from txconsul.cli.commands.operator.raft_recovery import recover_directory, save_directory
     from txconsul.configuration.own_files import SECURED_AGENT_FILE
     from txconsul.system.owners import explain_denial
+    from txconsul.system.paths import exists
 
     backend_options = call.flags["backend-option"]
     try:
@@ -168,12 +169,12 @@ def recover(call: Call) -> None:
             save_directory(call, Path(path).absolute(), backend_options, Path(target).absolute())
             return
         recover_directory(call, Path(path).absolute(), backend_options)
+        is_secured = exists(Path(path, SECURED_AGENT_FILE))
     except PermissionError as error:
         raise Failed(explain_denial(error.filename or path)) from None
     except (TxconsulError, OSError) as error:
         raise Failed(str(error)) from None
     text = f"Nothing was changed. {choose_newest_data()}"
     if call.flags["alone"]:
-        is_secured = Path(path, SECURED_AGENT_FILE).exists()
         text = continue_alone(str(Path(path, "raft", "peers.json")), is_secured=is_secured)
     call.print(text.replace(". ", ".\n"))
