@@ -1,26 +1,51 @@
 """The files of the authorities that the system trusts."""
 
 import os
+import re
+import ssl
 from pathlib import Path
-from unittest.mock import patch
+from unittest.mock import Mock, patch
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.net.tls.issued import CA, certificate_pem
+from tests.net.tls.issued import CA, STRANGER, certificate_pem
+from tests.sources import modules
 from txconsul.system import authorities
 
 
 class AuthoritiesTests(SynchronousTestCase):
-    def test_userDecides(self) -> None:
-        """
-        C{extra_authorities_file} returns the system's bundle of CA certificates only if neither C{SSL_CERT_FILE} nor
-        C{SSL_CERT_DIR} is set.
-        """
-        self.patch(authorities, "IS_LINUX", False)
-        self.patch(authorities, "BUNDLE", __file__)
-        for variables, expected in (({}, __file__), ({"SSL_CERT_FILE": "a"}, None), ({"SSL_CERT_DIR": "a"}, None)):
-            with patch.dict(os.environ, variables, clear=True):
-                self.assertEqual(authorities.extra_authorities_file(), expected)
+    def distribution(self, content):
+        """Give the system this file and no variables, and Python's OpenSSL a list of its own, as conda does."""
+        (file := Path(self.mktemp())).write_bytes(content)
+        (own := Path(self.mktemp())).write_bytes(certificate_pem(STRANGER[0]))
+        self.patch(authorities, "_FILES", ("none", str(file)))
+        self.patch(authorities, "_DIRECTORY", "none")
+        self.patch(ssl, "get_default_verify_paths", lambda: Mock(openssl_cafile=str(own), openssl_capath="none"))
+        self.enterContext(patch.dict(os.environ, SSL_CERT_FILE="", SSL_CERT_DIR=""))
+
+    def test_distribution(self):
+        """Only the distribution's authorities count, as one file and in a context."""
+        self.distribution(pem := certificate_pem(CA[0]))
+        authorities.trust_system(context := ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT))
+        self.assertEqual(context.get_ca_certs(binary_form=True), [ssl.PEM_cert_to_DER_cert(pem.decode())])
+        self.assertEqual(authorities.system_authorities().strip(), pem.strip())
+
+    def test_withoutDistribution(self):
+        """Python's authorities count if the system has no file."""
+        self.distribution(b"")
+        self.patch(authorities, "_FILES", ("none",))
+        self.assertEqual(authorities.system_authorities().strip(), certificate_pem(STRANGER[0]).strip())
+
+    def test_variables(self):
+        """The variables of OpenSSL replace the distribution's paths."""
+        with patch.dict(os.environ, SSL_CERT_FILE="a", SSL_CERT_DIR="b:c"):
+            self.assertEqual(authorities.authority_paths(), ("a", ["b", "c"]))
+
+    def test_onePlace(self):
+        """No other module asks a library for its own idea of the system's authorities."""
+        defaults = re.compile(r"load_default_certs|create_default_context|default_verify|platformTrust|ForHTTPS\(\)")
+        found = [name for name, path in modules().items() if defaults.search(path.read_text())]
+        self.assertEqual(found, ["txconsul.system.authorities"])
 
     def test_damaged(self) -> None:
         """A damaged certificate in the system's directory is left out, and the others stay."""

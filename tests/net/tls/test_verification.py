@@ -1,8 +1,9 @@
 """Which authorities a client trusts, and what a server demands, in handshakes without a network."""
 
 import contextlib
+import os
 from pathlib import Path
-from unittest.mock import Mock
+from unittest.mock import Mock, patch
 
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from OpenSSL import SSL
@@ -10,7 +11,6 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.agent.certificates.issued import CA, MESH, SERVER, shown
 from tests.net.tls.issued import certificate_pem, key_pem
-from txconsul.net.tls import client as client_module
 from txconsul.net.tls.certificates import ANONYMOUS, TLSUnusable, _openssl_message, identity, pair
 from txconsul.net.tls.client import ClientTLS
 from txconsul.net.tls.contexts import select_protocol, server_options
@@ -45,13 +45,12 @@ class HandshakeTests(SynchronousTestCase):
 
     def test_authorities(self):
         """
-        A client trusts the extra authorities file only if it has no authorities of its own, and checks the server's
+        A client trusts the system's authorities only if it has no authorities of its own, and checks the server's
         name only if it is given one. With C{verify=False}, it accepts any server.
         """
-        self.patch(client_module, "extra_authorities_file", lambda: "")
         self.assertIn("unknown authority", self.problem(ClientTLS()))
         self.assertFalse(self.problem(ClientTLS(verify=False), "other"))
-        self.patch(client_module, "extra_authorities_file", lambda: self.write(certificate_pem(CA[0])))
+        self.enterContext(patch.dict(os.environ, SSL_CERT_FILE=self.write(certificate_pem(CA[0]))))
         self.assertFalse(self.problem(ClientTLS()))
         self.assertIn("not valid for other", self.problem(ClientTLS(), "other"))
         self.assertIn(

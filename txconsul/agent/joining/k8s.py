@@ -23,6 +23,7 @@ from txconsul.language.credentials import hide_credentials
 from txconsul.language.go.strconv import parse_bool
 from txconsul.language.host_port import join_address
 from txconsul.net.http.retry_after import pause_before_repeat
+from txconsul.system.authorities import trust_system
 
 if TYPE_CHECKING:
     from kubernetes.client import ApiClient, ApiException, Configuration
@@ -108,7 +109,7 @@ def _tls_context(configuration: Configuration) -> ssl.SSLContext:
     context = create_urllib3_context(cert_reqs=ssl.CERT_REQUIRED if configuration.verify_ssl else ssl.CERT_NONE)
     context.verify_flags = context.verify_flags & ~ssl.VERIFY_X509_STRICT | ssl.VERIFY_X509_PARTIAL_CHAIN
     if not configuration.ssl_ca_cert:
-        context.load_default_certs()
+        trust_system(context)
     return context
 
 

@@ -23,9 +23,10 @@ from txconsul.interfaces import INetwork
 from txconsul.language.endpoint_strings import escape_argument
 from txconsul.net.endpoints.streams import NetworkClientEndpoint
 from txconsul.net.http.response_owner import ResponseOwner, current_owner
+from txconsul.net.tls.contexts import SystemTrustRoot
 
 #: The TLS settings for a host and a port. They are kept, since loading the system's CAs is slow.
-_default_tls = lru_cache(16)(BrowserLikePolicyForHTTPS().creatorForNetloc)
+_default_tls = lru_cache(16)(BrowserLikePolicyForHTTPS(SystemTrustRoot()).creatorForNetloc)
 
 
 @implementer(IAgentEndpointFactory)

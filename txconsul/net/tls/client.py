@@ -16,7 +16,7 @@ from weakref import WeakKeyDictionary
 
 from OpenSSL import SSL
 from twisted.internet.interfaces import IOpenSSLClientConnectionCreator, IProtocol
-from twisted.internet.ssl import CertificateOptions, platformTrust
+from twisted.internet.ssl import CertificateOptions
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
@@ -25,6 +25,7 @@ from txconsul.net.tls.authorities import CurrentAuthorities
 from txconsul.net.tls.certificates import ANONYMOUS, Identity
 from txconsul.net.tls.contexts import (
     UNLIMITED,
+    SystemTrustRoot,
     TLSLimits,
     key_exchange_limits,
     trust_partial_chains,
@@ -34,7 +35,6 @@ from txconsul.net.tls.contexts import (
 from txconsul.net.tls.errors import set_untrusted, untrusted_reason, verify_callback
 from txconsul.net.tls.names import has_name, is_address
 from txconsul.net.tls.sessions import ClientSessions, SessionLifetime
-from txconsul.system.authorities import extra_authorities_file
 
 
 class CertificateError(Exception):
@@ -71,10 +71,8 @@ class ClientTLS:
         def create(authorities: CurrentAuthorities) -> SSL.Context:
             options = version_arguments(min_version)
             if verify:
-                options["trustRoot"] = trust_root(authorities) if identity.trusted else platformTrust()
+                options["trustRoot"] = trust_root(authorities) if identity.trusted else SystemTrustRoot()
             context = CertificateOptions(**options, enableSessionTickets=resume).getContext()
-            if verify and not identity.trusted and (file := extra_authorities_file()):
-                context.load_verify_locations(file)
             if legacy_servers:
                 context.set_options(SSL.OP_LEGACY_SERVER_CONNECT | SSL.OP_NO_RENEGOTIATION)
             identity.load_into(context)

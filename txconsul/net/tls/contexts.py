@@ -14,7 +14,13 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from OpenSSL import SSL, crypto
 from twisted.internet.interfaces import IOpenSSLServerConnectionCreator, IProtocol, IProtocolFactory, IReactorTime
-from twisted.internet.ssl import Certificate, CertificateOptions, TLSVersion, trustRootFromCertificates
+from twisted.internet.ssl import (
+    Certificate,
+    CertificateOptions,
+    OpenSSLDefaultPaths,
+    TLSVersion,
+    trustRootFromCertificates,
+)
 from zope.interface import implementer
 
 from txconsul.net.tls.authorities import CurrentAuthorities
@@ -24,6 +30,7 @@ from txconsul.net.tls.errors import verify_callback
 from txconsul.net.tls.handshakes import HandshakeQueue
 from txconsul.net.tls.sessions import SessionLifetime
 from txconsul.net.tls.transport import TLSFactory
+from txconsul.system.authorities import authority_paths
 
 if TYPE_CHECKING:
     from constantly import NamedConstant  # type: ignore[import-untyped]
@@ -223,6 +230,13 @@ def trust_partial_chains(context: SSL.Context) -> None:
 def trust_root(authorities: CurrentAuthorities) -> Any:
     """Return the authorities in the form for L{CertificateOptions}."""
     return trustRootFromCertificates([Certificate(certificate) for certificate in authorities.certificates])
+
+
+class SystemTrustRoot(OpenSSLDefaultPaths):
+    """The system's authorities in the form for L{CertificateOptions}."""
+
+    def _addCACertsToContext(self, context: SSL.Context) -> None:
+        authority_paths().load(context.load_verify_locations, SSL.Error)
 
 
 def version_arguments(min_version: str) -> dict[str, Any]:
