@@ -28,7 +28,7 @@ from txconsul.storage import snapshot_archive, stable
 from txconsul.storage.disk_thread import Inline
 from txconsul.storage.recovery import segment_name
 from txconsul.storage.segments import SegmentLog
-from txconsul.storage.snapshots import META_NAME, STATE_NAME, SUMS_NAME, encode_meta
+from txconsul.storage.snapshot_archive import META_NAME, STATE_NAME, SUMS_NAME, encode_meta
 from txconsul.testing.fake_disk import FakeDisk, FileBytes
 
 _TAR_BLOCK = 512

@@ -25,7 +25,6 @@ PATHS = re.compile(r"/(proc|sys)(/\S+)?")
 
 #: What a module may use nevertheless.
 EXCEPTIONS = {
-    "txconsul.storage.crc64": {"ctypes"},  # for liblzma, with a fallback
     "txconsul.testing.preloaded": {"fork"},  # only on Linux
     "txconsul.cli.windows.api": {"ctypes"},  # only on Windows
     "txconsul.cli.commands.mesh.firewall": {"/proc/net/if_inet6"},  # Linux's firewall

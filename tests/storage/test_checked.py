@@ -7,14 +7,14 @@ from io import BytesIO
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.errors import Corrupt
-from txconsul.storage.crc64 import CheckedReader, crc64
+from txconsul.storage.crc64 import CRC64, CheckedReader
 
 DATA = bytes(range(256)) * 40
 
 
 def reader(data: bytes) -> CheckedReader:
     """Return a reader for a file with these bytes. It had L{DATA} when it was written."""
-    checksum = crc64()
+    checksum = CRC64()
     checksum.update(DATA)
     return CheckedReader(BytesIO(data), "state.bin", len(DATA), checksum.digest())
 

@@ -17,8 +17,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests import slow, vectors
 from txconsul.errors import Corrupt
 from txconsul.records.operator.snapshot import SnapshotMeta
-from txconsul.storage.snapshot_archive import ArchiveReader, open_archive, write_archive
-from txconsul.storage.snapshots import encode_meta
+from txconsul.storage.snapshot_archive import ArchiveReader, encode_meta, open_archive, write_archive
 from txconsul.testing.contracts.stores import SERVERS
 
 STATE = bytes(range(256)) * 5

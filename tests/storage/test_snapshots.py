@@ -15,10 +15,11 @@ from tests.storage.refusal import refusal
 from txconsul.errors import Corrupt, DiskFailed, DiskFull
 from txconsul.records.operator.snapshot import SnapshotMeta
 from txconsul.records.raft.log import Entry
-from txconsul.storage.crc64 import CRC64, crc64, table_crc64
+from txconsul.storage.crc64 import CRC64
 from txconsul.storage.disk_thread import Inline
 from txconsul.storage.memory import MemoryDisk, MemoryLogStore
-from txconsul.storage.snapshots import SnapshotStore, decode_meta, encode_meta
+from txconsul.storage.snapshot_archive import decode_meta, encode_meta
+from txconsul.storage.snapshots import SnapshotStore
 from txconsul.testing.contracts.stores import SERVERS
 
 
@@ -33,7 +34,7 @@ def plain_crc64(data: bytes) -> bytes:
 
 
 class CRC64Tests(SynchronousTestCase):
-    """Both implementations of the checksum match its definition."""
+    """The checksum matches its definition."""
 
     def test_check(self) -> None:
         """The tests' reference function C{plain_crc64} gives the standard check value of CRC-64 for C{123456789}."""
@@ -42,12 +43,10 @@ class CRC64Tests(SynchronousTestCase):
     @given(st.lists(st.binary(max_size=300), max_size=4))
     def test_agree(self, pieces: list[bytes]) -> None:
         """Pieces of any length give the checksum of the whole."""
-        fast, portable = crc64(), CRC64(table_crc64)
+        checksum = CRC64()
         for piece in pieces:
-            fast.update(piece)
-            portable.update(piece)
-        whole = plain_crc64(b"".join(pieces))
-        self.assertEqual((fast.digest(), portable.digest()), (whole, whole))
+            checksum.update(piece)
+        self.assertEqual(checksum.digest(), plain_crc64(b"".join(pieces)))
 
 
 class MetaTests(SynchronousTestCase):

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import re
-import zlib
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from html import escape
 from itertools import chain
 from typing import Any
 
+from isal import isal_zlib
 from msgspec.structs import replace
 
 from txconsul.api.actions import API, RouteCall
@@ -40,14 +40,14 @@ CACHED_BODIES_SHARE = 1 / 8
 CACHED_BODY_BYTES_MAX = 4096
 #: The memory of a call, and how many times the bytes of its body it keeps, with the value that this was made from.
 _CALL_BYTES, _BODY_FACTOR = 1000, 4
-#: The fastest level. Consul's level, 6, saves few bytes for much more time; see benchmarks/RESULTS.md.
+#: The level of ISA-L. Level 0 leaves 40 % more of JSON. Consul's, zlib's 6, saves few bytes for much more time.
 GZIP_LEVEL = 1
 GZIP = b"Content-Encoding: gzip\r\n"
 #: The same for compressed bodies. A body that many clients read is compressed once.
 CACHED_GZIP_SHARE = 1 / 32
 CACHED_GZIP_BYTES_MAX = 1 << 17
-#: What a body in parts holds beside its value: the parts that are made in advance, and the state of zlib.
-_PARTS_BYTES, _GZIP_BYTES = 2 * PIECE_BYTES, 1 << 18
+#: What a body in parts holds beside its value: the parts that are made in advance, and the state of the compressor.
+_PARTS_BYTES, _GZIP_BYTES = 2 * PIECE_BYTES, 3 << 17
 #: zlib's code for gzip's header and trailer.
 _GZIP_WINDOW = 31
 
@@ -331,7 +331,7 @@ class Compressor:
 
 
 def _compress(pieces: Any) -> Iterator[bytes]:
-    compressor = zlib.compressobj(GZIP_LEVEL, zlib.DEFLATED, _GZIP_WINDOW)
+    compressor = isal_zlib.compressobj(GZIP_LEVEL, wbits=_GZIP_WINDOW)
     for piece in pieces:
         yield compressor.compress(piece)  # often empty, but it took time, and other connections may have their turn
     yield compressor.flush()

@@ -1,80 +1,28 @@
-"""
-CRC-64 (ECMA-182, reflected, as in Go's C{crc64.ECMA} and XZ).
-
-Python's standard library has no CRC-64, but its C{lzma} module uses liblzma, which has one. C{lzma_crc64} is looked up
-in the library that Python has loaded (6 GB/s measured). A Python without C{lzma} or C{ctypes} uses a table (10 MB/s).
-"""
+"""The checksum of a snapshot's state: CRC-64 (ECMA-182, reflected, as in Go's C{crc64.ECMA} and XZ)."""
 
 from __future__ import annotations
 
 import io
-from collections.abc import Callable
-from functools import cache
 from typing import BinaryIO
+
+from fastcrc.crc64 import xz
 
 from txconsul.errors import Corrupt
 
-#: The standard's test value: the CRC of C{123456789}.
-_CHECK = 0x995DC9BBDF1939FA
-_POLYNOMIAL = 0xC96C5795D7870F42
-_ALL_BITS = (1 << 64) - 1
-
 
 class CRC64:
-    """A running checksum with hashlib's methods, computed by a function like liblzma's."""
+    """A running checksum with hashlib's methods."""
 
-    def __init__(self, function: Callable[[bytes, int, int], int]) -> None:
-        self._function = function
+    def __init__(self) -> None:
         self._crc = 0
 
     def update(self, data: bytes) -> None:
         """Add data."""
-        self._crc = self._function(data, len(data), self._crc)
+        self._crc = xz(data, self._crc)
 
     def digest(self) -> bytes:
         """Return the 8 bytes, big-endian, as in C{meta.json}."""
         return self._crc.to_bytes(8, "big")
-
-
-@cache
-def _table() -> list[int]:
-    """Return the remainder of each byte."""
-    remainders = list(range(256))
-    for _ in range(8):
-        remainders = [value >> 1 ^ (_POLYNOMIAL if value & 1 else 0) for value in remainders]
-    return remainders
-
-
-def table_crc64(data: bytes, length: int, crc: int) -> int:
-    """Continue a checksum in Python. The arguments are those of C{lzma_crc64}."""
-    table = _table()
-    crc ^= _ALL_BITS
-    for byte in data[:length]:
-        crc = table[crc & 0xFF ^ byte] ^ crc >> 8
-    return crc ^ _ALL_BITS
-
-
-def _find_lzma_crc64() -> Callable[[bytes, int, int], int] | None:
-    """Find liblzma's function of data, length and previous CRC; None if this Python does not have it."""
-    try:
-        import _lzma
-        import ctypes
-
-        symbol = ctypes.CDLL(getattr(_lzma, "__file__", None)).lzma_crc64
-    except ImportError, OSError, AttributeError:
-        return None
-    symbol.restype = ctypes.c_uint64
-    symbol.argtypes = (ctypes.c_char_p, ctypes.c_size_t, ctypes.c_uint64)
-    function: Callable[[bytes, int, int], int] = symbol
-    return function if function(b"123456789", 9, 0) == _CHECK else None
-
-
-_function = _find_lzma_crc64() or table_crc64
-
-
-def crc64() -> CRC64:
-    """Create a checksum with the fastest available implementation."""
-    return CRC64(_function)
 
 
 class CheckedReader(io.BufferedIOBase):
@@ -89,7 +37,7 @@ class CheckedReader(io.BufferedIOBase):
         self._path = path
         self._left = size
         self._expected = checksum
-        self._checksum = crc64()
+        self._checksum = CRC64()
 
     def read(self, size: int | None = -1, /) -> bytes:
         """Read the next bytes. Raises L{Corrupt} if the file has the wrong length or checksum."""

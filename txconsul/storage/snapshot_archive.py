@@ -19,12 +19,21 @@ from collections.abc import Iterator
 from typing import BinaryIO
 
 import msgspec
+lazy from isal import isal_zlib  # commands that only read an archive need not load it
 
-from txconsul.errors import Corrupt
+from txconsul.codec import json
+from txconsul.errors import BadRequest, Corrupt
 from txconsul.records.operator.snapshot import SnapshotMeta
-from txconsul.storage.snapshots import META_BYTES_MAX, META_NAME, STATE_NAME, SUMS_NAME, decode_meta, encode_meta
 
-#: Compression level of gzip: the fastest. Level 6 takes five times as long and saves a fifth.
+#: The size limit; the meta.json of a thousand servers has 150 KB.
+META_BYTES_MAX = 1024 * 1024
+#: The only snapshot version that hashicorp/raft still writes.
+SNAPSHOT_VERSION = 1
+
+META_NAME = "meta.json"
+STATE_NAME = "state.bin"
+SUMS_NAME = "SHA256SUMS"
+#: The level of ISA-L. Level 0 leaves much more, and higher ones hardly less.
 COMPRESSION_LEVEL = 1
 #: The largest accepted state, thousands of times a usual one. It limits what a sender can write to the disk.
 STATE_BYTES_MAX = 16 * 1024 * 1024 * 1024
@@ -40,6 +49,26 @@ _MEMBERS = (META_NAME, STATE_NAME, SUMS_NAME)
 _SUM_LINE = re.compile(r"([0-9a-fA-F]{64}) [ *](\S+)")
 
 
+def encode_meta(meta: SnapshotMeta) -> bytes:
+    """Encode C{meta.json}: one line."""
+    return json.encode(meta) + b"\n"
+
+
+def decode_meta(data: bytes) -> SnapshotMeta:
+    """Decode C{meta.json}. Raises L{Corrupt} if it is invalid or has an unknown version."""
+    if len(data) > META_BYTES_MAX:
+        raise Corrupt(f"{META_NAME} has more than {META_BYTES_MAX} bytes")
+    try:
+        meta = json.decode(SnapshotMeta, data)
+    except BadRequest as error:
+        raise Corrupt(f"{META_NAME}: {error}") from None
+    if meta.version != SNAPSHOT_VERSION:
+        raise Corrupt(f"{META_NAME}: unknown snapshot version {meta.version}")
+    if min(meta.index, meta.term, meta.configuration_index, meta.size) < 0:
+        raise Corrupt(f"{META_NAME}: a number is negative")
+    return meta
+
+
 def write_archive(meta: SnapshotMeta, state: BinaryIO, modified: int) -> Iterator[bytes]:
     """
     Generate the bytes of an archive, in pieces.
@@ -49,7 +78,7 @@ def write_archive(meta: SnapshotMeta, state: BinaryIO, modified: int) -> Iterato
     @param modified: Unix seconds, the date of the members.
     @raise Corrupt: (from the iterator) the state has another length.
     """
-    packer = zlib.compressobj(COMPRESSION_LEVEL, zlib.DEFLATED, _GZIP)
+    packer = isal_zlib.compressobj(COMPRESSION_LEVEL, wbits=_GZIP)
     line = encode_meta(msgspec.structs.replace(meta, crc=None))
     yield packer.compress(_tar_header(META_NAME, len(line), modified) + _pad_to_block(line))
     digest, size = hashlib.sha256(), 0

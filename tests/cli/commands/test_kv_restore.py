@@ -18,8 +18,8 @@ from txconsul.client.locks import MUTEX_FLAGS
 from txconsul.methods.kv.keys import EXPIRY_CONDITION
 from txconsul.records.command import Command
 from txconsul.records.operator.snapshot import SnapshotMeta
-from txconsul.storage.crc64 import crc64
-from txconsul.storage.snapshots import encode_meta
+from txconsul.storage.crc64 import CRC64
+from txconsul.storage.snapshot_archive import encode_meta
 
 NOW_MS = 1_800_000_000_000
 
@@ -226,7 +226,7 @@ class InputTests(KVRestoreTestCase):
 
     def test_stateFile(self):
         """A server's C{state.bin} is restored only if it has the checksum of its C{meta.json}."""
-        folder, state, checksum = Path(self.mktemp()), state_of(key("a")), crc64()
+        folder, state, checksum = Path(self.mktemp()), state_of(key("a")), CRC64()
         folder.mkdir()
         checksum.update(state)
         meta = SnapshotMeta(version=1, id="2-9-1", index=9, term=2, size=len(state), crc=checksum.digest())

@@ -15,6 +15,7 @@ from hashlib import sha256
 from typing import NamedTuple
 
 import msgspec
+from isal import isal_zlib
 from msgspec.structs import replace
 
 from txconsul.storage.disk_thread import Worker
@@ -64,7 +65,7 @@ def file_name(kind: str, key: str) -> str:
 def encode_file(content: FileContent) -> bytes:
     """Return the bytes of an item's file, with a header and a checksum. Long data is compressed."""
     if len(content.data) >= COMPRESSED_BYTES_MIN:
-        content = replace(content, data=zlib.compress(content.data, 1), is_compressed=True)
+        content = replace(content, data=isal_zlib.compress(content.data, 1), is_compressed=True)
     body = msgspec.msgpack.encode(content)
     return b"".join([MAGIC, bytes([VERSION]), sha256(body).digest(), body])
 
