@@ -29,6 +29,7 @@ from txconsul.methods.catalog.registration import (
 from txconsul.methods.kv.keys import STORING_VERBS, WRITE_VERBS, check_verb
 from txconsul.methods.mesh import envoy_customizations
 from txconsul.methods.mixed_servers import NamedPorts, may_compare_all_fields
+from txconsul.methods.new_capitals import validate_check_id, validate_node_name, validate_service_names
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.command import Command
 from txconsul.records.txn import (
@@ -102,7 +103,9 @@ def _prepare(store: Store, op: TxnOp, authorizer: Authorizer, write_context: _Wr
         )
     if op.check is not None:
         is_write = _is_write_verb("check", op.check.verb)
-        return TxnOp(check=_prepare_check(op.check, _for_write(write_context).permissions) if is_write else op.check)
+        return TxnOp(
+            check=_prepare_check(store, op.check, _for_write(write_context).permissions) if is_write else op.check
+        )
     if op.session is None:
         raise _InvalidOperation("unknown operation type")
     if op.session.verb != "delete":
@@ -143,6 +146,7 @@ def _prepare_node(store: Store, op: TxnNodeOp, write_context: _WriteContext) -> 
     if op.verb in _DELETIONS:
         permissions.require_node(op.node.node)
     else:
+        validate_node_name(store, op.node.node)
         permissions.require_node_update(op.node)
     stored = store.tables.nodes.rows.get(op.node.node.lower())
     has_locality = op.node.locality is not None or (stored is not None and stored.locality is not None)
@@ -165,6 +169,7 @@ def _prepare_service(
         permissions.require_stored_service(op.node, service.id)
         named_ports.note_deletion(op.node, service.id)
     else:
+        validate_service_names(store, op.node, service)
         permissions.require_service(op.node, service)
         envoy_customizations.require_in_catalog(store, leader, authorizer, op.node, service)
         service = named_ports.service_to_propose(op.node, service)
@@ -175,9 +180,11 @@ def _prepare_service(
     )
 
 
-def _prepare_check(op: TxnCheckOp, permissions: WritePermissions) -> TxnCheckOp:
+def _prepare_check(store: Store, op: TxnCheckOp, permissions: WritePermissions) -> TxnCheckOp:
     refuse_peer("apply", op.check.peer_name)
     check = prepare_check(op.check, op.check.node)
+    if op.verb not in _DELETIONS:
+        validate_check_id(store, check)
     permissions.require_check(check)
     return msgspec.structs.replace(op, check=check)
 

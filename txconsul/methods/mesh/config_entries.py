@@ -25,6 +25,7 @@ from txconsul.language.go.quote import quote
 from txconsul.methods.acl.write_permissions import WritePermissions
 from txconsul.methods.mesh.envoy_customizations import of_entry, require_for_changes
 from txconsul.methods.mesh.required_release import for_older_agent, gateway_entries, require_upgraded_servers
+from txconsul.methods.new_capitals import refuse_new_capitals
 from txconsul.methods.unapplied_writes import proposed_entries
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.command import Command
@@ -154,6 +155,8 @@ def _entry_to_store(
     # after the last step, since the stored entry may change between steps
     WritePermissions(store, leader.pending, authorizer).require_config_entry(type(entry), entry.entry_name)
     existing = store.config_entries.get(entry.KIND, entry.entry_name)
+    if existing is None:
+        refuse_new_capitals(entry.entry_name)
     customizations = of_entry(entry)
     for earlier in (existing, *proposed_entries(leader, entry)):
         require_for_changes(authorizer, customizations, [of_entry(earlier)])

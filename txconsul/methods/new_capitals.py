@@ -1,0 +1,63 @@
+"""
+Refuses new names that servers could put into lower case differently.
+
+Tables find nodes, services, checks, config entries and queries by their names in lower case. Which letters are capitals
+depends on the version of Unicode: Consul 1.21 has 15, and Python 3.15 has 17, with 55 more. Two spellings with such a
+letter would be one object at some servers and two at others. Unicode never changes the capitals that it has.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING
+from unicodedata import category
+
+from txconsul.errors import InvalidRequest
+from txconsul.language.go.quote import quote
+
+if TYPE_CHECKING:
+    from txconsul.records.catalog.checks import HealthCheck
+    from txconsul.records.catalog.services import NodeService
+    from txconsul.state.store import Store
+
+#: The ranges that have the capitals of Unicode 15 and no later one, and the blocks of emoji, which will never have any.
+_SETTLED = re.compile(
+    "[\0-\u024f\u0370-\u0556\u10a0-\u10cd\u13a0-\u13f5\u1c90-\u1cbf\u1e00-\u1ffc\u2126-\u2183\u24b6-\u24cf\u2c00-\u2cf2"
+    "\ua640-\ua7c9\ua7d0\ua7d6-\ua7d8\ua7f5\uff21-\uff3a\U00010400-\U00010595\U00010c80-\U00010cb2"
+    "\U000118a0-\U000118bf\U00016e40-\U00016e5f\U0001e900-\U0001e921\U0001f000-\U0001faff]+"
+)
+
+
+def refuse_new_capitals(*names: str) -> None:
+    """
+    Check the names of an object that is not stored yet.
+
+    @raise InvalidRequest: one has a capital that is newer than Unicode 15, or a character that may become a capital.
+    """
+    for name in names:
+        for letter in () if name.isascii() else dict.fromkeys(_SETTLED.sub("", name)):
+            if letter.lower() != letter or category(letter) == "Cn":
+                raise InvalidRequest(
+                    f"The name {quote(name[:100])} has the character U+{ord(letter):04X}, which is so new in Unicode"
+                    " that servers can disagree about its lower case. Use another one"
+                )
+
+
+def validate_node_name(store: Store, name: str) -> None:
+    """Check the name of a node, unless it is stored."""
+    if not name.isascii() and store.catalog.node(name)[1] is None:
+        refuse_new_capitals(name)
+
+
+def validate_service_names(store: Store, node: str, service: NodeService) -> None:
+    """Check the ID and the name of an instance, unless it is stored with them."""
+    if not (service.id.isascii() and service.service.isascii()):
+        stored = store.catalog.service(node, service.id)
+        if stored is None or stored.service != service.service:
+            refuse_new_capitals(service.id, service.service)
+
+
+def validate_check_id(store: Store, check: HealthCheck) -> None:
+    """Check the ID of a check, unless it is stored."""
+    if not check.check_id.isascii() and store.catalog.check(check.node, check.check_id) is None:
+        refuse_new_capitals(check.check_id)
