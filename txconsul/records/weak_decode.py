@@ -319,7 +319,7 @@ class _Reader:
 
     def time(self, raw: object, where: str) -> bytes | None:
         try:
-            parsed = datetime.fromisoformat(raw) if isinstance(raw, str) else None
+            parsed = datetime.fromisoformat(raw) if isinstance(raw, str) and raw[11:13] != "24" else None
             if parsed is not None and parsed.tzinfo is not None:
                 return pack_time((parsed - _EPOCH) // timedelta(microseconds=1) * MICROSECOND)
         except ValueError:

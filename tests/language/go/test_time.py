@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.language.go.time import format_time, parse_time
+from txconsul.language.go.time import BadTime, format_time, parse_time
 
 FIRST, LAST = "0001-01-01T00:00:00Z", "9999-12-31T23:59:59.999999999Z"
 
@@ -31,6 +31,10 @@ class FormatTests(SynchronousTestCase):
 
 class ParseTests(SynchronousTestCase):
     """Times in requests."""
+
+    def test_endOfDay(self) -> None:
+        """The hour 24 is refused, as in Go."""
+        self.assertRaises(BadTime, parse_time, "2027-01-08T24:00:00Z")
 
     def test_lastYear(self) -> None:
         """A time after the year 9999, which Consul cannot show, becomes the end of that year."""

@@ -18,7 +18,8 @@ from txconsul.language.go.quote import quote
 _LAYOUT = struct.Struct(">bqih")
 _VERSION = 1
 _UTC = -1
-_RFC3339 = re.compile(r"(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)(?:[.,](\d+))?(?:Z|([+-])(\d\d):(\d\d))", re.ASCII)
+#: Python would take 24:00:00 for the next day, which Go refuses.
+_RFC3339 = re.compile(r"(\d{4}-\d\d-\d\dT(?!24)\d\d:\d\d:\d\d)(?:[.,](\d+))?(?:Z|([+-])(\d\d):(\d\d))", re.ASCII)
 #: Seconds from year 1 to 1970.
 _EPOCH = 62135596800
 #: The first and the last Unix time in nanoseconds that RFC 3339 can express in UTC: the years 1 to 9999.
