@@ -15,6 +15,7 @@ import os
 import sys
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING
+lazy import multiprocessing
 
 import pytest
 
@@ -24,6 +25,32 @@ if TYPE_CHECKING:
     from txconsul.testing.server_process import ConsulCluster, ConsulServer, ServerProcess
 
 _MARKER = "consul_configuration"
+
+
+class _InheritedVariables:
+    """
+    Gives a child of C{multiprocessing} the variables that its parent has when it starts the child. A fork server would
+    give it those of its own start, which may name the developer's Consul.
+    """
+
+    def __reduce__(self) -> tuple[object, ...]:
+        return _inherit, ({name: value for name, value in os.environ.items() if name.startswith("CONSUL_")},)
+
+
+def _inherit(variables: dict[str, str]) -> _InheritedVariables:
+    """Replace Consul's variables, in the child that unpickles L{_InheritedVariables}."""
+    for name in [name for name in os.environ if name.startswith("CONSUL_")]:
+        del os.environ[name]
+    os.environ.update(variables)
+    _read_addresses_again()
+    return _InheritedVariables()
+
+
+def _read_addresses_again() -> None:
+    """Let the clients that exist already follow the variables."""
+    if module := sys.modules.get("txconsul.client.connection"):
+        for reader, read_again in list(module.ADDRESS_READERS.items()):
+            read_again(reader)
 
 
 class _Variables:
@@ -41,10 +68,9 @@ class _Variables:
         names = {*self._inherited, *(name for name in os.environ if name.startswith("CONSUL_HTTP_"))}
         self._saved = {name: os.environ.pop(name, None) for name in names | {"CONSUL_HTTP_ADDR", "CONSUL_HTTP_TOKEN"}}
         os.environ["CONSUL_HTTP_ADDR"] = server.url
-        # Clients that exist already follow. They never go back: a wider fixture may still clean up through them.
-        if module := sys.modules.get("txconsul.client.connection"):
-            for reader, read_again in list(module.ADDRESS_READERS.items()):
-                read_again(reader)
+        # Each new process gets a copy of these settings, whatever its start method. No public hook has that effect.
+        multiprocessing.current_process()._config["txconsul"] = _InheritedVariables()  # type: ignore[attr-defined]
+        _read_addresses_again()  # they never go back: a wider fixture may still clean up through them
 
     def restore(self) -> None:
         """Undo L{point_at}."""

@@ -206,6 +206,28 @@ def test_restored():
 """,
 }
 
+CHILDREN = """
+import multiprocessing, os
+import pytest
+
+def variables():
+    return [os.environ.get(f"CONSUL_HTTP_{name}") for name in ("ADDR", "TOKEN")]
+
+def in_worker(method):
+    with multiprocessing.get_context(method).Pool(1) as pool:
+        return pool.apply(variables)
+
+def test_before():
+    assert in_worker("forkserver") == ["developer's"] * 2
+
+@pytest.mark.parametrize("method", [None, "forkserver", "spawn"])
+def test_server(consul_server, method):
+    assert in_worker(method) == [consul_server.url, None]
+
+def test_after():
+    test_before()
+"""
+
 WINDOWS = """
 import sys
 import pytest
@@ -260,6 +282,10 @@ class PytestTests(SynchronousTestCase):
     def test_servers(self) -> None:
         """Each test finds its server empty, with higher indexes; a cluster survives the loss of its leader."""
         self.assertIn("6 passed", self.run_pytest(SERVER))
+
+    def test_children(self) -> None:
+        """Worker processes reach their test's server, also from a fork server that an earlier test has started."""
+        self.assertIn("5 passed", self.run_pytest(CHILDREN))
 
     def test_recovery(self) -> None:
         """Whatever a test does to the server, the next one finds it new."""
