@@ -6,6 +6,7 @@ import contextlib
 import os
 import signal
 import socket
+import sys
 from pathlib import Path
 
 from twisted.trial.unittest import SkipTest
@@ -34,6 +35,7 @@ SERVICES = {
 REGISTERED = """
 from twisted.application.service import Application
 from twisted.internet import endpoints, protocol, reactor
+import sys
 from txconsul.client import Client, RegisteredServer
 
 application = Application("registered")
@@ -97,6 +99,18 @@ class RunnerTests(ProcessTestCase):
         self.assertNotIn("Traceback", (self.directory / "twistd.log").read_text())
         if service in ("agent", "gossip", "embedded"):
             self.assertEqual({path.stat().st_uid for path in (self.data, *self.data.rglob("*"))}, {USER})
+
+    def test_unreadablePython(self) -> None:
+        """If the user of C{--uid} cannot read Python's library, the command says so without a traceback."""
+        if os.getuid():
+            raise SkipTest("needs root")
+        (hidden := self.directory / "hidden").mkdir(0o700)
+        (hidden / "sitecustomize.py").write_text("import os\nos.__file__ = __file__\n")
+        arguments = SERVICES["agent"].replace("HOST", self.bind_host).split()
+        path = os.pathsep.join([str(hidden), *sys.path])
+        process = self.run_program(*TWISTD, "-n", f"--uid={USER}", "--pidfile=", *arguments, env={"PYTHONPATH": path})
+        self.assert_fails(process, f"cannot read {hidden}")
+        self.assertNotIn("Traceback", process.output)
 
     def test_laterServiceFails(self) -> None:
         """

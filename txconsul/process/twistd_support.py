@@ -18,6 +18,8 @@ from typing import Any
 
 from twisted.application.service import IProcess
 
+import twisted
+from txconsul.errors import ConfigurationError
 from txconsul.net.interfaces import IReactor
 from txconsul.process.own_process import stop_once
 
@@ -55,6 +57,22 @@ def give_to_user(data_dir: str) -> None:
                 os.fchown(directory, uid, pwd.getpwuid(uid).pw_gid if gid is None else gid)
         finally:
             os.close(directory)
+
+
+def check_own_code() -> None:
+    """
+    Check that this process can still import modules, after C{twistd} may have switched to another user.
+
+    @raise ConfigurationError: that user cannot read Python's library or this program.
+    """
+    for folder in map(os.path.dirname, (os.__file__, twisted.__file__, __file__)):
+        try:
+            os.listdir(folder)
+        except PermissionError:
+            raise ConfigurationError(
+                f"the user with the ID {os.geteuid()} cannot read {folder}. Install Python and txconsul in a place"
+                " that this user can read, such as /opt"
+            ) from None
 
 
 class ProcessStatus:
