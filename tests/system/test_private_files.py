@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import os
 from pathlib import Path
+from unittest import skipUnless
+from unittest.mock import patch
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from txconsul.system import IS_LINUX
 from txconsul.system.private_files import private_file
 
 
@@ -24,3 +27,11 @@ class PrivateFileTests(SynchronousTestCase):
         """Without C{/proc}, other users cannot reach a private file either, and it ends with its block."""
         self.patch(os, "access", lambda path, mode: False)
         self.test_ends()
+
+    @skipUnless(IS_LINUX, "needs files in memory")
+    def test_pythonOfConda(self) -> None:
+        """The file is in memory also if Python lacks C{os.memfd_create}."""
+        with patch.dict(os.__dict__):
+            os.__dict__.pop("memfd_create", None)
+            with private_file(b"key") as path:
+                self.assertStartsWith(os.readlink(path), "/memfd:")

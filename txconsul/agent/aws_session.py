@@ -18,7 +18,7 @@ from txconsul.errors import error_text, mask_secrets
 from txconsul.language.credentials import hide_credentials
 from txconsul.language.text_file_decoding import decode_text
 from txconsul.system.authorities import system_authorities
-from txconsul.system.files import path_with_content
+from txconsul.system.private_files import private_file
 
 if TYPE_CHECKING:
     from botocore.awsrequest import AWSPreparedRequest
@@ -82,7 +82,7 @@ class AwsSession:
         return mask_secrets(text) if has_output_of_program else text
 
     def _replace_file(self, setting: str, content: bytes) -> None:
-        self.library.set_config_variable(setting, self._copies.enter_context(path_with_content(content)))
+        self.library.set_config_variable(setting, self._copies.enter_context(private_file(content)))
 
     def _remember_token(self, request: AWSPreparedRequest, **_: object) -> None:
         """Note the session token of a request. That of a role is in no file or setting."""

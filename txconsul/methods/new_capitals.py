@@ -16,8 +16,8 @@ from txconsul.errors import InvalidRequest
 from txconsul.language.go.quote import quote
 
 if TYPE_CHECKING:
-    from txconsul.records.catalog.checks import HealthCheck
     from txconsul.records.catalog.services import NodeService
+    from txconsul.records.health import HealthCheck
     from txconsul.state.store import Store
 
 #: The ranges that have the capitals of Unicode 15 and no later one, and the blocks of emoji, which will never have any.

@@ -15,7 +15,7 @@ from typing import IO
 
 from txconsul.errors import TxconsulError
 from txconsul.language.go.quote import quote
-from txconsul.system.files import unnamed_file
+from txconsul.system.private_files import unnamed_file
 from txconsul.system.processes import has_running_member
 
 #: Sets the limit of open files, then executes the program. Python could do this between fork and exec (preexec_fn). But

@@ -95,24 +95,3 @@ def uncached(descriptor: int) -> Iterator[None]:
     yield
     if sys.platform == "linux" and hasattr(os, "posix_fadvise"):
         os.posix_fadvise(descriptor, 0, 0, os.POSIX_FADV_DONTNEED)
-
-
-def unnamed_file() -> IO[bytes]:
-    """An empty file in memory. Without C{os.memfd_create}, as also in conda-forge's Python, it is a temporary file."""
-    if sys.platform == "linux" and hasattr(os, "memfd_create"):
-        return os.fdopen(os.memfd_create("unnamed"), "w+b")
-    import tempfile
-
-    return tempfile.TemporaryFile()
-
-
-@contextmanager
-def path_with_content(content: bytes) -> Iterator[str]:
-    """Provide a path for a library that reads only files. On Linux, nothing is left even if the process is killed."""
-    import tempfile
-
-    has_descriptors = sys.platform == "linux" and os.path.isdir("/proc/self/fd")
-    with unnamed_file() if has_descriptors else tempfile.NamedTemporaryFile(prefix="txconsul-") as file:
-        file.write(content)
-        file.flush()
-        yield f"/proc/self/fd/{file.fileno()}" if has_descriptors else file.name

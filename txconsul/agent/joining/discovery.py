@@ -25,7 +25,7 @@ from txconsul.language.credentials import hide_credentials
 from txconsul.process.child_processes import CannotStartProgram
 from txconsul.process.plugin_loading import PluginError
 from txconsul.providers.plugin_calls import PluginCaller, PluginTimedOut
-from txconsul.system.files import unnamed_file
+from txconsul.system.private_files import unnamed_file
 
 #: Timeout for a program or a provider, so that one that hangs does not block the other entries.
 SECONDS_MAX = 60.0

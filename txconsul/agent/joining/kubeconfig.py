@@ -23,8 +23,8 @@ from txconsul.language.host_port import join_address
 from txconsul.language.text_file_decoding import BadText, decode_text
 from txconsul.process.child_processes import CannotStartProgram, signal_group, start_program
 from txconsul.system.authorities import system_authorities
-from txconsul.system.files import unnamed_file
 from txconsul.system.paths import exists
+from txconsul.system.private_files import unnamed_file
 
 #: Where a pod has the files of its service account.
 SERVICE_ACCOUNT = "/var/run/secrets/kubernetes.io/serviceaccount"
