@@ -65,6 +65,12 @@ class EmptyArchiveTests(SnapshotCommandTestCase):
         path = self.next_archive()
         self.assertEqual([self.restore("-force", file).status for file in (path, self.pipe(path))], [0, 0])
 
+    def test_afterOlderArchive(self):
+        """An archive without keys is restored if its cluster had restored an older archive than the lost one's last."""
+        self.next_archive()
+        self.assertEqual(self.restore("-force", self.first).status, 0)
+        self.assertEqual(self.restore(self.next_archive()).status, 0)
+
     def test_withKey(self):
         """An archive of the new cluster is restored once it has a key."""
         self.ask("PUT", "kv/b", "1")
