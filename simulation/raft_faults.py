@@ -7,7 +7,7 @@ from io import BytesIO
 from random import Random
 from typing import TYPE_CHECKING
 
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import Deferred, succeed
 from twisted.python.failure import Failure
 
 from simulation.fault_injection import FaultInjection
@@ -222,4 +222,4 @@ class Faults(FaultInjection[SimulatedServer]):
         data = epoch_stream(epoch)
         self._world.trace(f"*> {leader.id} restores an archive")
         meta = SnapshotMeta(index=self._rng.randrange(1000), size=len(data))
-        self._check_outcome(leader.consensus.restore(meta, BytesIO(data)))
+        self._check_outcome(leader.consensus.restore(lambda: succeed((meta, BytesIO(data)))))

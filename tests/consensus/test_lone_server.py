@@ -7,6 +7,7 @@ from io import BytesIO
 from random import Random
 from typing import Any
 
+from twisted.internet.defer import succeed
 from twisted.logger import capturedLogs, formatEvent
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -281,7 +282,7 @@ class LoneServerTests(SynchronousTestCase):
         """
         self.propose(b"x")
         last = self.consensus.core.log.last
-        restored = self.consensus.restore(SnapshotMeta(index=500, size=4), BytesIO(b"p\nq\n"))
+        restored = self.consensus.restore(lambda: succeed((SnapshotMeta(index=500, size=4), BytesIO(b"p\nq\n"))))
         during = self.consensus.propose(b"y")
         self.clock.advance(0.5)
         self.successResultOf(restored)
@@ -296,7 +297,7 @@ class LoneServerTests(SynchronousTestCase):
     def test_readsDuringARestore(self) -> None:
         """Reads during a restore return the old state until it is replaced, without waiting for the whole restore."""
         self.propose(b"x")
-        restored = self.consensus.restore(SnapshotMeta(size=400), BytesIO(b"p\n" * 200))
+        restored = self.consensus.restore(lambda: succeed((SnapshotMeta(size=400), BytesIO(b"p\n" * 200))))
         answered = []
         while not restored.called:
             self.clock.advance(0.001)
@@ -310,7 +311,7 @@ class LoneServerTests(SynchronousTestCase):
     def test_badArchive(self) -> None:
         """A damaged snapshot changes nothing, and writes continue."""
         self.propose(b"x")
-        restored = self.consensus.restore(SnapshotMeta(size=4), BytesIO(b"bad\n"))
+        restored = self.consensus.restore(lambda: succeed((SnapshotMeta(size=4), BytesIO(b"bad\n"))))
         self.clock.advance(0.5)
         self.failureResultOf(restored, Corrupt)
         self.assertEqual(self.propose(b"y"), [2])
@@ -319,7 +320,7 @@ class LoneServerTests(SynchronousTestCase):
     def test_archiveWithoutRoom(self) -> None:
         """A restore that runs out of disk space fails, keeps the old state, and does not block later writes."""
         self.propose(b"x")
-        restored = self.consensus.restore(SnapshotMeta(size=400000), BytesIO(b"p\n" * 200000))
+        restored = self.consensus.restore(lambda: succeed((SnapshotMeta(size=400000), BytesIO(b"p\n" * 200000))))
         self.clock.advance(0.0015)
         self.host.disk.full = True
         self.clock.advance(0.5)

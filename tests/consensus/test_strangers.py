@@ -5,6 +5,7 @@ from __future__ import annotations
 from io import BytesIO
 from random import Random
 
+from twisted.internet.defer import succeed
 from twisted.trial.unittest import SynchronousTestCase
 
 from simulation.network import Network
@@ -52,7 +53,7 @@ class StrangerTests(SynchronousTestCase):
         The leader restores a snapshot, and is cut off before another server has it; the others continue. It still has
         its old state, since the snapshot may never be committed.
         """
-        restored = self.first.consensus.restore(SnapshotMeta(size=2), BytesIO(b"p\n"))
+        restored = self.first.consensus.restore(lambda: succeed((SnapshotMeta(size=2), BytesIO(b"p\n"))))
         while not self.first.disk.snapshots:
             self.clock.advance(0.0005)
         self.network.cut([self.first.id], self.hosts)

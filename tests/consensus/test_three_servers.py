@@ -5,7 +5,7 @@ from __future__ import annotations
 from io import BytesIO
 from random import Random
 
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import Deferred, succeed
 from twisted.trial.unittest import SynchronousTestCase
 
 from simulation.network import Network
@@ -201,7 +201,7 @@ class ThreeServersTests(SynchronousTestCase):
         leader = self.leader()
         leader.consensus.propose(b"x")
         self.clock.advance(0.5)
-        waiting = leader.consensus.restore(SnapshotMeta(size=2), BytesIO(b"p\n"))
+        waiting = leader.consensus.restore(lambda: succeed((SnapshotMeta(size=2), BytesIO(b"p\n"))))
         self.clock.advance(2.0)
         self.successResultOf(waiting)
         self.assertEqual([host.machine.words for host in self.hosts.values()], [[b"p"]] * 3)
@@ -213,7 +213,7 @@ class ThreeServersTests(SynchronousTestCase):
         leader = self.leader()
         leader.consensus.propose(b"x")
         self.clock.advance(0.5)
-        restored = leader.consensus.restore(SnapshotMeta(size=2), BytesIO(b"p\n"))
+        restored = leader.consensus.restore(lambda: succeed((SnapshotMeta(size=2), BytesIO(b"p\n"))))
         seen: list[list[bytes]] = []
         for _ in range(50):
             self.clock.advance(0.002)

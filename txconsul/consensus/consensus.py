@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from functools import cached_property
 from typing import Any, BinaryIO
 
@@ -14,16 +14,25 @@ from txconsul.consensus.snapshots import SnapshotPolicy
 from txconsul.consensus.user_snapshot_restore import UserRestore
 from txconsul.errors import (
     DiskFull,
+    LeadershipLost,
     NoLeader,
     NoSpaceAtOthers,
     NotYetUpgraded,
     TxconsulError,
     Unavailable,
 )
-from txconsul.records.command import SINCE
+from txconsul.records.command import SINCE, Command
 from txconsul.records.operator.snapshot import SnapshotMeta
 from txconsul.records.raft.log import EntryType
 from txconsul.scheduling.core_driver import Waiter
+
+#: The commands that give rights. They do not wait for a restore, which may drop the token that has permitted them.
+_GRANTS = frozenset(
+    (
+        *(Command.ACL_TOKEN_SET, Command.ACL_POLICY_SET, Command.ACL_ROLE_SET),
+        *(Command.ACL_AUTH_METHOD_SET, Command.ACL_BINDING_RULE_SET),
+    )
+)
 
 
 class Consensus(RaftRunner):
@@ -43,8 +52,8 @@ class Consensus(RaftRunner):
         @param record: the decoded command, which the state machine receives as it is. It must not be changed
             afterwards.
         @return: a Deferred firing with the state machine's result; if that is an exception, the Deferred fails with it.
-            It also fails with L{NoLeader} or L{NotYetUpgraded} (not proposed), L{DiskFull} (will not be applied),
-            L{LeadershipLost} (may or may not be applied).
+            It also fails with L{NoLeader}, L{NotYetUpgraded} or L{Unavailable} (not proposed), L{DiskFull} (will not be
+            applied), L{LeadershipLost} (may or may not be applied).
         """
         done: Deferred[Any] = Deferred()
         self.submit(data, record, done)
@@ -55,6 +64,8 @@ class Consensus(RaftRunner):
         if data[0] in SINCE and (older := self.older_than(SINCE[data[0]])):
             release = ".".join(map(str, SINCE[data[0]]))
             waiter.errback(NotYetUpgraded(f"all servers need txconsul {release} for this; older: {', '.join(older)}"))
+        elif data[0] in _GRANTS and self.is_restoring:
+            waiter.errback(Unavailable("a snapshot is being restored"))
         elif self._restoring.holds_writes:
             self._restoring.write(data, record, waiter)
         elif self.is_leader:
@@ -214,13 +225,14 @@ class Consensus(RaftRunner):
             self._snapshot_transfer.change_policy(policy)
 
     def restore(
-        self, meta: SnapshotMeta, stream: BinaryIO, late: Callable[[], object] = lambda: None
+        self, prepare: Callable[[], Awaitable[tuple[SnapshotMeta, BinaryIO]]], late: Callable[[], object] = lambda: None
     ) -> Deferred[None]:
         """
         Replace the group's state with a user's snapshot. Proposals wait until that is done.
 
-        @param meta: the snapshot's; new entries will have a higher index.
-        @param stream: the FSM stream, which must be seekable; it is left open.
+        @param prepare: returns the snapshot's metadata, and its FSM stream, which must be seekable and is left open.
+            New entries will have a higher index. It is called when all earlier proposals are applied, so that it sees
+            the last state before the restore.
         @param late: called if the Deferred has failed and this leader commits the snapshot all the same, as when the
             other servers' disks have space again.
         @return: a Deferred firing when the new state is committed. It fails with L{Corrupt} or L{DiskFull} (the old
@@ -237,6 +249,9 @@ class Consensus(RaftRunner):
 
         async def take_over() -> None:
             nonlocal index
+            meta, stream = await prepare()
+            if self.term != term:  # another leader may have changed the state
+                raise LeadershipLost()
             await self._snapshot_transfer.take_over(meta, stream)
             index = self._snapshot_transfer.meta.index
             self._drain()

@@ -1,14 +1,14 @@
-"""Which management tokens and which roots of the mesh count as replaced since a snapshot."""
+"""Which management tokens a restore leaves out and keeps."""
 
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.leader.secure.founded import id_of
 from tests.methods.serving import Served
-from txconsul.leader.secure.replaced_credentials import choose_management_tokens, has_newer_roots
+from txconsul.language.go.time import pack_time
+from txconsul.leader.secure.management_tokens import Circumstances, choose_management_tokens
 from txconsul.leader.secure.saved_contents import SavedContents
 from txconsul.records.acl.builtin_policies import MANAGEMENT
 from txconsul.records.acl.objects import ACLLink, ACLToken
-from txconsul.records.mesh.ca import CAConfiguration, CARoot
 from txconsul.records.operator.autopilot import SystemMetadataEntry
 from txconsul.state.acl.deletion_notes import note_key
 from txconsul.steps import finish
@@ -16,11 +16,6 @@ from txconsul.steps import finish
 
 def token(name, **fields):
     return ACLToken(accessor_id=id_of(name), secret_id=name, policies=(ACLLink(id=MANAGEMENT),), **fields)
-
-
-def roots(ids, index):
-    """Return a root for each letter. The first one is active."""
-    return [CARoot(id=id, active=id == ids[0], modify_index=index) for id in ids]
 
 
 class TokenTests(SynchronousTestCase):
@@ -33,7 +28,7 @@ class TokenTests(SynchronousTestCase):
 
     def save(self, token):
         self.saved.management.append(token)
-        self.saved.tokens[token.secret_id] = (0, 0)
+        self.saved.by_secret[token.secret_id] = (0, 0)
         return token
 
     def note(self, token, index):
@@ -42,9 +37,8 @@ class TokenTests(SynchronousTestCase):
         self.running.metadata.put(note.key, note)
         return note
 
-    def choose(self, copies_global=False):
-        choice = choose_management_tokens(self.running, self.saved, is_same_cluster=True, copies_global=copies_global)
-        return finish(choice)
+    def choose(self, **circumstances):
+        return finish(choose_management_tokens(self.running, self.saved, Circumstances(True, **circumstances)))
 
     def test_createdAgain(self):
         """A token that was deleted after the snapshot and exists again is not left out."""
@@ -75,32 +69,21 @@ class TokenTests(SynchronousTestCase):
         self.running.acl.tokens.put("new", token("new"))
         self.assertRegex(self.choose().notices[-1], f"^Kept .*: {id_of('new')}$")
 
+    def test_copiesStay(self):
+        """A secondary keeps the present global tokens beside the caller's, and no other local one."""
+        self.save(token("old"))
+        for one in (token("global"), token("local", local=True)):
+            self.running.acl.tokens.put(one.secret_id, one)
+        kept = self.choose(copies_global=True, caller=id_of("both")).kept
+        self.assertEqual([one.secret_id for one in kept], ["both", "global"])
 
-class RootTests(SynchronousTestCase):
-    def has_newer(self, own, saved, *, is_secondary=False, is_configured=True):
-        running = Served().store.tables
-        if is_configured:
-            running.ca_config.put("", CAConfiguration(cluster_id="domain"))
-        for root in own:
-            running.ca_roots.put(root.id, root)
-        return has_newer_roots(running, SavedContents(1, roots=saved, trust_domain="domain"), is_secondary=is_secondary)
+    def test_copyIsNotDropped(self):
+        """A secondary does not say that it drops a global token, since replication brings that back."""
+        self.running.acl.tokens.put("global", token("global"))
+        self.assertEqual(self.choose(copies_global=True).notices, [])
 
-    def test_notInitialized(self):
-        """The running CA is not newer if either side has no roots yet, or if it has no configuration."""
-        self.assertFalse(self.has_newer([], roots("a", 1)))
-        self.assertFalse(self.has_newer(roots("b", 2), []))
-        self.assertFalse(self.has_newer(roots("b", 2), roots("a", 1), is_configured=False))
-
-    def test_writtenAgain(self):
-        """The same roots are not newer when they were written again, as for a new intermediate certificate."""
-        for is_secondary in (False, True):
-            self.assertFalse(self.has_newer(roots("ab", 2), roots("ab", 1), is_secondary=is_secondary))
-
-    def test_otherActive(self):
-        """The same roots are newer if another one of them has become active."""
-        self.assertTrue(self.has_newer(roots("ab", 2), roots("ba", 1)))
-
-    def test_lowerIndex(self):
-        """Another active root with a lower index is newer only at a secondary, which has it from the primary."""
-        self.assertTrue(self.has_newer(roots("b", 1), roots("a", 2), is_secondary=True))
-        self.assertFalse(self.has_newer(roots("b", 1), roots("a", 2)))
+    def test_expired(self):
+        """A token that has expired since the snapshot does not count as deleted."""
+        self.save(token("brief", expiration_time=pack_time(10**18)))
+        left_out = [len(self.choose(is_continued=True, now=now).left_out) for now in (10**18 - 1, 10**18)]
+        self.assertEqual(left_out, [1, 0])
