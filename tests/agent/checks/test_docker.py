@@ -178,6 +178,23 @@ class HangingTests(SynchronousTestCase):
         counts = [self.run_for(seconds) and len(self.programs) for seconds in (3, 60, 1, 120, 1, 240, 1)]
         self.assertEqual(counts, [3, 3, 4, 4, 5, 5, 6])
 
+    def test_longestPause(self) -> None:
+        """After a hang of two hours, the next program starts within ten minutes."""
+        self.run_with_breaks(minutes=120)
+        self.hangs = False
+        self.assertEqual(self.run_with_breaks(minutes=11).status, PASSING)
+
+    def test_rememberedPrograms(self) -> None:
+        """A long hang does not make the check remember ever more programs."""
+        self.assertIn("10 or more programs", self.run_with_breaks(minutes=120).output)
+
+    def run_with_breaks(self, minutes: int) -> CheckResult:
+        """Run the check once a minute, and return its last result."""
+        for _ in range(minutes):
+            self.network.clock.advance(59)
+            result = self.run_for(1)
+        return result
+
     def test_output(self) -> None:
         """During a pause the check is critical, and says why."""
         result = self.run_for(4)
