@@ -5,7 +5,7 @@ from urllib.parse import quote_plus
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.language.credentials import CHARACTERS_MAX, hide_credentials
+from txconsul.language.credentials import CHARACTERS_MAX, hide_credentials, without_password
 
 
 class HideTests(SynchronousTestCase):
@@ -34,6 +34,15 @@ class HideTests(SynchronousTestCase):
             ("Invalid header value b'Bearer a\\'b\\n' here", "Invalid header value [hidden] here"),
         ):
             self.assertEqual(hide_credentials(text, []), expected)
+
+    def test_laterAtSign(self) -> None:
+        """A URL keeps its host if the path or the query has an C{@}. What may be more of the password is hidden."""
+        for url, expected in (
+            ("https://me:pw@host/@scope/pkg", "https://me:***@host/@scope/pkg"),
+            ("https://me:p@w@host:81?to=you@example.com", "https://me:***@host:81?***@example.com"),
+        ):
+            self.assertEqual(without_password(url), expected)
+            self.assertEqual(hide_credentials(url, []), expected.replace("***", "[hidden]"))
 
     def test_harmless(self) -> None:
         """An address with a port, and a word that contains a short credential, stay."""
