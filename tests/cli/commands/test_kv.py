@@ -462,10 +462,11 @@ class ExportImportTests(SynchronousTestCase):
         self.assertEqual([request.target for request in agent.requests], ["/v1/kv/b"])
 
     def test_expiryAtConsul(self) -> None:
-        """An agent of Consul gets no permanent copy of a key that expires."""
+        """An agent of Consul gets none of the keys if one of them expires."""
         self.patch(import_export, "time", SimpleNamespace(time_ns=lambda: 0))
-        agent = FakeAgent({"PUT /v1/txconsul/kv/a?ttl=1s": answer(status=404)})
-        outcome = invoke("kv", "import", '[{"key": "a", "expires_at": 1000}]', agent=agent)
+        agent = FakeAgent({f"PUT /v1/txconsul/kv/a?cas={2**63 - 1}&ttl=1s": answer(status=404)})
+        entries = [*({"key": f"k{number}"} for number in range(100)), {"key": "a", "expires_at": 1000}]
+        outcome = invoke("kv", "import", json.dumps(entries), agent=agent)
         self.assertEqual((outcome.status, len(agent.requests)), (1, 1))
         self.assertIn("it expires, which Consul cannot do", outcome.err)
 
