@@ -8,6 +8,7 @@ one, and has the WAN's gossip keys and the replication token. See docs/internals
 from __future__ import annotations
 
 from collections.abc import Iterable
+from hashlib import sha256
 
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from msgspec.structs import replace
@@ -54,6 +55,20 @@ def report_of(cluster: SecureCluster, servers: Iterable[ServerAddresses], *, is_
         wan_rotation=cluster.wan_rotation,
         replication_token=cluster.replication_token,
     )
+
+
+def addressed_to(report: DatacenterReport, receiver: str, its_digest: str) -> DatacenterReport:
+    """
+    Add the digest to a report, and leave out the third datacenters if the receiver knows the same ones.
+
+    The digest has only their names and generations, since L{with_report} ignores all else about a known one.
+
+    @param its_digest: from the receiver's last report; empty if that is unknown.
+    """
+    thirds = sorted((known.name, known.generation) for known in report.datacenters if known.name != receiver)
+    digest = sha256(repr(thirds).encode()).hexdigest()
+    sent = [known for known in report.datacenters if known.name == receiver or digest != its_digest]
+    return replace(report, digest=digest, datacenters=tuple(sent))
 
 
 def with_report(cluster: SecureCluster, report: DatacenterReport, primary: str) -> SecureCluster:

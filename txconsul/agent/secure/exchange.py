@@ -20,7 +20,13 @@ from txconsul.agent.secure.wan_members import WANMembers
 from txconsul.agent.timers import cancel, in_background
 from txconsul.basics.backoff import Backoff
 from txconsul.connect.agents_authority import chain_problem, fingerprint, server_name
-from txconsul.connect.known_datacenters import known_datacenter, report_of, unknown_datacenter, with_report
+from txconsul.connect.known_datacenters import (
+    addressed_to,
+    known_datacenter,
+    report_of,
+    unknown_datacenter,
+    with_report,
+)
 from txconsul.errors import InvalidRequest, NoLeader, TxconsulError, Unavailable
 from txconsul.leader.secure.writer import SecureWriter
 from txconsul.leader.state_watcher import StateWatcher
@@ -108,12 +114,12 @@ class DatacenterExchange(StateWatcher):
             if datacenter in (name, self._writer.server.status.datacenter):
                 link.wake()
 
-    def _report(self) -> DatacenterReport:
+    def _report(self, receiver: str, its_digest: str) -> DatacenterReport:
         server = self._writer.server
         is_primary = not server.primary and not server.changes_role()
         report = report_of(self._writer.cluster, self._wan.own_servers(), is_primary=is_primary)
         leader = server.node_name(server.consensus.leader_id) if server.consensus.leader_id else ""
-        return replace(report, is_leader=server.status.is_leader, leader=leader)
+        return addressed_to(replace(report, is_leader=server.status.is_leader, leader=leader), receiver, its_digest)
 
     async def _apply(self, report: DatacenterReport, generation: int) -> None:
         """
@@ -157,11 +163,15 @@ class DatacenterExchange(StateWatcher):
         known = known_datacenter(cluster, link.name)
         if known is None:
             raise InvalidRequest(unknown_datacenter(cluster, link.name))
-        request = SetupRequest(kind=EXCHANGE, report=self._report())
+        sent = self._report(link.name, link.digest)
+        request = SetupRequest(kind=EXCHANGE, report=sent)
         report = (await self._calls().first_response(addresses, request, _expected(cluster, known))).report
         link.silent_since, link.silent_seconds = None, 0.0
         if report is None or report.authority.datacenter != link.name:
             raise InvalidRequest(f"a server of datacenter {link.name} has not sent the report of that datacenter")
+        if link.digest == sent.digest != report.digest:  # it may lack datacenters that the request has left out
+            link.wake()
+        link.digest = report.digest
         await self._writer.exclusively(partial(self._apply, report, known.generation))
         return report
 
@@ -197,7 +207,7 @@ class DatacenterExchange(StateWatcher):
             await writer.exclusively(partial(self._apply, report, known.generation))
             if link is not None and known_datacenter(writer.cluster, known.name) != known:
                 link.wake()
-        return SetupResponse(report=self._report())
+        return SetupResponse(report=self._report(known.name, report.digest))
 
     def _verify(self, name: str, caller: SetupCaller) -> KnownDatacenter:
         cluster = self._writer.cluster
@@ -228,6 +238,7 @@ class _Link:
     Repeats the exchange with one datacenter.
 
     @ivar leader: the address at which its leader has last responded.
+    @ivar digest: that of its last response.
     @ivar failures: in a row.
     @ivar silent_since: the time of the first failure after the last report from one of its servers. C{silent_seconds}
         is the time from then to the last failure.
@@ -237,7 +248,7 @@ class _Link:
         self, known: KnownDatacenter, writer: SecureWriter, exchange: Callable[[_Link], Coroutine[Any, Any, None]]
     ) -> None:
         self.name, self.generation = known.name, known.generation
-        self.leader = ""
+        self.leader = self.digest = ""
         self.failures = 0
         self.silent_since: float | None = None
         self.silent_seconds = 0.0

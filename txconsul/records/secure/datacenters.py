@@ -19,7 +19,8 @@ class DatacenterReport(RecordWithSecrets, frozen=True):
     request and the response carry such a report.
 
     @ivar servers: all servers of the datacenter, with their WAN addresses as far as these are known.
-    @ivar datacenters: the other datacenters that the sender knows.
+    @ivar datacenters: the other datacenters that the sender knows; only the receiver's if both have the same digest.
+    @ivar digest: of the third datacenters that the sender knows. Release 0.15.0 sends none.
     @ivar is_primary: whether the datacenter is the primary. Only the primary's report has C{wan_keys}, C{wan_rotation}
         and C{replication_token}.
     @ivar is_leader: whether the sender is the leader. Only a leader stores the caller's report. C{leader} is the
@@ -28,6 +29,7 @@ class DatacenterReport(RecordWithSecrets, frozen=True):
 
     authority: PublicAuthority = PublicAuthority()
     datacenters: tuple[KnownDatacenter, ...] = ()
+    digest: str = ""
     forgotten: tuple[ForgottenDatacenter, ...] = ()
     is_leader: bool = False
     is_primary: bool = False
