@@ -76,7 +76,9 @@ class MemberPools(typing.Protocol):
         @return: fires with the number of members that responded; fails if none did.
         """
 
-    def force_leave(self, name: str, *, wan: bool = False, prune: bool = False) -> Deferred[None]:
+    def force_leave(
+        self, name: str, *, wan: bool = False, prune: bool = False, was_missed: bool = False
+    ) -> Deferred[None]:
         """
         Remove a failed member.
 
@@ -302,10 +304,10 @@ class AgentExaminer(typing.Protocol):
     def replication(self) -> ReplicationState:
         """At the leader: whether this datacenter copies from the primary."""
 
-    def dismiss(self, node: str) -> str:
+    def dismiss(self, node: str, *, wan: bool = False) -> str:
         """Stop reporting a failed server or an unseen agent here. The result is empty if it was not reported."""
 
-    async def dismiss_everywhere(self, node: str, token: str) -> bool:
+    async def dismiss_everywhere(self, node: str, token: str, *, wan: bool = False) -> bool:
         """Do that on all servers that respond, and return whether any has reported it."""
 
 

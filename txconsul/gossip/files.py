@@ -86,6 +86,11 @@ class SnapshotFile:
         self.forget(sorted(self.earlier_members & self.state.failed))
         self.earlier_members.clear()
 
+    def forget_earlier(self, name: str) -> None:
+        """Remove one of C{earlier_members}, also from the file."""
+        self.earlier_members.remove(name)
+        self.forget([name])
+
     def forget(self, names: Iterable[str]) -> None:
         """Remove members."""
         self._append(b"".join([self.state.forget(name) for name in names]))

@@ -137,6 +137,14 @@ class MemberStates:
         known = self._known.get(name)
         return None if known is None else known.member
 
+    def gone_at(self, name: str) -> float:
+        """Return when a member has failed or left."""
+        return self._known[name].gone_at
+
+    def has_early_leave(self, name: str) -> bool:
+        """Return whether others have recently said that a node has left which is unknown here."""
+        return name in self._intents and self._intents[name][0] is not Intent.JOIN
+
     def l_times(self) -> dict[str, int]:
         """The Lamport time of each member's last intent."""
         return {name: known.l_time for name, known in self._known.items()}

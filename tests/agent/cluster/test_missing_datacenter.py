@@ -1,4 +1,4 @@
-"""DNS for a datacenter that a server has not heard of since its restart."""
+"""A datacenter that is down: DNS at a server that has restarted since, and the start of the outage."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from tests.agent.cluster.busy import query
 from txconsul.agent.pools import pools
 from txconsul.agent.server.stores import Stores
 from txconsul.dns.message import NXDOMAIN, SERVFAIL, read_rcode
+from txconsul.language.go.time import parse_time, unpack_time
 from txconsul.testing import MemoryCluster, memory_agent
 
 RECONNECT_SECONDS = 300.0
@@ -61,6 +62,21 @@ class MissingDatacenterTests(SynchronousTestCase):
         self.restart()
         self.assertEqual(self.codes(), {SERVFAIL})
 
+    def test_secondOutage(self):
+        """The doctor dates a datacenter's second outage from its own start, although it has not seen the first end."""
+        self.lose_far()
+        self.outage_start()
+        self.far.start()
+        self.cluster.advance(60)
+        repaired_at = parse_time(self.near.ask("GET", "/v1/txconsul/timeline").json()["Time"])
+        self.lose_far()
+        self.assertGreater(unpack_time(self.outage_start()), unpack_time(repaired_at))
+
+    def outage_start(self):
+        finding = self.near.ask("GET", "/v1/txconsul/diagnosis").json()["Findings"][0]
+        self.assertEqual(finding["Problem"], "failed-datacenter")
+        return parse_time(finding["Since"])
+
     def test_failsUnnoticed(self):
         """A datacenter that fails just before the restart gives SERVFAIL."""
         self.far.kill()
@@ -79,6 +95,38 @@ class MissingDatacenterTests(SynchronousTestCase):
         self.near.ask("PUT", f"/v1/agent/force-leave/{self.far.node_name}.dc2?wan")
         self.restart()
         self.assertEqual(self.codes(), {NXDOMAIN})
+
+    def test_forcedOutAfterRestart(self):
+        """C{force-leave} also removes a datacenter that only an earlier run has listed, and for good."""
+        self.lose_far()
+        self.restart()
+        self.assertEqual(self.force_out(self.near).status, 200)
+        self.assertEqual(self.codes(), {NXDOMAIN})
+        self.restart()
+        self.assertEqual(self.codes(), {NXDOMAIN})
+
+    def test_forcedOutElsewhere(self):
+        """C{force-leave} works at a server that has never listed the datacenter."""
+        self.lose_far()
+        self.restart()
+        other = self.cluster.add()
+        other.start()
+        self.cluster.advance(20)
+        self.assertEqual((self.force_out(other).status, self.codes()), (200, {NXDOMAIN}))
+
+    def test_leftMeanwhile(self):
+        """A server learns from another one that a datacenter has left while it was down."""
+        self.cluster.add().start()
+        self.cluster.advance(20)
+        self.near.kill()
+        self.far.ask("PUT", "/v1/agent/leave")
+        self.cluster.advance(10)
+        self.start_near()
+        self.cluster.advance(60)
+        self.assertEqual(self.codes(), {NXDOMAIN})
+
+    def force_out(self, server):
+        return server.ask("PUT", f"/v1/agent/force-leave/{self.far.node_name}.dc2?wan&prune")
 
     def test_forgotten(self):
         """A failed datacenter is forgotten for good after the reconnect timeout."""

@@ -172,6 +172,13 @@ class GroupingTests(SynchronousTestCase):
         found = finding("one", "a"), finding("other", "b"), finding("both", needs="ab")
         self.assertEqual(self.groups(*found), [("one", "both"), ("other",)])
 
+    def test_criticalCause(self):
+        """A critical cause comes first and gets a shared consequence, although a warning would explain more."""
+        cpu = finding("cpu", "a", nodes=("s1",))
+        primary = replace(finding("primary", "b", datacenters=("dc1",)), severity=CRITICAL)
+        job, read = (replace(one, severity=CRITICAL) for one in (finding("job", "", "ab"), finding("read", "", "a")))
+        self.assertEqual(self.groups(cpu, primary, job, read), [("primary", "job"), ("cpu", "read")])
+
     def test_inherited(self):
         """
         A cause takes the higher severity and the start time of its consequence, and the consequence loses its advice.
@@ -213,6 +220,13 @@ class StartTimeTests(SynchronousTestCase):
         """An outage that has ended and begun again between two diagnoses has its own start."""
         self.assertEqual(self.starts((10, "lost-quorum", 5), (40, "lost-quorum", 35)), [5, 35])
         self.assertEqual(self.starts((10, "lost-quorum", None), (300, "lost-quorum", 290)), [10, 290])
+
+    def test_seenToEnd(self):
+        """A finding that a diagnosis has lacked right after its end gets a new time when it returns a minute later."""
+        times = StartTimes()
+        for now, findings in (10, (finding("a"),)), (12, ()), (70, (finding("a"),)):
+            diagnosis = times.add_to(Diagnosis(time=pack_time(now * SECOND), findings=findings), now)
+        self.assertEqual(diagnosis.findings[0].since, pack_time(70 * SECOND))
 
     def test_olderConsequence(self):
         """An outage does not get the start of a job that failed before."""

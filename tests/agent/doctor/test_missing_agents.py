@@ -6,6 +6,7 @@ from tests import slow
 from tests.agent.cluster.connected import Connected
 from tests.agent.secure.operated import OperatedTestCase
 from tests.cli.invoking import invoke
+from txconsul.serf.messages import MemberStatus
 from txconsul.testing import MemoryCluster
 
 NEW_ID = "11111111-1111-4111-8111-111111111111"
@@ -166,3 +167,32 @@ class PlainTests(MissingTestCase):
         self.assertEqual(self.found(server), [("missing-agent", [lost.name])])
         self.follow_advice(server)
         self.assertEqual(self.diagnosis(server)["Verdict"], "healthy")
+
+
+@slow
+class ForceLeaveTests(MissingTestCase):
+    """A client agent has failed, and then the only server has restarted. Only the other client agent lists it."""
+
+    def setUp(self):
+        self.cluster, self.token = MemoryCluster(1, 2).start(), ""
+        self.addCleanup(self.cluster.stop)
+        self.cluster.advance(1)
+        self.server, (self.lost, self.other) = self.cluster["server1"], self.cluster.clients
+        self.lost.kill()
+        self.cluster.until(lambda: self.status_at_other() == MemberStatus.FAILED)
+        self.restart(self.server)
+        self.cluster.advance(70)
+        self.assertIn([self.lost.name], [nodes for _, nodes in self.found(self.server)])
+
+    def status_at_other(self):
+        return self.other.agent.pools.lan.core.members.get(self.lost.name).status
+
+    def test_atClient(self):
+        """C{force-leave} at the client agent ends the server's finding."""
+        self.ask(self.other, "PUT", f"/v1/agent/force-leave/{self.lost.name}")
+        self.assertEqual(self.found(self.server), [])
+
+    def test_atServer(self):
+        """C{force-leave} at the server makes the client agent list the member as left."""
+        self.ask(self.server, "PUT", f"/v1/agent/force-leave/{self.lost.name}")
+        self.assertEqual(self.status_at_other(), MemberStatus.LEFT)

@@ -26,12 +26,14 @@ class _Seen(NamedTuple):
     @ivar since: in nanoseconds since 1970.
     @ivar last: by the reactor's clock.
     @ivar own: the finding's own time, if it has had one.
+    @ivar was_absent: whether a later diagnosis has lacked it.
     """
 
     since: int
     began_earlier: bool
     last: float
     own: int | None
+    was_absent: bool = False
 
 
 def _key(finding: Finding) -> tuple[str, ...]:
@@ -56,12 +58,16 @@ class StartTimes:
         @param now: the present time, by the reactor's clock.
         """
         previously_seen, diagnosis_time = self._seen, unpack_time(diagnosis.time)
-        self._seen = {key: seen for key, seen in previously_seen.items() if now - seen.last < ABSENT_SECONDS}
+        self._seen = {
+            key: seen._replace(was_absent=True)
+            for key, seen in previously_seen.items()
+            if now - seen.last < ABSENT_SECONDS
+        }
 
         def has_lasted(seen: _Seen, own: int | None) -> bool:
             """Return whether it is the same finding, and not one that has begun again since it was last seen."""
             if own is None:
-                return now - seen.last < UNSEEN_SECONDS
+                return now - seen.last < (ABSENT_SECONDS if seen.was_absent else UNSEEN_SECONDS)
             began = now - (diagnosis_time - own) / SECOND
             return own == seen.own or began <= seen.last + (DETECTION_SECONDS if seen.own is None else 0)
 

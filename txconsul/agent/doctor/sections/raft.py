@@ -66,6 +66,7 @@ class RaftSection(ReportSection):
             for member in consensus.configuration.servers
         ]
         contact, zone_tag = consensus.last_contact(), zone_tag_of(server)
+        failed_datacenters = self._failed_datacenters()
         older_servers = without_extensions(servers) if zone_tag else []
         return {
             "leader": consensus.leader_address,
@@ -74,7 +75,8 @@ class RaftSection(ReportSection):
             "zone_tag": zone_tag,
             "without_zone_support": tuple(older_servers),
             "server_id": next((own.id for own in servers if own.short_name == request.node), ""),
-            "failed_datacenters": self._failed_datacenters(),
+            "failed_datacenters": tuple(failed_datacenters),
+            "datacenters_failed_at": failed_datacenters,
             "primaries": self.primaries(),
             "last_index": consensus.last_index,
             "last_contact": None if contact is None else int(contact * SECOND),
@@ -96,9 +98,13 @@ class RaftSection(ReportSection):
         }
         return [*present_signs(states), *[("datacenter", name) for name in self._failed_datacenters()]]
 
-    def _failed_datacenters(self) -> tuple[str, ...]:
+    def _failed_datacenters(self) -> dict[str, int]:
+        """Return the datacenters without a living server, each with the Unix time at which its last server failed."""
         wan = self.pools.wan
-        members = () if wan is None or wan.node is None else wan.node.members
+        if wan is None or wan.node is None:
+            return {}
+        members, offset = wan.node.members, self.wall_ns() / SECOND - wan.clock.seconds()
         servers = [server for server in map(server_of, members) if server is not None]
-        failed = {server.datacenter for server in servers if server.status is MemberStatus.FAILED}
-        return tuple(sorted(failed - {server.datacenter for server in servers if server.status is MemberStatus.ALIVE}))
+        alive = {server.datacenter for server in servers if server.status is MemberStatus.ALIVE}
+        failures = [(one.datacenter, members.gone_at(one.name)) for one in servers if one.status is MemberStatus.FAILED]
+        return {name: int(offset + failed_at) for name, failed_at in sorted(failures) if name not in alive}

@@ -19,7 +19,7 @@ def group_by_cause(findings: Iterable[Finding]) -> tuple[Finding, ...]:
     field C{consequences}.
 
     Critical findings come first. Within one severity, findings that name a node, a network link or a datacenter come
-    first.
+    first, and among them those that are not only critical by their consequences.
     """
     all_findings = list(findings)
     indexes_by_need: dict[str, list[int]] = {}
@@ -30,13 +30,15 @@ def group_by_cause(findings: Iterable[Finding]) -> tuple[Finding, ...]:
     groups: dict[int, Finding] = {}
     placed: set[int] = set()
     # If two findings cause each other, as for both ends of a link, the first counts as the cause. A finding with
-    # several causes is listed once, under the cause that has the most consequences.
-    # A cause explains all that its consequences do, so it comes before them.
-    for index in sorted(range(len(all_findings)), key=lambda index: -len(explained[index])):
+    # several causes is listed once: under a critical cause if it has one, and then the one with the most consequences.
+    # A cause explains all that its consequences do, so it has more of them.
+    caused = {index for indexes in explained for index in indexes if len(explained[index]) < len(indexes)}
+    is_warning = [finding.severity != CRITICAL for finding in all_findings]
+    for index in sorted(range(len(explained)), key=lambda at: (at in caused, is_warning[at], -len(explained[at]))):
         if index not in placed:
             groups[index] = _group([all_findings[other] for other in explained[index] if other not in placed])
             placed.update(explained[index])
-    return tuple(sorted([groups[index] for index in sorted(groups)], key=_urgency))
+    return tuple([groups[index] for index in sorted(groups, key=lambda at: (_urgency(groups[at]), is_warning[at], at))])
 
 
 def _explained_by(cause: int, findings: Sequence[Finding], needing: dict[str, list[int]]) -> list[int]:

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from txconsul.language.go.time import unpack_time
+from txconsul.language.duration import SECOND
+from txconsul.language.go.time import pack_time, unpack_time
 from txconsul.methods.operator.doctor import conditions
 from txconsul.methods.operator.doctor.server_summary import best_report, is_secured
 from txconsul.methods.operator.doctor.wording import NAMES_MAX, join_names, only_name
@@ -37,7 +38,9 @@ def check_network(examination: Examination) -> Iterator[Finding]:
 
 def check_datacenters(examination: Examination) -> Iterator[Finding]:
     """Yield a finding for each other datacenter that the leader does not reach by WAN gossip."""
-    for name in best_report(examination).failed_datacenters:
+    report = best_report(examination)
+    for name in report.failed_datacenters:
+        failed_at = report.datacenters_failed_at.get(name)
         yield Finding(
             problem="failed-datacenter",
             title=f"Datacenter {name} cannot be reached",
@@ -46,6 +49,7 @@ def check_datacenters(examination: Examination) -> Iterator[Finding]:
             commands=WAN_COMMANDS,
             severity=CRITICAL,
             area=SERVERS,
+            since=pack_time(failed_at * SECOND) if failed_at else None,
             datacenters=(name,),
             breaks=(conditions.responds(name),),
             needs=(conditions.responds(name),),
