@@ -19,6 +19,16 @@ SLICE_SECONDS = 0.004
 RESPONSE_SLICE_SECONDS = SLICE_SECONDS / 2
 
 
+def yielding[V, R](value: V, steps: Steps[R]) -> Generator[V, None, R]:
+    """Yield a value for each step of some work, for a caller whose own steps have values. Return its result."""
+    while True:
+        try:
+            next(steps)
+        except StopIteration as end:
+            return end.value  # type: ignore[no-any-return]
+        yield value
+
+
 def finish[R](steps: Generator[object, None, R]) -> R:
     """Run a generator to its end without a pause, and return its return value."""
     while True:

@@ -17,7 +17,16 @@ from txconsul.api.mesh import (
     intentions,
     subscriptions,
 )
-from txconsul.api.operator import cluster, doctor, feature_gates, keyring, replication_sources, snapshot, timeline
+from txconsul.api.operator import (
+    cluster,
+    doctor,
+    feature_gates,
+    history,
+    keyring,
+    replication_sources,
+    snapshot,
+    timeline,
+)
 from txconsul.api.secure import agents as secured_agents
 from txconsul.api.secure import datacenters, invitations
 
@@ -25,6 +34,7 @@ _ALWAYS = [
     *keys.ROUTES,
     *kv_events.ROUTES,
     *browsing.ROUTES,
+    *history.ROUTES,
     *sessions.ROUTES,
     *txn.ROUTES,
     *nodes_and_services.ROUTES,

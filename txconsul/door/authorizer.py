@@ -22,6 +22,7 @@ from txconsul.errors import PermissionDenied, TokenUnchecked, Unavailable
 from txconsul.language.go.quote import quote
 from txconsul.language.prefixes import common_prefix
 from txconsul.records.acl.builtin_policies import ANONYMOUS, ANONYMOUS_SECRET
+from txconsul.state.history.authors import NOBODY, ChangeAuthor, token_author
 
 _WRITE_PREFIX = "write-prefix"
 #: With more rules for keys, a search through the rules takes longer than the checks of the keys of one step.
@@ -35,7 +36,7 @@ class Authorizer(Struct, eq=False, gc=False):
     """
     Permits everything. L{TokenAuthorizer} has the permissions of one token.
 
-    @ivar accessor: the accessor ID of the token; empty for none. C{description}: what it is for.
+    @ivar accessor: the accessor ID of the token; empty for none. C{description}, C{name}, C{auth_method}: its own.
     @ivar secret: the token itself, for requests to other servers.
     @ivar reads_all: whether everything but ACLs may be read, so that no row needs a check.
     @ivar reads_catalog: whether all nodes and services may be read.
@@ -58,9 +59,16 @@ class Authorizer(Struct, eq=False, gc=False):
     filtered: bool = False
     reports_filtered: bool = False
     is_unchecked: bool = False
+    name: str = ""
+    auth_method: str = ""
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self.accessor}>"  # without the secret
+
+    @property
+    def author(self) -> ChangeAuthor:
+        """The author of the token's changes."""
+        return token_author(self.accessor, self.name or self.description, self.auth_method) if self.accessor else NOBODY
 
     @property
     def hidden(self) -> bool:

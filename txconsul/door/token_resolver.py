@@ -238,6 +238,8 @@ class StateTokenResolver:
                 decision,
                 secret=presented,
                 description=effective.description,
+                name=effective.name,
+                auth_method=effective.auth_method,
                 key_lists=self._key_lists,
             ),
             until,

@@ -25,9 +25,10 @@ from txconsul.metrics.instruments import Sample
 from txconsul.records.base import Record
 from txconsul.records.command import Command
 from txconsul.records.integer_ranges import check_integers_and_times
-from txconsul.records.query import Context, FromAgent, Relayed
+from txconsul.records.query import ITSELF, Context, FromAgent, Relayed
 from txconsul.scheduling.time_slices import TimeSlicer
 from txconsul.state.commands import encode_command
+from txconsul.state.history.authors import LEADER, ChangeAuthor, with_author
 
 
 class Writes:
@@ -143,6 +144,8 @@ class _Write(msgspec.Struct, eq=False):
         if isinstance(self.context, FromAgent):
             check_integers_and_times(prepared)
         data = encode_command(method.command, prepared)
+        if method.command in server.authored:
+            data = with_author(data, self._author())
         self.size = len(data) + bounds.WRITE_OVERHEAD_BYTES
         # Above the limit, check_write raises RetryLater, unless the write is small or important enough for a reserve.
         # A write whose first parts are committed (has_begun) is not checked, so that it does not stop halfway.
@@ -162,6 +165,9 @@ class _Write(msgspec.Struct, eq=False):
         self.done = done
         server.consensus.submit(data, prepared, self)  # Raft will call self.callback or self.errback
         return done
+
+    def _author(self) -> ChangeAuthor:
+        return LEADER if self.context is ITSELF else self.authorizer.author
 
     def callback(self, result: object) -> None:
         """
@@ -241,8 +247,7 @@ class _Write(msgspec.Struct, eq=False):
 
         @param commands: the parts that the method's C{before} hook has split off, each as a command's type and record.
         """
-        propose = self.writes.server.consensus.propose
-        proposals = [propose(encode_command(command, record), record) for command, record in commands]
+        proposals = [self.writes.server.propose(command, record, self._author()) for command, record in commands]
         repeated = gatherResults(proposals, consumeErrors=True).addCallbacks(
             self._route_again,
             lambda failure: self._on_failure(failure.value.subFailure),  # unwrap the FirstError of gatherResults

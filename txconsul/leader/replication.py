@@ -42,6 +42,7 @@ from txconsul.remedies.tokens import REPLICATION_RULES
 from txconsul.scheduling.alarm import Alarm
 from txconsul.scheduling.query_loop import Incomplete, follow
 from txconsul.state.commands import encode_command
+from txconsul.state.history.authors import OBJECT_COMMANDS, REPLICATION, with_author
 from txconsul.steps import Steps
 
 #: The longest pause between two rounds. It grows with the number of records that a round compares.
@@ -599,7 +600,8 @@ class Replicator[Item](Replication):
             raise reason
         failures: list[Failure] = []
         for start in range(0, len(changes), REQUESTS_AT_ONCE):
-            proposed = [self._server.term.propose(*change) for change in changes[start : start + REQUESTS_AT_ONCE]]
+            batch = changes[start : start + REQUESTS_AT_ONCE]
+            proposed = [self._server.term.propose(*change, REPLICATION) for change in batch]
             results = await DeferredList(proposed, consumeErrors=True)
             failures += [result for _, result in results if isinstance(result, Failure)]
             if not self.running:
@@ -612,7 +614,8 @@ def _groups(changes: Sequence[Change]) -> Iterator[list[tuple[Change, bytes]]]:
     """Encode changes, one group at a time."""
     group: list[tuple[Change, bytes]] = []
     for change in changes:
-        group.append((change, encode_command(*change)))
+        data = encode_command(*change)
+        group.append((change, with_author(data, REPLICATION) if change[0] in OBJECT_COMMANDS else data))
         if len(group) == GROUP_COMMANDS or sum([len(data) for _, data in group]) >= GROUP_BYTES:
             yield group
             group = []

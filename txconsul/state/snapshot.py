@@ -64,6 +64,9 @@ PIECE_BYTES = 128 * 1024
 #: ... or this many records, whichever comes first: about 1 ms of work, so that heartbeats are not delayed.
 PIECE_RECORDS = 500
 
+#: A field in the record of the chunking state, with a list of encoded rows; see L{txconsul.state.history.recorder}.
+HISTORY_FIELD = b"TxconsulHistory"
+
 #: Records of other features of Consul, which are kept as they are.
 PRESERVED = frozenset({Command.INTENTION, Command.RESOURCE_OPERATION})
 
@@ -138,13 +141,18 @@ STORED: dict[int, StoredTable] = {
 # ---- writing ----
 
 
-def freeze(store: Store) -> Iterator[bytes]:
+def freeze(store: Store, chunking_state: Iterator[bytes] | None = None) -> Iterator[bytes]:
     """
     Take a snapshot of the present state.
 
+    @param chunking_state: the pieces of the last record, if it has L{HISTORY_FIELD} too.
     @return: the pieces of the stream. Later writes do not affect them.
     """
-    return _encode_pieces(store.index, frozen_values(store))
+    kinds = frozen_values(store)
+    if chunking_state is None:
+        return _encode_pieces(store.index, kinds)
+    others = (kind for kind in kinds if kind[0] != Command.CHUNKING_STATE)
+    return chain(_encode_pieces(store.index, others), chunking_state)
 
 
 def frozen_values(store: Store) -> Iterator[tuple[int, Values]]:

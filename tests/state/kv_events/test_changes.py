@@ -39,7 +39,7 @@ class Following(Driven):
         self.later: list[Any] = []
         self.disk = disk or MemoryDisk()
         log = MemoryLogStore(self.disk)
-        self.history = EventHistory(log, limits or HistoryLimits(), lambda: self.now)
+        self.history = EventHistory(log, limits or HistoryLimits(), lambda: self.now, lambda index: self.now)
         self.feed = self.machine.observer = Feed(
             self.store, self.history, lambda: self.applied_index, self.later.append, index
         )

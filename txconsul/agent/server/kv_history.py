@@ -14,10 +14,12 @@ from twisted.python.failure import Failure
 from txconsul.agent.server.stores import Stores
 from txconsul.agent.timers import cancel
 from txconsul.consensus import Consensus
+from txconsul.consensus.entry_times import EntryTimes
 from txconsul.errors import DiskFailed, DiskFull, TxconsulError
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import unpack_time
 from txconsul.metrics.jobs import Job
+from txconsul.state.history.authors import KEY_COMMANDS
 from txconsul.state.kv_events.history import EventHistory, HistoryLimits
 from txconsul.state.kv_events.publisher import Feed
 from txconsul.state.machine import StateMachine
@@ -48,13 +50,20 @@ class EventRecorder(Service):
         last_ns, opened_at = wall_ns(), clock.seconds()
         with suppress(KeyError, TxconsulError):  # it is empty, or damaged, which must not stop the server
             last_ns = unpack_time(log.entry(log.last).appended_at)
-        history = EventHistory(log, limits, lambda: last_ns + int((clock.seconds() - opened_at) * SECOND))
+        times = EntryTimes(stores.log, wall_ns)
+        history = EventHistory(
+            log,
+            limits,
+            lambda: last_ns + int((clock.seconds() - opened_at) * SECOND),
+            lambda index: times.time_of(index)[0],
+        )
         snapshot = next((meta.index for meta in stores.snapshots.list()), 0)
         if history.last > max(stores.log.last, snapshot):  # it is of another Raft log, or the end of the log was lost
             history.start_after(snapshot)
         self.feed = machine.observer = Feed(
             machine.store, history, lambda: consensus.applied_index, lambda steps: machine.later(steps, 0.0), snapshot
         )
+        machine.authored |= KEY_COMMANDS
         self._written = history.last
         self._has_failed = False
         self._next: IDelayedCall | None = None

@@ -12,6 +12,7 @@ from typing import Any, BinaryIO
 from txconsul.metrics.instruments import Sample
 from txconsul.metrics.metrics import Metrics
 from txconsul.records.command import Command
+from txconsul.state.history.recorder import ChangeHistory
 from txconsul.state.machine import StateMachine
 
 #: The timers of commands. Those with operations have one for each.
@@ -55,9 +56,9 @@ class MeasuredMachine(StateMachine):
     @ivar restored_seconds: how long the last restore took; 0.0 before the first.
     """
 
-    def __init__(self, metrics: Metrics, seconds: Callable[[], float]) -> None:
+    def __init__(self, metrics: Metrics, seconds: Callable[[], float], history: ChangeHistory | None = None) -> None:
         """@param seconds: monotonic."""
-        super().__init__()
+        super().__init__(history=history)
         self._metrics = metrics
         self._seconds = seconds
         self._timers: dict[int, Sample | dict[str, Sample]] = {

@@ -57,7 +57,9 @@ class OriginalToken(NamedTuple):
         linked = policies_of(token, lambda id: roles.get(digits(id)), lambda id: policies.get(digits(id)), datacenter)
         effective = [(row.name, row.rules) for row in linked]
         expires_at = unpack_time(token.expiration_time) if token.expiration_time and expires(token) else None
-        return TokenPermissions(token.accessor_id, token.description, tuple(effective), expires_at)
+        return TokenPermissions(
+            token.accessor_id, token.description, tuple(effective), expires_at, token.name, token.auth_method
+        )
 
 
 class CachedToken(NamedTuple):

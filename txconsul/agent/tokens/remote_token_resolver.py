@@ -538,6 +538,8 @@ class RemoteTokenResolver:
             self._decisions.of(policies, default=self._settings.default_policy == "allow"),
             secret=presented,
             description=permissions.description,
+            name=permissions.name,
+            auth_method=permissions.auth_method,
             key_lists=self._settings.enable_key_list_policy,
         )
 

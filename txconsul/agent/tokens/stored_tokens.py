@@ -38,6 +38,8 @@ class TokenPermissions(msgspec.Struct, frozen=True):
     description: str
     policies: tuple[tuple[str, str], ...]
     expires_at: int | None
+    name: str = ""
+    auth_method: str = ""
 
 
 class StoredTokens:

@@ -223,6 +223,7 @@ def _set_token(api: API, call: RouteCall, request: Request) -> HTTPResponse | De
     if token.accessor_id not in ("", accessor):
         raise BadRequest("Token Accessor ID in URL and payload do not match")
     record = _set_request(api, call, replace(token, accessor_id=accessor), create=False)
+    record = replace(record, undelete=call.target.get("undelete") == "true")
     return respond(api, call, tokens.set_token, record, render_value)
 
 

@@ -247,7 +247,8 @@ def _require_write(entry: ConfigEntry, authorizer: Authorizer) -> None:
 # ---- reading ----
 
 
-def _may_read_name(kind: type[ConfigEntry], name: str, authorizer: Authorizer) -> bool:
+def may_read_name(kind: type[ConfigEntry], name: str, authorizer: Authorizer) -> bool:
+    """Return whether a token may read the entry of a kind with this name."""
     if (
         kind.KIND == "jwt-provider"
         and authorizer.decision is not None
@@ -257,14 +258,20 @@ def _may_read_name(kind: type[ConfigEntry], name: str, authorizer: Authorizer) -
     return not kind.READ or authorizer.may("read", kind.READ, "" if kind.READ in _UNNAMED else name)
 
 
-def _require_read(kind: type[ConfigEntry], name: str, authorizer: Authorizer) -> None:
-    if not _may_read_name(kind, name, authorizer):
+def may_write_name(kind: type[ConfigEntry], name: str, authorizer: Authorizer) -> bool:
+    """Return whether a token may write the entry of a kind with this name."""
+    return authorizer.may("write", kind.WRITE, "" if kind.WRITE in _UNNAMED else name)
+
+
+def require_read(kind: type[ConfigEntry], name: str, authorizer: Authorizer) -> None:
+    """@raise PermissionDenied: the token may not read the entry of a kind with this name."""
+    if not may_read_name(kind, name, authorizer):
         authorizer.require("read", kind.READ, "" if kind.READ in _UNNAMED else name)
 
 
 def may_read_entry(authorizer: Authorizer, entry: ConfigEntry) -> bool:
     """Return whether a token may read a config entry."""
-    return _may_read_name(type(entry), entry.entry_name, authorizer)
+    return may_read_name(type(entry), entry.entry_name, authorizer)
 
 
 def _older_agent_keys(store: Store, request: ConfigEntryQuery) -> list[Key]:
@@ -286,7 +293,7 @@ def _older_agent_keys(store: Store, request: ConfigEntryQuery) -> list[Key]:
 )
 def get(store: Store, request: ConfigEntryQuery, authorizer: Authorizer) -> tuple[int, ConfigEntry | None]:
     """One config entry by kind and name; None if there is none."""
-    _require_read(record_of(request.kind), request.name, authorizer)
+    require_read(record_of(request.kind), request.name, authorizer)
     entry = store.config_entries.get(request.kind, request.name)
     if isinstance(entry, BoundAPIGatewayConfigEntry) and not request.knows_gateway_settings:
         entry = for_older_agent(store, entry)

@@ -129,10 +129,12 @@ class ACLTokenSetRequest(WriteRequest, frozen=True):
     Write or clone a token.
 
     @ivar create: whether it is a new one, even if its accessor id is given.
+    @ivar undelete: it may have links to deleted policies and roles, which count again if those return.
     """
 
     acl_token: ACLToken = ACLToken()
     create: bool = False
+    undelete: Annotated[bool, OMIT_WIRE] = False
 
 
 class ACLTokenDeleteRequest(WriteRequest, frozen=True):
@@ -178,9 +180,10 @@ class ACLPolicyListStub(ACLPolicy, frozen=True):
 
 
 class ACLPolicySetRequest(WriteRequest, frozen=True):
-    """Write a policy."""
+    """Write a policy. @ivar undelete: create it with its former ID, so that the links to it count again."""
 
     policy: ACLPolicy = ACLPolicy()
+    undelete: Annotated[bool, OMIT_WIRE] = False
 
 
 class ACLPolicyDeleteRequest(WriteRequest, frozen=True):
@@ -214,9 +217,10 @@ class ACLRoleListRequest(ReadRequest, frozen=True):
 
 
 class ACLRoleSetRequest(WriteRequest, frozen=True):
-    """Write a role."""
+    """Write a role. @ivar undelete: as in both L{ACLPolicySetRequest} and L{ACLTokenSetRequest}."""
 
     role: ACLRole = ACLRole()
+    undelete: Annotated[bool, OMIT_WIRE] = False
 
 
 class ACLRoleDeleteRequest(WriteRequest, frozen=True):
@@ -241,9 +245,10 @@ class ACLBindingRuleListRequest(ReadRequest, frozen=True):
 
 
 class ACLBindingRuleSetRequest(WriteRequest, frozen=True):
-    """Write a binding rule."""
+    """Write a binding rule. @ivar undelete: create it with its former ID."""
 
     binding_rule: ACLBindingRule = ACLBindingRule()
+    undelete: Annotated[bool, OMIT_WIRE] = False
 
 
 class ACLBindingRuleDeleteRequest(WriteRequest, frozen=True):

@@ -117,14 +117,14 @@ class KeyHistoryRequest(ReadRequest, frozen=True):
 
 
 class KeyChange(KVEvent, frozen=True):
-    """An event with its index, and the time at which the responding server recorded it."""
+    """An event with its index, and its time by the leader's clock."""
 
     index: Uint = 0
     time: Time = b""
 
 
 class HistoryGap(Record, frozen=True):
-    """A write whose events were too many to keep, and the time at which the responding server recorded it."""
+    """A write whose events were too many to keep, and its time by the leader's clock."""
 
     index: Uint = 0
     time: Time = b""

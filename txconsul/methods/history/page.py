@@ -1,0 +1,71 @@
+"""Collects one page of the history, as JSON."""
+
+import msgspec
+
+from txconsul.door.authorizer import Authorizer
+from txconsul.language.go.time import format_time, pack_time
+from txconsul.records.history import HistoryPage, HistoryRequest
+from txconsul.state.history.authors import ChangeAuthor
+from txconsul.state.history.rows import RecordedChange
+
+#: A page ends after the log entry with which it has so many rows, or bytes.
+ROWS_MAX = 10_000
+BYTES_MAX = 2 << 20
+
+
+class PageBuilder:
+    """
+    @ivar next: the next page is before this index; 0 if there is none.
+    @ivar is_filtered: whether rows are left out that the token may not read.
+    """
+
+    def __init__(self, request: HistoryRequest, authorizer: Authorizer) -> None:
+        self.request = request
+        self.authorizer = authorizer
+        self.next = 0
+        self.is_filtered = False
+        self._reads_tokens = authorizer.may("read", "acl")
+        self._rows: list[bytes] = []
+        self._bytes = 0
+
+    @property
+    def is_full(self) -> bool:
+        """Whether it ends with the present log entry."""
+        return len(self._rows) >= max(1, min(self.request.limit, ROWS_MAX)) or self._bytes >= BYTES_MAX
+
+    def wants_author(self, author: ChangeAuthor) -> bool:
+        """Return whether the request asks for an author's changes."""
+        return not self.request.by or self._visible(author).accessor.lower().startswith(self.request.by)
+
+    def _visible(self, author: ChangeAuthor) -> ChangeAuthor:
+        is_visible = self._reads_tokens or author.accessor == self.authorizer.accessor
+        return author if is_visible else ChangeAuthor(author.type)
+
+    def add(self, row: RecordedChange, before: object = None, after: object = None, omitted: str = "") -> None:
+        """Add a row. @param omitted: why it has no content."""
+        author = self._visible(row.author)
+        fields: dict[str, object] = {
+            "Index": row.index,
+            "Time": format_time(pack_time(row.time)),
+            "Author": {
+                "Type": author.type,
+                "AccessorID": author.accessor,
+                "Name": author.name,
+                "AuthMethod": author.auth_method,
+            },
+            "Action": row.action,
+            "Kind": row.kind,
+            "ID": row.id,
+            "Name": row.name,
+        }
+        if self.request.content:
+            fields |= {"Before": before, "After": after} | ({"Omitted": omitted} if omitted else {})
+        self._rows.append(encoded := msgspec.json.encode(fields))
+        self._bytes += len(encoded)
+
+    def finish(self) -> HistoryPage:
+        """Return the page."""
+        filtered = b"true" if self.is_filtered and self.authorizer.reports_filtered else b"false"
+        return HistoryPage(
+            body=b'{"Changes":[%b],"Next":%d,"Filtered":%b}' % (b",".join(self._rows), self.next, filtered)
+        )

@@ -1,0 +1,177 @@
+"""
+Keeps the history. Each server derives it from the log, and has it in memory.
+
+Snapshots carry it, so it needs no file, and reaches new servers and backups. It is one more field in the record of the
+chunking state, which Consul and earlier releases skip. Their verification of a backup would refuse further records.
+"""
+
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import batched, islice
+
+import msgpack
+import msgspec
+
+from txconsul.codec.gomsgpack import pack
+from txconsul.language.duration import HOUR
+from txconsul.records.command import Command
+from txconsul.records.history import CLUSTER, CONTENT_DAYS
+from txconsul.state.db.table import Change
+from txconsul.state.history.authors import ChangeAuthor
+from txconsul.state.history.contents import ChangedObject, changed_objects, row_of
+from txconsul.state.history.rows import ChangeRows, RecordedChange, RowKey
+from txconsul.state.schema.tables import Tables
+from txconsul.state.snapshot import HISTORY_FIELD
+from txconsul.steps import Steps, yielding
+
+#: A command makes so many steps of its rows at once, which is enough for a few small objects. The others come later.
+_STEPS_AT_ONCE = 20
+#: With more objects that have no row yet, it makes as many steps as it must.
+WAITING_MAX = 5000
+#: Rows that are loaded in one step, and about the bytes that are saved in one.
+_STEP_ROWS = 200
+_PIECE_BYTES = 64 << 10
+
+_encode = msgspec.msgpack.Encoder().encode
+_decode = msgspec.msgpack.Decoder(RecordedChange).decode
+
+
+class ChangeHistory:
+    """@ivar rows: call L{catch_up} before they are read."""
+
+    def __init__(
+        self, time_of: Callable[[int], tuple[int, bool]], on_error: Callable[[], object] = lambda: None
+    ) -> None:
+        """
+        @param time_of: see L{txconsul.consensus.entry_times.EntryTimes.time_of}.
+        @param on_error: called while an exception is handled, if a change cannot be recorded.
+        """
+        self.rows = ChangeRows()
+        self._time_of = time_of
+        self._on_error = on_error
+        self._waiting = deque[ChangedObject]()
+        #: The work on the first waiting object.
+        self._begun: Steps[RecordedChange | None] | None = None
+
+    # ---- recording ----
+
+    def record(
+        self, tables: Tables, journal: Sequence[Change], command: int, index: int, author: ChangeAuthor
+    ) -> Steps[None] | None:
+        """
+        Add what a command has changed.
+
+        @param journal: its part of the journal.
+        @return: the remaining work, unless there is none, or it was returned for an earlier command.
+        """
+        had_work, time = bool(self._waiting), self._time_of(index)[0]
+        try:
+            self._waiting += changed_objects(tables, journal, command, index, time, author)
+        except Exception:
+            self._waiting.append(ChangedObject(index, time, author, CLUSTER, None, None, {}))
+            self._on_error()
+        deque(islice(self.catch_up(), _STEPS_AT_ONCE), maxlen=0)
+        while len(self._waiting) > WAITING_MAX:
+            next(self.catch_up())
+        return self.catch_up() if self._waiting and not had_work else None
+
+    def catch_up(self) -> Steps[None]:
+        """Make the rows of the waiting objects. Several callers may do that in turns."""
+        while self._waiting:
+            self._begun = self._begun or self._row_of(self._waiting[0])
+            try:
+                next(self._begun)
+            except StopIteration as end:
+                self._begun = None
+                self._waiting.popleft()
+                if end.value is not None:
+                    self.rows.add(end.value)
+            yield
+
+    def _row_of(self, changed: ChangedObject) -> Steps[RecordedChange | None]:
+        """Return an object's row, or a gap. The write is committed, so an error would stop all servers for good."""
+        if changed.kind != CLUSTER:
+            try:
+                return (yield from row_of(changed))
+            except Exception:
+                self._on_error()
+        cause = "a change could not be recorded"
+        return RecordedChange(changed.index, changed.time, changed.kind, "gap", name=cause, author=changed.author)
+
+    def expire(self, index: int) -> None:
+        """Drop the contents that are too old at the time of a log entry."""
+        time, is_unknown = self._time_of(index)
+        if not is_unknown:
+            self.rows.drop_contents(time - CONTENT_DAYS * 24 * HOUR)
+
+    # ---- snapshots ----
+
+    def snapshot_record(self, chunking_state: dict[str, object], *later: RecordedChange) -> Iterator[bytes]:
+        """
+        Return the pieces of the record of the chunking state, with the present rows and some later ones.
+
+        Later changes do not affect the pieces.
+        """
+        items = [*self.rows.gaps.values(), *self.rows, *self._waiting, *later]
+        packer = msgpack.Packer()
+        fields = b"".join([pack(name) + pack(value) for name, value in chunking_state.items()])
+        head = packer.pack_map_header(len(chunking_state) + 1) + fields + pack(HISTORY_FIELD)
+        return self._pieces(bytes([Command.CHUNKING_STATE]) + head + packer.pack_array_header(len(items)), items)
+
+    def _pieces(self, head: bytes, items: Iterable[RecordedChange | ChangedObject]) -> Iterator[bytes]:
+        piece = bytearray(head)
+        for item in items:
+            row = (yield from yielding(b"", self._row_of(item))) if isinstance(item, ChangedObject) else item
+            piece += pack(b"" if row is None else _encode(row))
+            if len(piece) >= _PIECE_BYTES:
+                yield bytes(piece)
+                piece.clear()
+        yield bytes(piece)
+
+    def record_of_restore(self, saved_index: int, author: ChangeAuthor, index: int, time: int) -> Iterator[bytes]:
+        """Return a record to add to a user's snapshot, so that every server keeps the changes that it takes back."""
+        restore = RecordedChange(
+            index, time, CLUSTER, "restore", name=f"snapshot of index {saved_index}", author=author
+        )
+        return self.snapshot_record({"ChunkMap": {}}, restore)
+
+    def merged_with(self, fields: Sequence[object], index: int) -> Steps[ChangeRows]:
+        """
+        Return the rows of a snapshot together with the present ones. No command may be applied meanwhile.
+
+        @param fields: the values of L{HISTORY_FIELD} in its records.
+        @param index: the highest index in its state.
+        """
+        yield from self.catch_up()
+        merged, by_key = ChangeRows(), dict[RowKey, RecordedChange]()
+        try:
+            for field in fields:
+                for batch in batched(msgspec.convert(field, list[bytes]), _STEP_ROWS, strict=False):
+                    for row in map(_decode, filter(None, batch)):
+                        if row.stands_for_dropped:
+                            merged.add(row)
+                        else:
+                            by_key[row.key] = row
+                    yield
+        except msgspec.DecodeError:
+            fields = ()
+        newest_saved, own = max(by_key, default=(0,))[0], [*self.rows]
+        if not fields or (own and own[-1].index > newest_saved):  # a server without a history has saved or restored it
+            index = max(index, newest_saved, own[-1].index if own else 0)
+            gap = RecordedChange(index, self._time_of(index)[0], CLUSTER, "gap", name="a snapshot lacked them")
+            by_key[gap.key] = gap
+        for rows in batched(own, _STEP_ROWS, strict=False):
+            # What the snapshot's server has dropped does not come back, so that the servers have the same rows.
+            by_key |= {row.key: row for row in rows if row.index > _index_of(merged.gaps.get(row.kind))}
+            yield
+        for gap in self.rows.gaps.values():
+            merged.add(gap)
+        for keys in batched(sorted(by_key), _STEP_ROWS, strict=False):
+            for key in keys:
+                merged.add(by_key[key])
+            yield
+        return merged
+
+
+def _index_of(row: RecordedChange | None) -> int:
+    return 0 if row is None else row.index
