@@ -117,6 +117,14 @@ class UITests(SynchronousTestCase):
             self.assertEqual(self.refused(path), (400, text, False))
         self.assertEqual(self.refused("service-topology/web?kind=api-gateway"), (500, b"not an APIGateway", True))
 
+    def test_topologyOfTarget(self) -> None:
+        """A service to which routing leads has the callers of the other name as downstreams."""
+        self.asking.ask(
+            "PUT", "/v1/config", json.dumps({"Kind": "service-resolver", "Name": "db", "Redirect": {"Service": "new"}})
+        )
+        downstreams = self.get("service-topology/new?kind=")["Downstreams"]
+        self.assertEqual([(one["Name"], one["CalledAs"]) for one in downstreams], [("web", ["db"])])
+
     def test_topologyWaits(self) -> None:
         """A blocking query for the topology is answered after a change of it."""
         index = self.asking.served.store.catalog.everything_index()

@@ -6,7 +6,10 @@ import json
 from typing import Any
 
 from tests.browser.browser import MANAGER, BrowserTestCase
+from tests.browser.scripts import AXE, FAULTS
 
+#: The kinds of the lines that are drawn.
+EDGES = "return [...document.querySelectorAll('.graph .edge')].map((edge) => edge.classList[1]).sort()"
 WRITE_FIRST = """
 const [body, original] = [arguments[0], window.fetch];
 window.fetch = async (path, options) => {
@@ -30,6 +33,22 @@ class MeshBrowserTestCase(BrowserTestCase):
         self.write("proxy-defaults", "global", Config={"protocol": "http"})
         self.open("dc1/intentions")
         self.log_in()
+
+    def draws(self, *kinds: str) -> None:
+        """Wait for exactly these edges."""
+        self.until(lambda page: page.execute_script(EDGES) == sorted(kinds), f"edges {kinds}")
+
+    def says(self, *texts: str) -> None:
+        """Wait for texts, with any white space."""
+        for text in texts:
+            self.until(lambda _, text=text: text in " ".join(self.text().split()), repr(text))
+
+    def is_accessible(self) -> None:
+        """The page is not too wide, and axe-core finds nothing serious, if it is installed."""
+        self.assertLessEqual(self.browser.execute_script("return document.documentElement.scrollWidth - innerWidth"), 0)
+        if AXE.is_file():
+            self.browser.execute_script(AXE.read_text("utf-8"))
+            self.assertEqual(self.browser.execute_async_script(FAULTS), [])
 
     def write(self, kind: str, name: str, **fields: Any) -> None:
         """Write a config entry."""
@@ -122,9 +141,9 @@ class MeshBrowserTestCase(BrowserTestCase):
         """Write an entry just before the page's next write, after it has compared what is stored."""
         self.browser.execute_script(WRITE_FIRST, json.dumps({"Kind": kind, "Name": name, **fields}))
 
-    def become_reader(self) -> None:
-        """Log in with a token that may only read services and intentions."""
-        self.api("PUT", "/v1/acl/policy", {"Name": "reader", "Rules": 'service_prefix "" { policy = "read" }'})
+    def become_reader(self, more: str = "") -> None:
+        """Log in with a token that may only read services and intentions, and has these further rules."""
+        self.api("PUT", "/v1/acl/policy", {"Name": "reader", "Rules": 'service_prefix "" { policy = "read" } ' + more})
         token = self.api("PUT", "/v1/acl/token", {"Policies": [{"Name": "reader"}]})
         self.click("Log out")
         self.log_in(token["SecretID"])

@@ -8,12 +8,10 @@ from typing import Any
 
 from tests.browser.browser import task
 from tests.browser.meshes import MeshBrowserTestCase
-from tests.browser.scripts import AXE, FAULTS, refusing
+from tests.browser.scripts import refusing
 from tests.mesh.harness.agent import certificate_files
 from txconsul.records.config_entry.kinds import KINDS
 
-#: The kinds of the lines that are drawn.
-EDGES = "return [...document.querySelectorAll('.graph .edge')].map((edge) => edge.classList[1]).sort()"
 #: Replaces the editor's text, as pasting does.
 PASTE = "arguments[0].value = arguments[1]; arguments[0].dispatchEvent(new Event('input'))"
 EXAMPLES = """
@@ -24,22 +22,6 @@ import("/ui/pages/mesh/entry_kinds.js").then(({KINDS}) => arguments[0](Object.fr
 class GraphTests(MeshBrowserTestCase):
     """The pictures."""
 
-    def draws(self, *kinds: str) -> None:
-        """Wait for exactly these edges."""
-        self.until(lambda page: page.execute_script(EDGES) == sorted(kinds), f"edges {kinds}")
-
-    def says(self, *texts: str) -> None:
-        """Wait for texts, with any white space."""
-        for text in texts:
-            self.until(lambda _, text=text: text in " ".join(self.text().split()), repr(text))
-
-    def is_accessible(self) -> None:
-        """The page is not too wide, and axe-core finds nothing serious, if it is installed."""
-        self.assertLessEqual(self.browser.execute_script("return document.documentElement.scrollWidth - innerWidth"), 0)
-        if AXE.is_file():
-            self.browser.execute_script(AXE.read_text("utf-8"))
-            self.assertEqual(self.browser.execute_async_script(FAULTS), [])
-
     @task("see a service's topology")
     @task("see how a service is routed")
     def test_graphs(self) -> None:
@@ -49,7 +31,7 @@ class GraphTests(MeshBrowserTestCase):
         """
         self.shop()
         self.open("dc1/services/api/topology")
-        self.draws("denied", "open", "failing", "failing", "partial", "open")
+        self.draws("denied", "open", "denied", "failing", "partial", "open")
         self.says("Leads to api: denied.", "Leads to cache: failing.", "Leads to payments: partly allowed.")
         self.says("1 of 2 healthy", "search No instances in the mesh")
         self.is_accessible()
@@ -114,7 +96,6 @@ class GraphTests(MeshBrowserTestCase):
         self.says("Leads to billing: failing.", "Leads to crm: linked.")
 
         self.instance("db")
-        self.write("service-resolver", "alias", Redirect={"Service": "db"})
         self.write("service-intentions", "*", Sources=[{"Name": "*", "Action": "allow"}])
         self.instance("shop", "alias", "billing", "crm", {"DestinationName": "db", "DestinationPeer": "east"})
         self.open("dc1/services/db/topology")
@@ -125,9 +106,12 @@ class GraphTests(MeshBrowserTestCase):
         self.open("dc1/services/in/topology")
         self.says("Leads to gone: failing.", "Leads to shop: allowed.")
 
+        self.write("service-resolver", "alias", Redirect={"Service": "db"})
         self.open("dc1/services/shop/topology")
-        self.says("Leads to alias: routed.", "0 of 1 healthy through out", "1 of 1 healthy through out", "db of east")
-        self.draws("open", "unknown", "failing", "open", "failing")
+        self.says(
+            "1 of 1 healthy called as alias", "0 of 1 healthy through out", "1 of 1 healthy through out", "db of east"
+        )
+        self.draws("open", "open", "failing", "open", "failing")
         self.process.kill()
         self.says("db of east Health is not known.")
         self.until(lambda _: "of 1 healthy" not in self.text())

@@ -10,7 +10,7 @@ from typing import Annotated
 
 import msgspec
 
-from txconsul.records.base import OMIT_JSON, Record
+from txconsul.records.base import OMIT_JSON, OMIT_WIRE, Record
 from txconsul.records.catalog.nodes import CheckServiceNode, Node
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.copying import FieldsOf, copier
@@ -106,8 +106,10 @@ class TopologySummary(ServiceSummary, frozen=True):
     An upstream or downstream of a service.
 
     @ivar source: the reason for the relation: C{proxy-registration}, C{default-allow}, ...
+    @ivar called_as: the names that a downstream calls, if routing leads any other name to the service. Not in Consul.
     """
 
+    called_as: Annotated[tuple[str, ...] | None, OMIT_JSON] = None
     intention: IntentionDecision = IntentionDecision()
     source: str = ""
 
@@ -131,8 +133,10 @@ class ServiceNeighbours(Record, frozen=True):
     @ivar upstream_decisions: whether the connection is allowed, by the other service's name; C{upstream_sources}: the
         reason for the relation.
     @ivar metrics_protocol: the protocol for the service's metrics.
+    @ivar called_as: as in L{TopologySummary}, by the downstream's name in lower case.
     """
 
+    called_as: Annotated[dict[str, tuple[str, ...]] | None, OMIT_WIRE] = None
     downstream_decisions: dict[str, IntentionDecision] | None = None
     downstream_sources: dict[str, str] | None = None
     downstreams: tuple[CheckServiceNode, ...] | None = None

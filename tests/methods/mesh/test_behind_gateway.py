@@ -22,6 +22,17 @@ def way(service: str, port: int = 0, *hosts: str) -> GatewayService:
 class BehindGatewayTests(SynchronousTestCase):
     """L{behind_gateway}."""
 
+    def test_twoListeners(self) -> None:
+        """An instance of a service on two listeners counts once."""
+        infos = [
+            ServiceInfo(
+                gateway_service=way("web", port), node=Node(node="n1"), service=NodeService(id=id, service="web")
+            )
+            for port in (80, 81)
+            for id in ("web-1", "web-2")
+        ]
+        self.assertEqual([web.instance_count for web in behind_gateway(infos, "dc1", ())], [2])
+
     def test_addresses(self) -> None:
         """Each address of a service is listed once, with its configured hosts or its DNS name."""
         infos = [

@@ -82,7 +82,7 @@ def local_targets(chain: Chain, datacenter: str) -> list[DiscoveryTarget]:
 def peers_reaching(store: Store, service: str) -> set[str]:
     """The peers that can reach a service: it is exported to them, or it is a target of a chain that is."""
     peers, datacenter = _consumers(store, service), ANYWHERE.datacenter
-    for source in _services_routing_to(store, service):
+    for source in services_routing_to(store, service):
         consumers = _consumers(store, source)
         chain = None if consumers <= peers else exported_chain(store, source, datacenter)
         if chain is not None and any(target.service == service for target in local_targets(chain, datacenter)):
@@ -92,11 +92,11 @@ def peers_reaching(store: Store, service: str) -> set[str]:
 
 def reaching_keys(store: Store, service: str) -> list[Key]:
     """The watch keys of L{peers_reaching}. Whether a chain is valid also depends on the protocols of its services."""
-    chains = [entries_of_chain(source, store.config_entries.get) for source in _services_routing_to(store, service)]
+    chains = [entries_of_chain(source, store.config_entries.get) for source in services_routing_to(store, service)]
     return [*_CHAIN_ENTRIES, *[config_entry(kind, name) for entries in chains for kind, name in entries]]
 
 
-def _services_routing_to(store: Store, service: str) -> list[str]:
+def services_routing_to(store: Store, service: str) -> list[str]:
     """The other services whose entries name this one, directly or not."""
     tables, names, seen = store.tables, [service], {service}
     for name in names:

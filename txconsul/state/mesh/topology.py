@@ -2,7 +2,8 @@
 The topology of the mesh: the upstreams and downstreams of a service.
 
 A proxy lists the upstreams of its service. Transparent proxies, and services that support the mesh natively, can
-connect to any service that intentions allow. Clients outside the mesh connect through gateways.
+connect to any service that intentions allow. Clients outside the mesh connect through gateways. The
+downstreams of a service also include those of each service whose discovery chain leads to it.
 
 Departure: when a proxy is deleted, Consul forgets the upstream even if other proxies still list it; here only the
 registrations count.
@@ -13,8 +14,10 @@ Source: Consul's internal UI endpoints and its documentation of transparent prox
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from functools import partial
 from typing import TYPE_CHECKING
 
+from txconsul.connect.discovery_chain import Chain
 from txconsul.errors import InvalidRequest
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.services import SERVERS_SERVICE, NodeService
@@ -23,6 +26,7 @@ from txconsul.records.config_entry.base import HTTP_LIKE, as_kind
 from txconsul.records.config_entry.ingress_gateway import IngressGatewayConfigEntry
 from txconsul.records.ui import IntentionDecision, ServiceNeighbours, ServiceSummary, ServiceTopology, TopologySummary
 from txconsul.state.catalog.service_summaries import Summaries
+from txconsul.state.mesh.exported_chains import services_routing_to
 from txconsul.state.schema.names import mesh_name, reaches_all, upstream_names
 from txconsul.steps import Steps
 
@@ -40,6 +44,9 @@ _API_GATEWAY, _BOUND = "api-gateway", "bound-api-gateway"
 #: Kinds of services in the topology. Proxies are represented by their destination services.
 _TOPOLOGY_KINDS = frozenset({"", "ingress-gateway", "api-gateway"})
 
+#: Decides whether a source may connect to a destination.
+type _Decide = Callable[[str, str], IntentionDecision]
+
 
 def service_neighbours(store: Store, name: str, kind: str, default_allow: bool) -> Steps[ServiceNeighbours]:
     """
@@ -53,23 +60,16 @@ def service_neighbours(store: Store, name: str, kind: str, default_allow: bool) 
     tables = store.tables
     own = [] if kind else _mesh_services(tables, name)
     upstreams = dict.fromkeys(_gateway_services(tables, name, kind) if kind else _upstreams(tables, name), _REGISTERED)
-    downstreams = dict.fromkeys((*_downstreams(tables, name), *_gateways_of(tables, name)), _REGISTERED)
-
     decider = store.intentions.decider(default_allow)
 
     def decide(source: str, destination: str) -> IntentionDecision:
         return decider(_registered_name(tables, source), _registered_name(tables, destination))
 
-    def of_upstream(other: str) -> IntentionDecision:
-        return decide(name, other)
-
-    def of_downstream(other: str) -> IntentionDecision:
-        return decide(other, name)
-
+    of_upstream = partial(decide, name)
     protocol = _gateway_protocol(tables, name, kind) if kind else tables.gateways.protocol(name)
     if any(map(reaches_all, own)):
         yield from _add_allowed(upstreams, _possible_upstreams(tables), name, of_upstream)
-    yield from _add_allowed(downstreams, _possible_downstreams(tables), name, of_downstream)
+    downstreams, called_as = yield from _all_callers(store, name, decide)
     return ServiceNeighbours(
         metrics_protocol=protocol,
         transparent_proxy=bool(own) and all(service.proxy.mode == "transparent" for service in own),
@@ -78,8 +78,42 @@ def service_neighbours(store: Store, name: str, kind: str, default_allow: bool) 
         upstream_decisions=(yield from _for_each(upstreams, of_upstream)),
         downstreams=(yield from _instances(store.catalog, downstreams)),
         downstream_sources=downstreams,
-        downstream_decisions=(yield from _for_each(downstreams, of_downstream)),
+        downstream_decisions=(yield from _for_each(downstreams, lambda other: decide(other, name))),
+        called_as=called_as or None,
     )
+
+
+def _all_callers(store: Store, name: str, decide: _Decide) -> Steps[tuple[dict[str, str], dict[str, tuple[str, ...]]]]:
+    """
+    The services whose requests can reach a service, each with the source of the relation. Also return the names that
+    they call, but only for those that call another name than the service's own.
+    """
+    name = _registered_name(store.tables, name)
+    direct = yield from _callers(store.tables, name, decide)
+    callers, called_as = dict(direct), dict[str, list[str]]()
+    for other in services_routing_to(store, name):
+        if _leads_to(store, other, name):
+            for caller, source in (yield from _callers(store.tables, other, decide)).items():
+                callers.setdefault(caller, source)
+                called_as.setdefault(caller, [name] if caller in direct else []).append(other)
+        yield
+    return callers, {caller: tuple(names) for caller, names in called_as.items()}
+
+
+def _callers(tables: Tables, name: str, decide: _Decide) -> Steps[dict[str, str]]:
+    """The services and gateways that call a name, each with the source of the relation."""
+    callers = dict.fromkeys((*_downstreams(tables, name), *_gateways_of(tables, name)), _REGISTERED)
+    yield from _add_allowed(callers, _possible_downstreams(tables), name, lambda other: decide(other, name))
+    return callers
+
+
+def _leads_to(store: Store, name: str, service: str) -> bool:
+    """Whether a service of this cluster is a target of a name's discovery chain."""
+    try:
+        targets = Chain(name, store.config_entries.get).targets.values()
+    except InvalidRequest:
+        return False
+    return any(target.service == service and not target.peer for target in targets)
 
 
 def _for_each[R](names: Iterable[str], compute: Callable[[str], R]) -> Steps[dict[str, R]]:
@@ -133,7 +167,10 @@ def service_topology(neighbours: ServiceNeighbours) -> Steps[ServiceTopology]:
         ),
         downstreams=(
             yield from _summaries(
-                neighbours.downstreams, neighbours.downstream_sources, neighbours.downstream_decisions
+                neighbours.downstreams,
+                neighbours.downstream_sources,
+                neighbours.downstream_decisions,
+                neighbours.called_as,
             )
         ),
     )
@@ -201,6 +238,7 @@ def _summaries(
     instances: Iterable[CheckServiceNode] | None,
     sources: Mapping[str, str] | None,
     decisions: Mapping[str, IntentionDecision] | None,
+    called_as: Mapping[str, tuple[str, ...]] | None = None,
 ) -> Steps[tuple[TopologySummary, ...]]:
     """Summaries of services by name, each with the source of the relation. Names are case-insensitive."""
     source_of = {name.lower(): source for name, source in (sources or {}).items()}
@@ -211,6 +249,7 @@ def _summaries(
 
     def summary_of(name: str) -> ServiceSummary:
         decision, source = decision_of.get(name.lower(), _UNDECIDED), source_of[name.lower()]
-        return totals.by_name[name].summary(TopologySummary, intention=decision, source=source)
+        called = (called_as or {}).get(name.lower())
+        return totals.by_name[name].summary(TopologySummary, intention=decision, source=source, called_as=called)
 
     return tuple((yield from _for_each(sorted(names), summary_of)).values())  # type: ignore[arg-type]

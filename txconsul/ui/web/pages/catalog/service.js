@@ -43,7 +43,7 @@ const leadsToServices = ({ peer, kind }) => !peer && kind.endsWith("-gateway") &
 // [name in the address, text, whether a service has it, content]. Both get {dc, peer, name, kind, instances, parts}.
 const TABS = [
   ["instances", "Instances", () => true, (page) => html`<${Instances} ...${page} />`],
-  ["services", "Linked services", leadsToServices, ({ dc, name }) => html`<${Linked} dc=${dc} gateway=${name} />`],
+  ["services", "Linked services", leadsToServices, (page) => html`<${Linked} ...${page} gateway=${page.name} />`],
   ["topology", "Topology", isOwn, (page) => html`<${Topology} ...${page} />`],
   [
     "metrics",

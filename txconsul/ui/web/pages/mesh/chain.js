@@ -56,6 +56,21 @@ export function graphOf(chain) {
   return { roots, steps, edges };
 }
 
+// The targets that get requests, each with the list of its failover targets as "failovers".
+export function targetsOf(chain) {
+  const reached = new Set([chain.StartNode]);
+  for (const id of reached) {
+    const { Routes: routes = [], Splits: splits = [] } = chain.Nodes[id];
+    const usable = routes.slice(0, routes.findIndex(({ Definition: route = {} }) => isCatchAll(route)) + 1);
+    for (const { NextNode: next } of [...usable, ...splits.filter((split) => split.Weight)]) reached.add(next);
+  }
+  const resolvers = [...reached].map((id) => chain.Nodes[id].Resolver).filter(Boolean);
+  return resolvers.map(({ Target: id, Failover: failover }) => ({
+    ...chain.Targets[id],
+    failovers: (failover?.Targets || []).map((other) => chain.Targets[other]),
+  }));
+}
+
 // The column of each type of step that the graph has.
 export function columnsOf(steps) {
   const types = new Set([...steps.values()].map((step) => step.type));

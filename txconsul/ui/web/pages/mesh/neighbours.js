@@ -1,17 +1,25 @@
 // The neighbours of a service. These functions know nothing of the page.
 // The servers' topology has only services with instances here, and takes each upstream for the one of that name here.
 
-export const keyOf = ({ Name, Datacenter, Peer }) => JSON.stringify([Name.toLowerCase(), Datacenter, Peer || ""]);
-const sameName = (a, b) => a.toLowerCase() === b.toLowerCase();
+export const keyOf = ({ Name, Datacenter, Peer, ServiceSubset }) =>
+  JSON.stringify([Name.toLowerCase(), Datacenter, Peer || "", ServiceSubset || ""]);
+export const sameName = (a, b) => a.toLowerCase() === b.toLowerCase();
 
 export const placeOf = ({ Peer, Datacenter }, dc) =>
   Peer ? `of ${Peer}` : Datacenter && Datacenter !== dc ? `in ${Datacenter}` : "";
+
+export const nameAndPlace = (service, dc) => `${service.Name} ${placeOf(service, dc)}`.trim();
 
 // The services that the registrations of proxies name as upstreams.
 export const registered = (upstreams = []) =>
   upstreams
     .filter(({ DestinationType: type, DestinationName: name }) => type !== "prepared_query" && name && name !== "*")
-    .map(({ DestinationName: Name, DestinationPeer: Peer, Datacenter }) => ({ Name, Peer, Datacenter }));
+    .map(({ DestinationName: Name, DestinationPeer: Peer, Datacenter, Config }) => ({
+      Name,
+      Peer,
+      Datacenter,
+      protocol: Config?.protocol,
+    }));
 
 // The services of an ingress or terminating gateway, from /v1/catalog/gateway-services.
 export const linked = (rows) =>
@@ -23,25 +31,48 @@ export const linked = (rows) =>
       isDestination: row.ServiceKind === "destination",
     }));
 
-// Where the services of this name are, if none of them is in this datacenter; otherwise "".
-export function onlyElsewhere(name, services, dc) {
-  const places = services.filter((service) => sameName(service.Name, name)).map((service) => placeOf(service, dc));
-  return places.every(Boolean) ? [...new Set(places)].join(" and ") : "";
-}
+// The services of an API gateway's routes, from its entry bound-api-gateway.
+export const bound = (entry) => Object.keys(entry?.Services || {}).map((Name) => ({ Name }));
 
 export const inDatacenter = (services, dc) =>
   (services || []).map((service) => ({ ...service, Datacenter: service.Datacenter || dc }));
 
-// named: the result of registered or linked. Intentions are the same in all datacenters, but not at peers.
+// The services that one calls. named: the result of registered, linked or bound.
 export function upstreamsOf(topology, named, dc) {
-  const known = inDatacenter(topology.Upstreams, dc);
-  const intentions = new Map(known.map((service) => [service.Name.toLowerCase(), service.Intention]));
-  const remote = new Set(named.filter((service) => placeOf(service, dc)).map((service) => service.Name.toLowerCase()));
-  const isUnused = ({ Name }) => remote.has(Name.toLowerCase()) && onlyElsewhere(Name, named, dc);
-  const used = topology.TransparentProxy ? known : known.filter((service) => !isUnused(service));
-  const others = inDatacenter(named, dc).map((service) => ({
-    ...service,
-    Intention: service.Peer ? undefined : intentions.get(service.Name.toLowerCase()),
-  }));
-  return [...new Map([...others, ...used].map((service) => [keyOf(service), service])).values()];
+  const all = new Map(inDatacenter(named, dc).map((service) => [keyOf(service), service]));
+  const names = new Set(named.map((service) => service.Name.toLowerCase()));
+  for (const service of inDatacenter(topology.Upstreams, dc)) {
+    const key = keyOf(service);
+    const isOnlyElsewhere = names.has(service.Name.toLowerCase()) && !all.has(key) && !topology.TransparentProxy;
+    if (!isOnlyElsewhere) all.set(key, { ...all.get(key), ...service });
+  }
+  return [...all.values()];
+}
+
+// The services that a downstream calls, and that may lead to the one with this name. named: the result of registered.
+export function callsOf(downstream, name, named, dc) {
+  return (downstream.CalledAs || [name]).flatMap((Name) => {
+    const own = named.filter((service) => sameName(service.Name, Name));
+    return inDatacenter(own.length && !downstream.TransparentProxy ? own : [...own, { Name }], dc);
+  });
+}
+
+// The services that get the requests to the called ones, each once. Its "calledAs" has those that routing leads to it.
+// targetsOf: see useTargets. A service whose targets are not known stands for them, with "isUnresolved".
+export function receiversOf(called, targetsOf) {
+  const all = new Map();
+  for (const service of called) {
+    for (const target of targetsOf(service) || [{ ...service, failovers: [], isUnresolved: true }]) {
+      const key = keyOf(target);
+      const isDirect = key === keyOf(service);
+      const { calledAs = [], ...before } = all.get(key) || {};
+      all.set(key, {
+        ...before,
+        ...(isDirect && service),
+        ...target,
+        calledAs: isDirect ? calledAs : [...calledAs, service],
+      });
+    }
+  }
+  return [...all.values()];
 }

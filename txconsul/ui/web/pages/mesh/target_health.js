@@ -1,13 +1,11 @@
 // The health of the instances that the mesh sends requests to.
-import { html, useEffect, useState } from "../../vendor/preact-htm.js";
+import { html } from "../../vendor/preact-htm.js";
 import { parseBody, send, url } from "../../data/api.js";
 import { OUT_OF_REACH, useOutage } from "../../data/connection.js";
-import { readEvenIfStale } from "../../data/live.js";
 import { NOT_OF_CONSUL_SECONDS, allowingStale, isFiltered, outageFor } from "../../data/live_query.js";
+import { usePolled } from "../../data/polled.js";
 import { failingByChecks, isProxy, keyOf, withSidecars } from "../../instances.js";
-import { followsChanges } from "../../settings.js";
 
-const REFRESH_MS = 10000;
 const TARGETS_MAX = 40; // whose health is asked for
 
 // A target is {service, dc, peer, filter, onlyPassing, withoutProxy}. The filter selects a subset, as for a proxy.
@@ -58,13 +56,6 @@ async function countsOf(target, entries, signal) {
   return { healthy: [...listed].filter((key) => !unhealthy.has(key)).length, all: listed.size + outside.length };
 }
 
-// Does a route, a redirect or a failover lead to another service, datacenter or peer?
-async function leadsElsewhere({ service, dc }, signal) {
-  const { Chain } = await readEvenIfStale(url`/v1/discovery-chain/${service}?dc=${dc}`, { signal });
-  const isOther = (to) => to.Service.toLowerCase() !== service.toLowerCase() || to.Peer || to.Datacenter !== dc;
-  return Object.values(Chain.Targets).some(isOther);
-}
-
 // usable: the number of instances that proxies send requests to. These may have a warning, or fail behind a sidecar that
 // has no alias check.
 async function healthOf(target, signal) {
@@ -78,12 +69,10 @@ async function healthOf(target, signal) {
   const gatewayFails = Boolean(gateway) && !instances.some(isUsable);
   if (gateway) instances = await instancesOf({ ...target, withoutProxy: true }, signal);
   const usable = gatewayFails ? 0 : instances.filter(isUsable).length;
-  const routed = !usable && target.mayBeRouted && (await leadsElsewhere(target, signal));
   return {
     ...(await countsOf(gateway ? { ...target, withoutProxy: true } : target, instances, signal)),
     usable,
     upstreams,
-    routed,
     withoutProxy: target.withoutProxy,
     gateway,
     gatewayFails,
@@ -91,47 +80,25 @@ async function healthOf(target, signal) {
 }
 
 // targets: {ID: target}. Returns a function from an ID to the result of healthOf, to {unknown: reason}, or to {}
-// while it is loading. With mayBeRouted, routed says that requests may go elsewhere if there is no healthy instance.
-// The requests are sent one after the other, so they need one of the browser's connections.
+// while it is loading.
 // instances: those in the page's heading, as a result of useInstances. When their health changes, it asks again at once.
 export function useTargetHealth(targets, instances) {
-  const [results, setResults] = useState({});
   const asked = Object.values(targets).slice(0, TARGETS_MAX);
-  const outage = useOutage();
-  useEffect(() => {
-    const stop = new AbortController();
-    let timer = 0;
-    const askAll = async () => {
-      for (const target of asked) {
-        const health = await healthOf(target, stop.signal).catch((error) => ({ unknown: error.message }));
-        if (stop.signal.aborted) return;
-        const key = JSON.stringify(target);
-        setResults((before) => ({ ...before, [key]: { upstreams: before[key]?.upstreams, ...health } }));
-      }
-      if (followsChanges()) timer = setTimeout(askIfVisible, REFRESH_MS);
-    };
-    const askIfVisible = () =>
-      document.hidden
-        ? document.addEventListener("visibilitychange", askAll, { once: true, signal: stop.signal })
-        : askAll();
-    askIfVisible();
-    return () => {
-      stop.abort();
-      clearTimeout(timer);
-    };
-  }, [JSON.stringify(asked), outage?.cause, instances?.data?.map((instance) => instance.status).join()]);
-  const notAsked = { unknown: `Only the first ${TARGETS_MAX} are asked for.` };
-  return (id) => (asked.includes(targets[id]) ? results[JSON.stringify(targets[id])] || {} : notAsked);
+  const resultOf = usePolled(asked, healthOf, instances?.data?.map((instance) => instance.status).join());
+  return (id) => {
+    if (!asked.includes(targets[id])) return { unknown: `Only the first ${TARGETS_MAX} are asked for.` };
+    const { data = {}, error } = resultOf(targets[id]);
+    return error ? { upstreams: data.upstreams, unknown: error.message } : data;
+  };
 }
 
-// optional: nothing says that the service should be in the mesh.
+// optional: nothing says that the service should have instances in the mesh.
 export function TargetHealth({ health, optional }) {
-  const { healthy, usable, all, unknown, routed, withoutProxy, gateway, gatewayFails } = health;
+  const { healthy, usable, all, unknown, withoutProxy, gateway, gatewayFails } = health;
   const outage = useOutage(); // its banner gives the reason once, for all targets
   if (unknown) return html`<div class="soft">Health is not known. ${!outage && unknown}</div>`;
   if (all === undefined) return html`<div class="soft">…</div>`;
   if (gatewayFails) return html`<div class="target-health critical">Its gateway ${gateway} fails</div>`;
-  if (!all && routed) return html`<div class="soft">No instances of its own</div>`;
   if (!all && optional) return html`<div class="soft">Not in the mesh</div>`;
   if (!all)
     return html`<div class="target-health critical">No instances${!gateway && !withoutProxy && " in the mesh"}</div>`;
