@@ -119,9 +119,8 @@ class UITests(SynchronousTestCase):
 
     def test_topologyOfTarget(self) -> None:
         """A service to which routing leads has the callers of the other name as downstreams."""
-        self.asking.ask(
-            "PUT", "/v1/config", json.dumps({"Kind": "service-resolver", "Name": "db", "Redirect": {"Service": "new"}})
-        )
+        resolver = {"Kind": "service-resolver", "Name": "db", "Redirect": {"Service": "new"}}
+        self.asking.ask("PUT", "/v1/config", json.dumps(resolver).encode())
         downstreams = self.get("service-topology/new?kind=")["Downstreams"]
         self.assertEqual([(one["Name"], one["CalledAs"]) for one in downstreams], [("web", ["db"])])
 

@@ -33,7 +33,7 @@ class GraphTests(MeshBrowserTestCase):
         self.open("dc1/services/api/topology")
         self.draws("denied", "open", "denied", "failing", "partial", "open")
         self.says("Leads to api: denied.", "Leads to cache: failing.", "Leads to payments: partly allowed.")
-        self.says("1 of 2 healthy", "search No instances in the mesh")
+        self.says("1 of 2 healthy", "search Intentions No instances in the mesh")
         self.is_accessible()
         self.click("Intention from batch to api")
         self.sees("batch → api")
