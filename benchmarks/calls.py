@@ -33,7 +33,7 @@ from benchmarks.report import ABOVE_LIMIT, print_header, print_row
 from benchmarks.routes_cluster import CONNECTIONS
 from benchmarks.routes_workloads import REPLICATION_SECONDS, Workload, workloads
 
-#: For each workload, the calls of release 0.3.0 (commit c9d6bc7f), and those of today.
+#: For each workload, the calls of today.
 RECORDED = Path(__file__).with_name("calls.json")
 GROWTH_PERCENT_MAX = 10
 ROUNDS = 2
@@ -120,21 +120,19 @@ def main() -> int:
         parser.error(f"no workload's name matches {options.only}")
     if os.environ.get("PYTHONHASHSEED") != "1":  # the order of sets must be the same in each run
         os.execve(sys.executable, sys.orig_argv, {**os.environ, "PYTHONHASHSEED": "1"})
-    rows = json.loads(RECORDED.read_text())
-    released, recorded = ({name: row[column] for name, row in rows.items() if row[column]} for column in (0, 1))
+    recorded = json.loads(RECORDED.read_text())
     totals = {}
-    print_header("work", "calls", "recorded", "0.3.0")
+    print_header("work", "calls", "recorded")
     for name, calls in count_all(chosen):
         totals[name] = round(calls.total())
-        print_row(f"`{name}`", totals[name], recorded.get(name, "-"), released.get(name, "-"))
+        print_row(f"`{name}`", totals[name], recorded.get(name, "-"))
         for function, number in calls.most_common() if options.functions else ():
-            print_row(f"- {function}", f"{number:.2f}", "", "")
+            print_row(f"- {function}", f"{number:.2f}", "")
     if options.only:
         return 0
-    print_row(f"**median of {len(totals)}**", *(median(column.values()) for column in (totals, recorded, released)))
+    print_row(f"**median of {len(totals)}**", *(median(column.values()) for column in (totals, recorded)))
     if options.record:
-        lines = [f"  {json.dumps(name)}: {json.dumps([released.get(name), total])}" for name, total in totals.items()]
-        RECORDED.write_text("{\n" + ",\n".join(lines) + "\n}\n")
+        RECORDED.write_text(json.dumps(totals, indent=2) + "\n")
     elif excesses := find_excesses(totals, recorded):
         print(*excesses, sep="\n", file=sys.stderr)
         return ABOVE_LIMIT
