@@ -4,8 +4,8 @@ Varied requests at a server and through a client agent, with TLS, encrypted goss
     python -m benchmarks.lifelike [--program consul] [--only kv-one,health-client,...] [--seconds 3]
                                   [--keys 100000] [--services 5000]
 
-Requests have the token of an application. Prints the CPU time of both agents per request, and their memory. The exit
-status is 1 if a request failed. Needs wrk, dnsperf and h2load.
+Requests have the token of an application, and ask for gzip as Go's client does. Prints the CPU time of both agents per
+request, and their memory. The exit status is 1 if a request failed. Needs wrk, dnsperf and h2load.
 """
 
 from __future__ import annotations
@@ -299,7 +299,7 @@ class Setup:
         token: str = "",
     ) -> Workload:
         """A workload of HTTP requests. A C{%d} in the path or token is replaced by a random number below C{count}."""
-        headers = f'["X-Consul-Token"]=string.format("{token or self._token}", n)'
+        headers = f'["X-Consul-Token"]=string.format("{token or self._token}", n), ["Accept-Encoding"]="gzip"'
         headers += ', ["Connection"]="close"' if reconnect else ""
         body = 'string.rep("y", 90) .. math.random(1000000000)' if method == "PUT" else "nil"
         script = (

@@ -93,7 +93,7 @@ def run_h2load(processes: Sequence[Process], urls: Iterable[str], token: str, st
     with tempfile.NamedTemporaryFile("w") as file:
         file.writelines(f"{url}\n" for url in urls)
         file.flush()
-        flags = [f"-m{streams}", f"-D{seconds}", "-H", f"x-consul-token: {token}"]
+        flags = [f"-m{streams}", f"-D{seconds}", "-H", f"x-consul-token: {token}", "-H", "accept-encoding: gzip"]
         output, cpu_seconds = _run(processes, ["h2load", "-i", file.name, *flags])
     failed = _number(r"(\d+) failed", output)
     return Load(_number(r"(\d+) done", output), failed, cpu_seconds, _number(r"(\d+)\.\d+ req/s", output))

@@ -3,11 +3,11 @@ CPU time of every route that Consul also has, of each form of DNS name, and of e
 
     python -m benchmarks.routes [--beside consul]... [--only REGEXP] [--reverse] [--rounds 3] [--services 2000]
 
-Requests go over eight connections to a client agent, with TLS between the agents and ACLs. The figure is the CPU time
-of that agent, of its server and of a second datacenter's server. Each --beside adds a cluster of another program, and
-three columns. The clusters run at once and take turns, so that a change of the machine's speed concerns them all. The
-last column has the size of the HTTP bodies that each program sends for one operation. The exit status is 1 if a request
-failed.
+Requests go over eight connections to a client agent, with TLS between the agents and ACLs. They ask for gzip, as Go's
+client does. The figure is the CPU time of that agent, of its server and of a second datacenter's server. Each --beside
+adds a cluster of another program, and three columns. The clusters run at once and take turns, so that a change of the
+machine's speed concerns them all. The last column has the size of the HTTP bodies that each program sends for one
+operation. The exit status is 1 if a request failed.
 
 No workload may pay for the data or the background queries that another one has left. So each gets new processes with a
 copy of the same data. Only consecutive workloads that do nothing but read share their processes, to save time. With

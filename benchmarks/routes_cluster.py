@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gzip
 import json
 import re
 import shutil
@@ -52,7 +53,7 @@ class Client:
     An HTTP connection. It does little for each request, because it shares the cores with the agents.
 
     @ivar index: the C{X-Consul-Index} of the last response.
-    @ivar accepts_gzip: whether it asks for gzip, as Go's clients do. It returns such bodies as they arrive.
+    @ivar accepts_gzip: whether it asks for gzip, as Go's clients do.
     """
 
     def __init__(
@@ -83,7 +84,7 @@ class Client:
             raise RequestFailed(f"{self._line}: {head[9:12].decode()} {body[:200]!r}")
         self.index = int(found[1]) if (found := re.search(rb"x-consul-index: (\d+)", head)) else 0
         self._count_bytes(len(body))
-        return body
+        return gzip.decompress(body) if b"content-encoding: gzip" in head else body
 
     async def _read_body(self, head: bytes) -> bytes:
         if length := re.search(rb"content-length: (\d+)", head):
@@ -146,6 +147,8 @@ class Cluster(ABC):
     @ivar received_bytes: of the bodies of all HTTP responses so far.
     """
 
+    accepts_gzip = False
+
     def __init__(self, addresses: Iterable[str], management: str, keys: int, services: int, copies: int) -> None:
         self.server, self.client, self.far_server = addresses
         self.keys, self.services, self.copies = keys, services, copies
@@ -165,7 +168,12 @@ class Cluster(ABC):
 
     async def connect(self, agent: str, token: str, count: int = CONNECTIONS) -> list[Client]:
         """Open HTTP connections."""
-        return [Client(*await self.open_connection(agent, HTTP_PORT), token, self._count_bytes) for _ in range(count)]
+        clients = [
+            Client(*await self.open_connection(agent, HTTP_PORT), token, self._count_bytes) for _ in range(count)
+        ]
+        for client in clients:
+            client.accepts_gzip = self.accepts_gzip
+        return clients
 
     def _count_bytes(self, size: int) -> None:
         self.received_bytes += size
@@ -222,7 +230,9 @@ class Cluster(ABC):
 
 
 class ProcessCluster(Cluster):
-    """A cluster of processes, with TLS and encrypted gossip."""
+    """A cluster of processes, with TLS and encrypted gossip. Its connections ask for gzip, as Go's client does."""
+
+    accepts_gzip = True
 
     def __init__(self, datacenter: Datacenter, keys: int, services: int, copies: int) -> None:
         root = datacenter.management

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-import gzip
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, closing
+from random import Random
 from typing import NamedTuple
 
 from benchmarks.agents import DEADLINE_SECONDS
@@ -50,7 +50,6 @@ REPLICATION_SECONDS = 0.7
 _REPLICATED = ("acl/token", "acl/policy", "acl/role", "config", "connect/intentions")
 #: Rules that hide some nodes and services of the samples' data.
 _HIDING_RULES = 'node_prefix "hidden" { policy = "deny" }\nservice_prefix "db" { policy = "deny" }\n'
-_GZIP_MAGIC = b"\x1f\x8b"
 _A, _PTR, _SOA, _TXT, _SRV = 1, 12, 6, 16, 33
 
 #: Runs the measured operations.
@@ -232,7 +231,7 @@ def _watched_services(name: str, rules: str) -> Workload:
                 await api.request("PUT", "catalog/register", registration)
             else:
                 await api.request("PUT", "catalog/deregister", {"Node": "host0", "ServiceID": service})
-            while (f'"{service}"'.encode() in _unzipped(await watcher.receive())) != comes:
+            while (f'"{service}"'.encode() in await watcher.receive()) != comes:
                 watcher.send("GET", f"catalog/services?stale&index={watcher.index}")
 
         async def run() -> None:
@@ -246,8 +245,22 @@ def _watched_services(name: str, rules: str) -> Workload:
     return Workload(name, prepare)
 
 
-def _unzipped(body: bytes) -> bytes:
-    return gzip.decompress(body) if body.startswith(_GZIP_MAGIC) else body
+def _read_values(name: str, value: Callable[[Random], bytes]) -> Workload:
+    """Read different values, so that none is compressed already."""
+
+    @asynccontextmanager
+    async def prepare(cluster: Cluster, numbers: range) -> AsyncIterator[Run]:
+        await cluster.prepare(
+            cluster.server, lambda api, n: api.request("PUT", f"kv/app/{n}", value(Random(n))), numbers
+        )
+        async with _measured(cluster, lambda api, n: api.request("GET", f"kv/app/{n}"), numbers) as run:
+            yield run
+
+    return Workload(name, prepare, 100)
+
+
+def _text(random: Random) -> bytes:
+    return b"".join(b"setting_%04d = %04d\n" % (number, random.randrange(10_000)) for number in range(1000))
 
 
 async def _scrape(api: Client, number: int) -> None:
@@ -402,4 +415,6 @@ def workloads() -> list[Workload]:
         Workload(f"the first cached read of {SIDECARS} sidecars", _sidecars, 24),
         _watched_services("one change of a watched list of services", READ_CATALOG),
         _watched_services("one change of a watched list of services, partly hidden", READ_CATALOG + _HIDING_RULES),
+        _read_values("read 20 kB of text", _text),
+        _read_values("read 100 kB that do not compress", lambda random: random.randbytes(100_000)),
     ]

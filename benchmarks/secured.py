@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import gzip
 import http.client
 import json
 import os
@@ -61,12 +62,15 @@ class Connection:
         """
         data = body if body is None or isinstance(body, bytes) else json.dumps(body).encode()
         try:
-            self._connection.request(method, path, data, {"X-Consul-Token": token or self._token})
+            headers = {"X-Consul-Token": token or self._token, "Accept-Encoding": "gzip"}  # as Go's client
+            self._connection.request(method, path, data, headers)
             response = self._connection.getresponse()
             content = response.read()
         except (OSError, http.client.HTTPException) as error:
             self.close()
             raise RequestFailed(f"{method} {path}: {error!r}") from error
+        if response.getheader("Content-Encoding") == "gzip":
+            content = gzip.decompress(content)
         if response.status not in (200, 404):
             raise RequestFailed(f"{method} {path}: {response.status} {content[:200]!r}")
         self.index = int(response.getheader("X-Consul-Index", "0"))
