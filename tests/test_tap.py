@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 from contextlib import chdir
+from functools import reduce
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -18,9 +19,10 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.net.tls.issued import CA, certificate_pem
 from txconsul import tap
-from txconsul.agent.lifecycle.loopback_mark import is_meant_for_cluster
+from txconsul.agent.lifecycle import loopback_mark
 from txconsul.agent.listeners.http import ui_url
 from txconsul.configuration import AGENT_FLAGS, AgentConfiguration, agent_flags
+from txconsul.configuration.decode import decode
 from txconsul.storage.disk_thread import Inline
 from txconsul.tap import Options
 
@@ -49,6 +51,17 @@ class OptionsTests(SynchronousTestCase):
         self.assertEqual((configuration.datacenter, configuration.bootstrap), ("dc7", True))
         self.assertEqual(os.path.normpath(configuration.data_dir), "txconsul-data")
         self.assertEqual(configuration.warnings, ())
+
+    def test_dataDirectoryWithFile(self) -> None:
+        """A file changes the default data directory only if it names another."""
+        file, other = Path(self.mktemp() + ".hcl"), self.mktemp()
+        for text, expected in (
+            ('check { name = "disk", ttl = "1m" }', "txconsul-data"),
+            (f'data_dir = "{other}"', other),
+        ):
+            file.write_text(text)
+            configuration = self.options("--server", f"--config-file={file}").configuration
+            self.assertEqual(os.path.normpath(configuration.data_dir), expected)
 
     def test_onlyVotersBootstrap(self) -> None:
         """A client agent and a read replica do not found a cluster, also without others to join."""
@@ -194,7 +207,7 @@ class LoopbackTests(SynchronousTestCase):
         """Start a server up to the point where it would open its data, and return the configuration of a reload."""
         options = Options()
         options.parseOptions(["--server", f"--data-dir={self.directory}", *arguments])
-        service = tap._AgentProcess(options, Mock())
+        self.service = service = tap._AgentProcess(options, Mock())
         service.startService()
         if listens:
             service._on_listening()
@@ -210,7 +223,7 @@ class LoopbackTests(SynchronousTestCase):
 
     def test_newServer(self) -> None:
         """RPC and both gossip pools listen on loopback, at the first start and at the next."""
-        for arguments in ([], ["--dc=dc1", "--bootstrap", "--client=0.0.0.0", "--node=a", "--secure=false"]):
+        for arguments in ([], ["--dc=dc1", "--bootstrap", "--node=a", "--secure=false"]):
             one = self.start(*arguments)
             hosts = {one.rpc_bind.host, one.serf_lan_bind.host, one.serf_wan_bind.host, one.advertise_address}
             self.assertEqual((hosts, one.is_loopback_only), ({"127.0.0.1"}, True))
@@ -244,14 +257,14 @@ class LoopbackTests(SynchronousTestCase):
             self.assertEqual(self.start().rpc_bind.host, "0.0.0.0", name)
 
     def test_meantForCluster(self) -> None:
-        """Each flag for a cluster removes the mark, so that later starts without it stay on the network."""
+        """Each setting for a cluster removes the mark, so that later starts without it stay on the network."""
         file = Path(self.mktemp() + ".hcl")
-        file.touch()
+        file.write_text('bind_addr = "0.0.0.0"')
         advertise = "--advertise=10.0.0.1"
         for argument in (
             *("--bind=10.0.0.1", "--serf-lan-bind=10.0.0.1", "--serf-wan-bind=10.0.0.1", advertise),
             *("--advertise-wan=10.0.0.1", "--bootstrap-expect=1", "--read-replica", "--transport=wan=twisted"),
-            *(f"--config-file={file}", "--hcl=ui = true", "--secure", "--encrypt=" + "A" * 43 + "="),
+            *(f"--config-file={file}", "--hcl=bootstrap_expect = 1", "--secure", "--encrypt=" + "A" * 43 + "="),
         ):
             self.add_files()
             self.start()
@@ -260,9 +273,54 @@ class LoopbackTests(SynchronousTestCase):
 
     def test_joining(self) -> None:
         """A flag for joining is meant for a cluster."""
-        configuration = self.start()
-        for flag in ("--join", "--retry-join", "--join-wan", "--retry-join-wan", "--primary-gateway"):
-            self.assertTrue(is_meant_for_cluster(agent_flags([flag, "10.0.0.1"]), configuration), flag)
+        for flag in ("--join", "--retry-join", "--join-wan", "--retry-join-wan"):
+            self.assertFalse(self.start(flag, "10.0.0.1", listens=False).is_loopback_only, flag)
+
+    def test_clusterKeys(self) -> None:
+        """Each key that counts as about other agents is a setting."""
+        for key in (*loopback_mark._CLUSTER_KEYS, *loopback_mark._CLUSTER_KEYS_WITH_DEFAULT):
+            nested = reduce(lambda value, name: {name: value}, reversed(key.split(".")), None)
+            self.assertEqual(decode(nested, json=True).unknown, {}, key)
+
+    def test_secondary(self) -> None:
+        """A server of a secondary datacenter is meant for a cluster, and one that names its own as primary is not."""
+        started = [self.start(f'--hcl=primary_datacenter = "{name}"') for name in ("dc1", "dc2")]
+        self.assertEqual([one.is_loopback_only for one in started], [True, False])
+
+    def test_unrelatedSettings(self) -> None:
+        """A new or marked server stays on loopback with other settings, and afterwards."""
+        file = Path(self.mktemp() + ".hcl")
+        file.write_text('check { name = "disk", ttl = "1m" }\nretry_join = []')
+        for argument in (f"--config-file={file}", "--hcl=dns_config { only_passing = true }", "--bind=127.0.0.1"):
+            self.add_files()
+            for arguments in ([argument], [], [argument], []):
+                self.assertEqual(self.start(*arguments).rpc_bind.host, "127.0.0.1", argument)
+
+    def test_servesOtherMachines(self) -> None:
+        """With HTTP or DNS beyond loopback, only that start listens on the network."""
+        for argument in ("--client=0.0.0.0", '--hcl=addresses { dns = "10.0.0.1" }', '--hcl=addresses { http = "::" }'):
+            self.add_files()
+            self.assertEqual([self.start(*one).rpc_bind.host for one in ([argument], [])], ["0.0.0.0", "127.0.0.1"])
+
+    def test_unixSocket(self) -> None:
+        """HTTP at a Unix socket serves no other machine."""
+        self.assertTrue(self.start('--hcl=addresses { http = "unix:///run/agent.sock" }').is_loopback_only)
+
+    def host_after_members(self, count: int, *arguments: str) -> str:
+        """Return where a start without flags listens, after one whose gossip pool had so many members."""
+        self.start(*arguments)
+        self.service._on_gossip_event(Mock(core=Mock(members=range(count))), Mock())
+        return self.start().rpc_bind.host
+
+    def test_joined(self) -> None:
+        """A server that serves other machines stays on the network once another agent has joined."""
+        self.assertEqual(
+            [self.host_after_members(count, "--client=0.0.0.0") for count in (1, 2)], ["127.0.0.1", "0.0.0.0"]
+        )
+
+    def test_joinedOnLoopback(self) -> None:
+        """An agent that joins on loopback leaves the mark."""
+        self.assertEqual(self.host_after_members(2), "127.0.0.1")
 
     def test_failedStart(self) -> None:
         """A start with C{--bind} that does not open its ports leaves the mark."""

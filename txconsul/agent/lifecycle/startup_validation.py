@@ -51,7 +51,12 @@ Rules = tuple[tuple[tuple[str, ...], Callable[[AgentConfiguration, INetwork, Cal
 
 
 def load_and_validate(
-    flags: AgentFlags, reactor: Any, received: Mapping[str, object] = {}, *, here: bool = True
+    flags: AgentFlags,
+    reactor: Any,
+    received: Mapping[str, object] = {},
+    *,
+    here: bool = True,
+    defaults: Mapping[str, object] | None = None,
 ) -> AgentConfiguration:
     """
     Load the configuration for these flags, and check that an agent can run with it.
@@ -60,9 +65,11 @@ def load_and_validate(
     @param received: the settings from the servers, for C{auto_config}.
     @param here: whether the agent is to run on this machine. If not, missing files, directories and users only cause a
         warning.
+    @param defaults: settings that any file or flag overrides.
     @raise ConfigurationError: it cannot be used; the text names the key, the file and the reason.
     """
-    return validate_configuration(load(flags, received=received, for_start=True), reactor, here=here)
+    configuration = load(flags, defaults=defaults, received=received, for_start=True)
+    return validate_configuration(configuration, reactor, here=here)
 
 
 def validate_configuration(configuration: AgentConfiguration, reactor: Any, *, here: bool = True) -> AgentConfiguration:
