@@ -55,8 +55,12 @@ class Membership(Following):
         """Start an empty server, so that it leads a cluster of its own."""
         agent.configuration |= {"secure": True} if self.is_secured else {"bootstrap_expect": 1, "retry_join": []}
         agent.invitation = ""
+        if is_apart := self.is_secured and agent.configuration.get("retry_join"):  # or else it finds the others
+            self.cluster.part([agent.name], [name for name in self.cluster.agents if name != agent.name])
         agent.start()
         self.cluster.until(lambda: agent.leads and (not self.is_secured or MANAGEMENT_TOKEN_FILE in agent.files))
+        if is_apart:
+            self.cluster.mend()
 
     def recover(self, server):
         """Start a server as after C{operator raft recover -alone}."""

@@ -256,6 +256,36 @@ class SecuredTests(ChangedServers, SecuredFaultTestCase):
         self.start_empty(founder, str(founder.failure.value), self.client)
         self.assertRepaired()
 
+    def refusal_of_empty_founder(self):
+        """Start the founder, one of three servers, without its data. Return it, another server, and its error."""
+        self.begin(3)
+        founder, other, _ = self.cluster.servers
+        self.empty(founder)
+        founder.configuration["retry_join"] = [other.address]
+        founder.start()
+        self.cluster.until(lambda: founder.failure is not None and self.cluster.leader() is not None)
+        return founder, other, str(founder.failure.value)
+
+    @follows(invitations.join_or_stop_servers)
+    def test_emptyFounderJoins(self):
+        """A founder that has lost its disk returns to its cluster by the steps in its error."""
+        founder, other, text = self.refusal_of_empty_founder()
+        self.assertIn(f"remove-agent {founder.node_name}", text)
+        self.command(other, "operator", "remove-agent", founder.node_name)
+        self.start_new(founder, text, other)
+        self.assertRepaired()
+
+    @follows(invitations.join_or_stop_servers)
+    def test_emptyFounderFounds(self):
+        """It founds a new cluster once the old servers are stopped."""
+        founder, _, text = self.refusal_of_empty_founder()
+        self.assertIn("stop the old servers", text)
+        for server in self.cluster.servers:
+            server.kill()
+        founder.start()
+        self.cluster.until(lambda: MANAGEMENT_TOKEN_FILE in founder.files)
+        self.assertTrue(founder.leads)
+
     @follows(invitations.join_as_second_founder)
     def test_secondFounder(self):
         """A server that has founded a second cluster joins the first one."""

@@ -130,12 +130,15 @@ class MissingServerTests(LoggingTestCase):
 @slow
 class FounderTests(LoggingTestCase):
     def found(self, retry_join):
-        """Start a second server with C{secure}, beside a secured cluster."""
+        """Start a second server with C{secure}, beside a secured cluster that it does not reach at first."""
         self.cluster = self.enterContext(MemoryCluster(secure=True))
         self.founder = self.cluster.add()
         self.founder.configuration |= {"secure": True, "retry_join": retry_join}
+        self.cluster.part(["server1"], ["server2"])
         self.founder.start()
-        self.cluster.advance(30)
+        self.cluster.advance(5)
+        self.cluster.mend()
+        self.cluster.advance(60)
 
     def problems(self):
         token = self.founder.files["management.token"].decode().strip()

@@ -19,8 +19,8 @@ from txconsul.connect.agents_authority import self_signed
 from txconsul.errors import TxconsulError, Unavailable
 from txconsul.interfaces import INetwork
 from txconsul.language.host_port import join_address, split_address
-from txconsul.records.secure.setup import SetupRefused, SetupRequest, SetupResponse
-from txconsul.rpc.setup.client import ExpectedServer, SetupIdentity, setup_call
+from txconsul.records.secure.setup import REDEEM, SetupRefused, SetupRequest, SetupResponse
+from txconsul.rpc.setup.client import ExpectedServer, SetupIdentity, UntrustedServer, setup_call
 
 #: Seconds after which the next server is asked too, since one that is off does not refuse the connection.
 NEXT_SECONDS = 1.0
@@ -117,6 +117,17 @@ class SetupCalls:
             raise error
         texts = [str(error) if address in str(error) else f"{address}: {error}" for address, error in errors.items()]
         raise Unavailable("; ".join(sorted(texts)[:_ERRORS_MAX]) or "no address of a server is known")
+
+    async def is_secured_server(self, address: str) -> bool:
+        """Return whether a server of any secured cluster completes a handshake at this address. No request is sent."""
+        request, nobody, curves = SetupRequest(kind=REDEEM), ExpectedServer("", ()), self._tls.settings.curves
+        try:
+            await setup_call(
+                self._network, address, request, self._identity, nobody, self._now_utc, self._source, curves
+            )
+        except Unavailable as error:
+            return isinstance(error, UntrustedServer)
+        return True
 
 
 def _is_final(error: BaseException) -> bool:

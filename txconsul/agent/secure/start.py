@@ -20,6 +20,7 @@ from txconsul.agent.links import make_links
 from txconsul.agent.secure.agent_file import AgentFile, CannotSetUp, read_agent_file
 from txconsul.agent.secure.given_invitation import check_invitation, read_invitation
 from txconsul.agent.secure.identity import check_identity
+from txconsul.agent.secure.running_servers import find_secured_servers
 from txconsul.agent.secure.secured_agent import SecuredAgent
 from txconsul.agent.secure.server_calls import SetupCalls, configured_servers, wan_gossip_addresses
 from txconsul.agent.server.stores import Stores
@@ -137,6 +138,7 @@ class SecuredStart:
             file = AgentFile(private_key=new_private_key(environment.random.randbytes))
         named = replace(file, node_name=configuration.node_name, node_id=stores.node_id)
         if invitation is None:
+            await self._refuse_second_cluster(named)
             return self._found(named)
         if invitation.role == DATACENTER:
             return await self._found_secondary(named, invitation)
@@ -154,6 +156,21 @@ class SecuredStart:
                 f"the data directory {self._configuration.data_dir} has the data of a cluster that was made otherwise:"
                 f" there is no {SECURED_AGENT_FILE} in it. A cluster cannot be secured in place. Use an empty data"
                 " directory, or start without -secure and without an invitation"
+            )
+
+    async def _refuse_second_cluster(self, file: AgentFile) -> None:
+        """@raise CannotSetUp: a secured server runs at a host of C{retry_join}."""
+        configuration, network = self._configuration, self._network
+        if not configuration.retry_join:
+            return
+        tls = InternalTLS(configuration)
+        link = make_links(configuration, network, tls, Metrics(), services=self.services).rpc
+        await self.services.start(link)
+        calls = SetupCalls(link, file.private_key, configuration, self._environment, tls)
+        if servers := await find_secured_servers(configuration, network, calls):
+            raise CannotSetUp(
+                "this server has -secure and no data, so it would found a second cluster: retry_join leads to a secured"
+                f" server at {', '.join(servers)}. {invitations.join_or_stop_servers(configuration.node_name)}"
             )
 
     def _new_founding(self, file: AgentFile, datacenter: str, domain: str) -> Founding:
