@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Coroutine
 from typing import Any
 
-from twisted.internet.defer import Deferred, gatherResults
+from twisted.internet.defer import Deferred, FirstError, gatherResults
 from twisted.internet.interfaces import IReactorTime
 
 from txconsul.agent.checks.programs import program_starter
@@ -39,9 +39,12 @@ async def find_secured_servers(configuration: AgentConfiguration, network: INetw
     return sorted({address for found in await _all_of(searches) for address in found})
 
 
-def _all_of[T](results: list[Deferred[T]]) -> Deferred[list[T]]:
-    """Return all results. The first failure is passed on as it is, so that a cancellation stays one."""
-    return gatherResults(results, consumeErrors=True).addErrback(lambda first: first.value.subFailure)
+async def _all_of[T](results: list[Deferred[T]]) -> list[T]:
+    """Return all results. The first failure is raised as it is, so that a cancellation stays one."""
+    try:
+        return await gatherResults(results, consumeErrors=True)
+    except FirstError as first:
+        first.subFailure.raiseException()
 
 
 def _within[T](seconds: float, clock: IReactorTime, work: Coroutine[Any, Any, T], otherwise: T) -> Deferred[T]:
