@@ -2,21 +2,15 @@
 
 from __future__ import annotations
 
+import re
 from itertools import product
 
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.providers.identity_schema import IdentitySchema
-from txconsul.records.base import Record
 from txconsul.records.filter import filter_for
 
 SCHEMA = IdentitySchema({"value": dict[str, str]}, [])
-
-
-class Filtered(Record, frozen=True, rename=None):
-    """The same field in a record of the API."""
-
-    value: dict[str, str]
 
 
 def admits(selector, **claims):
@@ -24,8 +18,11 @@ def admits(selector, **claims):
     return bool(filter_for(selector, type(fields)).select([fields]))
 
 
-def passes_filter(expression, **values):
-    return bool(filter_for(expression, Filtered).select([Filtered(value=values)]))
+def is_true_in_consul(selector, **claims):
+    """Evaluate a selector whose claims are x or missing, and whose patterns match x. A missing claim matches all."""
+    selector = re.sub(r'value.a matches "[^"]*"', "True", selector)
+    selector = re.sub(r'value.a not matches "[^"]*"', str("a" not in claims), selector)
+    return eval(selector.replace('value.b == "x"', str("b" in claims)))
 
 
 class MissingClaimTests(SynchronousTestCase):
@@ -50,15 +47,15 @@ class MissingClaimTests(SynchronousTestCase):
         """The operator "not matches" is true for a missing claim, as in Consul."""
         self.assertTrue(admits('value.a not matches ".*"'))
 
-    def test_filters(self):
-        """In a filter of the API, a missing key matches every pattern, as in Consul."""
-        self.assertTrue(passes_filter('value.a matches "x"'))
+    def test_emptyText(self):
+        """A missing claim does not equal the empty text, as in Consul."""
+        self.assertFalse(admits('value.a == ""'))
 
     def test_noLoginGains(self):
-        """A selector admits no login that the same expression refuses as a filter."""
+        """A selector admits no login that Consul refuses."""
         tests = [f'value.a {operator} "{text}"' for operator in ("matches", "not matches") for text in ("x", ".*")]
         parts = [f"{sign}{test}" for sign in ("", "not ") for test in [*tests, 'value.b == "x"']]
         for sign, first, joint, second in product(("", "not "), parts, ("and", "or"), parts):
             selector = f"{sign}({first} {joint} {second})"
             for claims in ({}, {"a": "x"}, {"b": "x"}):
-                self.assertLessEqual(admits(selector, **claims), passes_filter(selector, **claims), selector)
+                self.assertLessEqual(admits(selector, **claims), is_true_in_consul(selector, **claims), selector)

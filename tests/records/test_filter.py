@@ -105,23 +105,29 @@ class OperatorTests(Refusals):
         """A key selects its value, which has the operators of its type."""
         self.both("Meta.zone == north", True, False)
         self.both('Meta["os.name"] contains lin', True, False)
-        self.both("Meta[ `zone` ] matches `h$`", True, True)  # what is not there matches
+        self.both("Meta[ `zone` ] matches `h$`", True, False)
         self.both("Addresses.lan.Port == 8001", True, False)
         self.both("b in Lists.X", True, False)
         self.both("Lists.X is empty", False, True)
 
+    def test_emptyTextUsesNoIndex(self):
+        """A comparison with the empty text is not looked up in an index, which lacks the records without that key."""
+        self.assertEqual(filter_for('Meta.a == "" and Meta.b == x', Row).required, {("Meta", "b"): "x"})
+
     def test_absentKeys(self) -> None:
-        """
-        In a filter, a missing map key is unequal to every value, contains nothing, and is empty. Both C{matches} and
-        C{not matches} are true for it.
-        """
+        """In a filter, a missing map key counts as the empty text. If the map has no texts, it equals no value."""
         for row in (FULL, EMPTY):
             for expression, expected in (
                 ("Meta.no == a", False),
                 ("Meta.no != a", True),
                 ("a in Meta.no", False),
                 ("a not in Meta.no", True),
-                ("Meta.no matches x", True),
+                ("Meta.no matches x", False),
+                ('Meta.no matches "^$"', True),
+                ('Meta.no not matches "^$"', False),
+                ("not Meta.no matches x", True),
+                ('Meta.no == ""', True),
+                ('Meta.no != ""', False),
                 ("Meta.no not matches x", True),
                 ("Lists.no is empty", True),
                 ("Lists.no is not empty", False),
