@@ -5,7 +5,7 @@ from __future__ import annotations
 from types import SimpleNamespace
 from typing import Any
 
-from twisted.internet.defer import CancelledError, Deferred, fail, succeed
+from twisted.internet.defer import CancelledError, fail, succeed
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.rpc.linked import Agent, Known, datacenter
@@ -111,21 +111,12 @@ class LeaderTests(SynchronousTestCase):
         self.assertEqual(request.options, QueryOptions())
 
     def test_maxStaleOfKeys(self) -> None:
-        """
-        If a follower's data is older than C{max_stale}, a key read returns the leader's result or refusal. If the
-        leader does not respond or is unknown, the stale local result is returned.
-        """
+        """If a follower's data is older than C{max_stale}, a key read returns the leader's result or refusal."""
         follower, key = self.follower, get(allow_stale=True, max_stale_duration=1)
         follower.consensus.contact = 0.25
         self.assertEqual(self.successResultOf(follower.call("KVS.Get", key)).last_contact, 0.0)
         self.patch(follower.calls, "call", lambda *arguments: fail(RemoteError("Permission denied")))
         self.failureResultOf(follower.call("KVS.Get", key), PermissionDenied)
-        self.patch(follower.calls, "call", lambda *arguments: Deferred())
-        waiting = follower.call("KVS.Get", key)
-        self.advance(1)
-        self.assertEqual(self.successResultOf(waiting).last_contact, 0.25)
-        follower.context.status = follower.context.status._replace(leader_known=False)
-        self.assertEqual(follower.call("KVS.Get", key).last_contact, 0.25)
 
     def test_waits(self) -> None:
         """A blocking query waits at the leader with its timeout; cancelling it also cancels it there."""

@@ -280,6 +280,7 @@ def read_options(target: RequestTarget, defaults: ReadDefaults) -> QueryOptions:
         max_stale = _parse_duration(string, f"Invalid max_stale value {quote_go(string)}")
         if max_stale > 0:
             stale = has_consistency_mode = True
+    limits_age = max_stale > 0
     if defaults_to_stale and not has_consistency_mode:
         stale, max_stale = True, defaults.discovery_max_stale
     if stale and consistent:
@@ -294,7 +295,8 @@ def read_options(target: RequestTarget, defaults: ReadDefaults) -> QueryOptions:
         min_query_index=index,
         max_query_time=wait,
         max_stale_duration=max_stale,
-        use_cache=cached,
+        use_cache=cached and not limits_age,  # neither the cache nor a subscription knows how far behind it is
+        must_revalidate=limits_age,
         filter=target.get("filter"),
     )
 

@@ -84,13 +84,10 @@ class MethodGroup(NamedTuple):
     """
     What the methods of one group (C{KVS}, C{Catalog}) have in common.
 
-    @ivar max_stale: a response that is older than C{?max_stale} is never used. In other groups, as in
-        Consul, an old response is better than none while there is no leader.
     @ivar rate_limited: C{limits.request_limits} applies.
     @ivar feature: C{connect} or C{peering}: the feature without which these methods refuse.
     """
 
-    max_stale: bool = False
     rate_limited: bool = True
     feature: str = ""
 
@@ -98,16 +95,13 @@ class MethodGroup(NamedTuple):
 _DEFAULT_GROUP = MethodGroup()
 #: Groups that differ from the default.
 GROUPS = {
-    "Catalog": MethodGroup(max_stale=True),
     "ConnectCA": MethodGroup(feature="connect"),
     "DiscoveryChain": MethodGroup(feature="connect"),
-    "Health": MethodGroup(max_stale=True),
     "Intention": MethodGroup(feature="connect"),
     # operators need these two to repair an overloaded datacenter
-    "Operator": MethodGroup(max_stale=True, rate_limited=False),
+    "Operator": MethodGroup(rate_limited=False),
     "Status": MethodGroup(rate_limited=False),
     "Peering": MethodGroup(feature="peering"),
-    "PreparedQuery": MethodGroup(max_stale=True),
     # snapshots have connections of their own
     "Snapshot": MethodGroup(rate_limited=False),
 }

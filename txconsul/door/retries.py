@@ -15,9 +15,7 @@ from random import Random
 from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
-from twisted.internet import defer
-from twisted.internet.defer import Deferred, maybeDeferred
-from twisted.internet.interfaces import IReactorTime
+from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
 from txconsul.basics.backoff import Backoff
@@ -29,12 +27,10 @@ from txconsul.errors import (
     CallLost,
     LeaderNotTracked,
     NoLeader,
+    NotFound,
     RetryElsewhere,
     RetryLater,
     ServerUnreachable,
-    TooManyRequests,
-    Unavailable,
-    drop_frames,
 )
 from txconsul.language.duration import SECOND
 from txconsul.records.base import Record
@@ -45,8 +41,6 @@ if TYPE_CHECKING:
 
 #: The first pause as a share of C{hold_timeout}. With its jitter it is 1/32 on average, as in Consul.
 FIRST_PAUSE_SHARE = 1 / 48
-#: For how many seconds a read waits for the leader, if an old response is better than none.
-LEADER_SECONDS = 1.0
 
 #: Errors of requests that were certainly not carried out.
 _NOT_CARRIED_OUT = (NoLeader, ServerUnreachable, LeaderNotTracked)
@@ -130,35 +124,34 @@ def blocking_seconds(options: QueryOptions | None, default: float, longest: floa
 
 
 def read_with_max_stale(
-    route: RouteAgain, clock: IReactorTime, method: AnyMethod, request: Any, context: Context, retry: Retry | None
+    route: RouteAgain, method: AnyMethod, request: Any, context: Context, retry: Retry | None
 ) -> object:
-    """Read from any server; if the response is older than the request allows, read from the leader."""
+    """
+    Read from any server. Read again from the leader, unless the response shows that it is as recent as the request
+    demands. A response without query metadata cannot show that, and neither can the error that an object is missing.
+    """
     max_stale = request.options.max_stale_duration / SECOND
     options = replace(request.options, max_stale_duration=0)
 
-    def check_age(response: object) -> object:
-        if type(response) is not ReadResponse or response.last_contact <= max_stale:
-            return response
-        if method.group.max_stale:
-            reread = route(method, replace(request, options=replace(options, allow_stale=False)), context, None)
-            return reread.addCallback(_from_leader) if type(reread) is Deferred else _from_leader(reread)
-        if not response.known_leader:
-            return response
-        leader_request = replace(request, options=replace(options, allow_stale=False, min_query_index=0))
-        leader_read = maybeDeferred(route, method, leader_request, context, None).addTimeout(LEADER_SECONDS, clock)
-        return leader_read.addCallback(_from_leader).addErrback(_use_old, response)
+    def read_from_leader() -> object:
+        # A blocking query has waited already.
+        at_leader = replace(request, options=replace(options, allow_stale=False, min_query_index=0))
+        response = route(method, at_leader, context, None)
+        return response.addCallback(_from_leader) if type(response) is Deferred else _from_leader(response)
 
-    response = route(method, replace(request, options=options), context, retry)
-    return response.addCallback(check_age) if type(response) is Deferred else check_age(response)
+    def check_age(response: object) -> object:
+        return response if type(response) is ReadResponse and response.last_contact <= max_stale else read_from_leader()
+
+    def check_error(failure: Failure) -> object:
+        failure.trap(NotFound)
+        return read_from_leader()
+
+    try:
+        response = route(method, replace(request, options=options), context, retry)
+    except NotFound:
+        return read_from_leader()
+    return response.addCallbacks(check_age, check_error) if type(response) is Deferred else check_age(response)
 
 
 def _from_leader(response: object) -> object:
     return replace(response, from_leader=True) if type(response) is ReadResponse else response
-
-
-def _use_old(failure: Failure, response: object) -> object:
-    """Return the old response if the leader has given none. Its refusal of the token stands."""
-    if not failure.check(defer.TimeoutError, Unavailable, TooManyRequests):
-        return failure
-    drop_frames(failure)
-    return response

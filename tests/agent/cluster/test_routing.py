@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from itertools import product
 from typing import Any
 
 from twisted.internet.defer import Deferred
 
 from tests import slow
 from tests.agent.cluster.datacenters import ClusterTestCase
+from tests.api.route_samples import SAMPLES, Scope
 from txconsul.door.read_responses import ReadResponse
 from txconsul.records.kv.keys import KeyRequest
 from txconsul.records.query import Context
@@ -135,11 +137,27 @@ class FollowerTests(ClusterTestCase):
         headers = [self.others()[0].ask("GET", path + age).headers for age in ("10m", "1ns")]
         self.assertEqual([one["x-consul-effective-consistency"] for one in headers], ["stale", "leader"])
 
-    def test_maxStaleWithoutLeader(self) -> None:
-        """Without a leader, a catalog that is older than C{max_stale} is refused. As in Consul, keys are still read."""
+    def test_maxStaleWithoutLeader(self):
+        """Without a leader, no route responds from a state that is older than C{max_stale}, even with C{?cached}."""
         last = self.last_server()
-        statuses = [last.ask("GET", f"/v1/{path}?stale&max_stale=2s").status for path in ("catalog/nodes", "kv/a")]
-        self.assertEqual(statuses, [500, 200])
+        reads = [one.target for one in SAMPLES if one.method == "GET" and one.scope is Scope.FEDERATION]
+        served = set()
+        for target, flag in product({*reads, "snapshot"}, ("stale", "cached")):
+            stale = f"/v1/{target}{'&' if '?' in target else '?'}{flag}"
+            if last.ask("GET", stale).status in (200, 404) and last.ask("GET", f"{stale}&max_stale=2s").status != 500:
+                served.add(target.partition("?")[0])
+        self.assertEqual(served, {"status/leader", "status/peers", "txconsul/members"})  # they are not of the state
+
+    def test_maxStaleWithLeader(self):
+        """Reads without query metadata, and of missing objects, get the leader's response with C{max_stale}."""
+        follower = self.others()[0]
+        targets = (
+            "operator/raft/configuration?",
+            "operator/usage?",
+            "connect/intentions/exact?source=a&destination=b&",
+        )
+        statuses = [follower.ask("GET", f"/v1/{target}max_stale=1ns").status for target in targets]
+        self.assertEqual(statuses, [200, 200, 404])
 
     def test_leaderKilled(self) -> None:
         """The next leader answers reads, and accepts a write within seconds."""

@@ -9,6 +9,7 @@ def may_stream(request: ServiceSpecificRequest) -> bool:
     """Return whether a subscription can serve a request. Subscriptions have no coordinates and no config entries."""
     return not (
         request.options.require_consistent
+        or request.options.must_revalidate
         or request.source.node
         or request.ingress
         or request.merge_central_config

@@ -115,7 +115,8 @@ def _preview_request(api: API, call: RouteCall, request: Request) -> ACLTemplate
 
 def _explain_request(api: API, call: RouteCall, request: Request) -> ExplainRequest:
     body = read_body(ExplainRequest, request.body, "Failed to decode request body")
-    options = QueryOptions(allow_stale=options_of(api, call.target).allow_stale)
+    asked = options_of(api, call.target)
+    options = QueryOptions(allow_stale=asked.allow_stale, max_stale_duration=asked.max_stale_duration)
     return ExplainRequest(datacenter=datacenter(api, call.target), options=options, rules=body.rules, token=body.token)
 
 

@@ -26,7 +26,8 @@ if TYPE_CHECKING:
 
 
 def _serve_save(api: API, call: RouteCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
-    snapshot_request = SnapshotRequest(datacenter=datacenter(api, call.target), allow_stale=call.target.has("stale"))
+    allow_stale = call.target.has("stale") and not call.target.get("max_stale")  # only the leader is surely recent
+    snapshot_request = SnapshotRequest(datacenter=datacenter(api, call.target), allow_stale=allow_stale)
     return respond(api, call, snapshot.save, snapshot_request, _render_archive)
 
 

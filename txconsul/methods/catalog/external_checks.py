@@ -11,7 +11,6 @@ from twisted.internet import defer
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.long_reads import in_steps
 from txconsul.door.method_registry import Rule, call_method, server
-from txconsul.door.retries import LEADER_SECONDS
 from txconsul.errors import InvalidRequest, TxconsulError
 from txconsul.methods.acl import filters
 from txconsul.methods.catalog.failing import require_limit
@@ -37,6 +36,9 @@ if TYPE_CHECKING:
     from txconsul.records.catalog.nodes import Node
     from txconsul.records.health import HealthCheck
     from txconsul.state.schema.tables import Pair, Tables
+
+#: For how many seconds a stale read waits for the leader.
+LEADER_SECONDS = 1.0
 
 
 @server("Health.ShareChecks", ShareRequest, Rule.WRITE, reply=ShareReply)

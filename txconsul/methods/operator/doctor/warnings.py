@@ -187,13 +187,6 @@ WARNINGS: Mapping[str, WarningWords] = {
         "it. The log there has the disk's error.",
         "Make space in the data directory, or repair its disk. The agent then stores the change within 30 seconds.",
     ),
-    codes.OPEN_PERMISSIONS: WarningWords(
-        "Intentions at {} allow more than their permissions",
-        "An intention has permissions for a caller whom a wildcard denies. Requests that match none of them get the "
-        "default policy of {}, which allows them.",
-        "txconsul intention list names them. End their permissions with a deny for the PathPrefix /, or set "
-        "default_intention_policy to deny.",
-    ),
     codes.KEYS_FROM_OLD_PRIMARY: WarningWords(
         "kv_replication at {} still copies from the old primary",
         "This datacenter was promoted, but kv_replication at {} has the old primary as its source. When that "
