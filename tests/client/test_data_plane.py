@@ -457,7 +457,7 @@ class RoutingMixin:
         self.write("service-resolver", "db", Subsets=subsets, Failover={"v3": {"Service": "other"}})
         splits = [{"Weight": weight, "ServiceSubset": name} for name, weight in (("v1", 0), ("v2", 80), ("v3", 20))]
         self.write("service-splitter", "db", Splits=splits)
-        reached = self.reached(20, routing=True)
+        reached = self.reached(20)
         self.assertEqual([name for name, _ in reached.most_common()], ["2", "other"])
 
 
@@ -465,22 +465,48 @@ class RoutingMixin:
 class RoutingTests(RoutingMixin, DataPlaneTestCase):
     def test_redirect(self):
         """
-        With C{routing=True}, all connections follow a resolver's redirect to the service C{other}. An instance of C{db}
+        By default, all connections follow a resolver's redirect to the service C{other}. An instance of C{db}
         that is falsely registered as C{other} gets none.
         """
         self.serve_versions()
         self.claim("other", 8443)
         self.write("service-resolver", "db", Redirect={"Service": "other"})
-        self.assertEqual(self.reached(6, routing=True), {"other": 6})
+        self.assertEqual(self.reached(6), {"other": 6})
 
-    def test_ignoredByDefault(self):
-        """
-        Without C{routing=True}, connections ignore a resolver's redirect, and one log line says how to turn routing on.
-        """
+    def test_turnedOff(self):
+        """With C{routing=False}, connections ignore a resolver's redirect."""
         self.serve_versions()
         self.write("service-resolver", "db", Redirect={"Service": "other"})
-        self.assertNotIn("other", self.reached(4))
-        self.assertEqual(self.logged("Connections to db ignore its service-resolver. Add routing=true"), 1)
+        self.assertNotIn("other", self.reached(4, routing=False))
+
+    def test_newAndDeletedResolver(self):
+        """An endpoint follows a resolver from when it is written until it is deleted."""
+        self.serve_versions()
+        endpoint, counts = self.endpoint(), []
+        for change in (
+            lambda: None,
+            lambda: self.write("service-resolver", "db", Redirect={"Service": "other"}),
+            lambda: self.ask("DELETE", "config/service-resolver/db"),
+        ):
+            change()
+            self.cluster.advance(1)
+            self.assertWorks(endpoint)
+            counts.append(len(self.servers["other"][1]))
+        self.assertEqual(counts, [0, 1, 1])
+
+    def test_redirectBehindRouter(self):
+        """Connections follow a redirect also if the service has a router."""
+        self.serve_versions()
+        self.write("proxy-defaults", "global", Config={"protocol": "http"})
+        self.write("service-resolver", "db", Redirect={"Service": "other"})
+        self.write("service-router", "db", Routes=[{"Match": {"HTTP": {"PathPrefix": "/old"}}}])
+        self.assertEqual(self.reached(4), {"other": 4})
+
+    def test_redirectToPeer(self):
+        """The error for a service that is redirected to a cluster peer names that cause."""
+        self.serve_versions()
+        self.write("service-resolver", "db", Redirect={"Service": "db", "Peer": "east"})
+        self.assertNoConnection("redirected to a cluster peer", self.endpoint())
 
     def test_noWarningWithoutEntries(self):
         """No warning about ignored routing is logged for a service that has no routing entries."""

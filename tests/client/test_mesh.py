@@ -16,8 +16,10 @@ from zope.interface.verify import verifyObject
 from tests import slow
 from tests.agent.cluster.memory_mesh import ACL
 from tests.client.mesh_programs import Greeter, ProgramsTestCase, Recorder
+from txconsul.agent.mesh.subscription_values import WAIT_SECONDS
 from txconsul.client import IMeshTransport
 from txconsul.client.mesh.accepting import ADMISSION_SECONDS
+from txconsul.client.mesh.data_plane import UNUSED_SECONDS
 from txconsul.net.http.agent_settings import ClientSettings
 from txconsul.proxy.local_agent import ProxyAgent
 from txconsul.proxy.proxy import BuiltinProxy
@@ -215,6 +217,26 @@ class EndpointTests(ProgramsTestCase):
             self.cluster.advance(10)
             self.assertWorks()
             self.assertRefused("/svc/db may not come in", self.endpoint("web", "db"))
+
+    def test_routesWithoutServers(self):
+        """A new caller follows a redirect although its agent has restarted during an outage."""
+        ports = [self.serve("other")[0], self.serve("web", 8444)[0]]
+        self.write("service-resolver", "db", Redirect={"Service": "other"})
+        self.ask("PUT", "connect/intentions/exact?source=web&destination=other", {"Action": "allow"})
+        self.cluster.advance(1.2 * WAIT_SECONDS)  # a server's reads are stored when they follow its registration
+        self.assertWorks()
+        self.cluster.advance(10)
+        self.cluster["server1"].kill()
+        for port in ports:
+            self.cluster.result(port.stopListening())
+        self.cluster.advance(2 * UNUSED_SECONDS)  # the process forgets what it has had
+        self.cluster.result(self.agent.stop())
+        self.agent.start()
+        self.cluster.advance(40)
+        self.serve("other")
+        self.serve("web", 8444)
+        self.cluster.advance(10)
+        self.assertWorks()
 
     def test_storedDataEnds(self):
         """After a deregistration, the agent keeps the private key only until a server responds."""

@@ -49,6 +49,7 @@ class TrafficRules(NamedTuple):
     @ivar warnings: whether an instance with a warning counts as healthy.
     @ivar weights: whether the weights of instances apply.
     @ivar entries: whether resolvers and splitters apply.
+    @ivar routes_by_entries: whether warnings and weights also count if the service has a resolver or a splitter.
     @ivar sidecars: whether it leads to the sidecars, and not to the instances' own addresses.
     @ivar terminating: whether it leads through a terminating gateway, of which callers see only the health.
     @ivar fallback: whether it has a failover of its own to L{STANDBY}, as a prepared query can.
@@ -57,6 +58,7 @@ class TrafficRules(NamedTuple):
     warnings: bool = False
     weights: bool = False
     entries: bool = False
+    routes_by_entries: bool = False
     sidecars: bool = False
     terminating: bool = False
     fallback: bool = False
@@ -64,6 +66,8 @@ class TrafficRules(NamedTuple):
 
 def expected_shares(situation: Situation, rules: TrafficRules) -> Shares:
     """Return who gets the requests."""
+    if rules.routes_by_entries and (situation.resolver or situation.splits):
+        rules = rules._replace(warnings=True, weights=True)
     shares: Counter[str] = Counter()
     for split in (rules.entries and situation.splits) or [{"Weight": 100}]:
         weights = {STANDBY: 1} if "Service" in split else _resolve(situation, rules, split.get("ServiceSubset", ""))

@@ -37,6 +37,7 @@ _ROUTED = TrafficRules(warnings=True, weights=True, entries=True, sidecars=True)
 _TERMINATED = _ROUTED._replace(sidecars=False, terminating=True)
 #: "Built-in proxy" in docs/mesh/index.md, and "Call" in docs/mesh/python.md
 _UNROUTED = TrafficRules(sidecars=True)
+_ROUTED_BY_ENTRIES = _UNROUTED._replace(entries=True, routes_by_entries=True)
 #: docs/web-applications.md, and "Connect to a service" in docs/client.md
 _PASSING = TrafficRules()
 #: docs/dns.md and docs/queries.md
@@ -220,7 +221,8 @@ class ServiceWays:
         arguments = []
         for description, rules, protocols in (
             ("consul:db", _PASSING, ("tcp",)),
-            ("mesh:db:source=shop", _UNROUTED, ("tcp",)),
+            ("mesh:db:source=shop", _ROUTED_BY_ENTRIES, ("tcp",)),
+            ("mesh:db:source=shop:routing=false", _UNROUTED, ("tcp",)),
             ("mesh:db:source=shop:routing=true", _ROUTED, ("tcp", "http")),
             ("mesh:db:source=shop:routing=true:consistency=stale", _ROUTED, ("tcp",)),
         ):
@@ -234,7 +236,9 @@ class ServiceWays:
         routing = {"source": "shop", "routing": True}
         for make_session, options, rules, protocol in (
             (_httpx, {}, _PASSING, "tcp"),
-            (_requests, {"source": "shop"}, _UNROUTED, "tcp"),
+            (_httpx, {"source": "shop"}, _ROUTED_BY_ENTRIES, "tcp"),
+            (_requests, {"source": "shop"}, _ROUTED_BY_ENTRIES, "http"),
+            (_requests, {"source": "shop", "routing": False}, _UNROUTED, "tcp"),
             (_httpx, routing, _ROUTED, "tcp"),
             (_requests, routing, _ROUTED, "http"),
         ):

@@ -144,7 +144,7 @@ class OutboundForwarder:
             instances = InstanceGroup(rows_in(await self._execute_query())).at_random(self._rng, weighted=False)
         else:
             destination = await subscriber.result(lambda view: service.destination(view, service.choose_targets(view)))
-            service.warn_of_ignored_entries(subscriber.view(), "That needs Envoy")
+            service.warn_of_ignored_entries(subscriber.view(), is_proxy=True)
             instances = destination.group.at_random(self._rng, weighted=False)
         failures, relay = [], RelayProtocol()
         for instance in islice(instances, ATTEMPTS):

@@ -41,8 +41,9 @@ from txconsul.scheduling.time_slices import FairQueue, TimeSlicer
 
 #: The most responses for DNS. Beyond that, the one that was requested longest ago is deleted.
 DNS_RESPONSES_MAX = 1000
-#: The most responses for a native service, which does not declare its upstreams. Further ones are only cached.
-NATIVE_RESPONSES_MAX = 100
+#: The most responses for a native service, which does not declare its upstreams. Each of these takes two. Further
+#: ones are only cached.
+NATIVE_RESPONSES_MAX = 210
 
 #: The kinds of items: for the mesh, and for DNS.
 MESH, DNS = "response", "dns"
@@ -181,9 +182,9 @@ class StoredResponses:
 
     def add_upstream(self, key: ResponseKey) -> bool:
         """
-        Record that the native services with the token of C{key} need this list of instances in the mesh.
+        Record that the native services with the token of C{key} need this response, such as an upstream's instances.
 
-        @return: True if the list is not on disk yet. The caller must then fetch it again.
+        @return: True if it is not on disk yet. The caller must then fetch it again.
         """
         is_needed = False
         for service_id in sorted(self._services.natives_of_token(key[2]) - self._owners.of(key)):

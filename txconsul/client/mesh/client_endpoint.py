@@ -17,11 +17,10 @@ from txconsul.client.mesh.dialing import dial_instance
 from txconsul.client.mesh.instances import InstanceGroup
 from txconsul.client.mesh.polling import read_instances
 from txconsul.client.mesh.subscriber import PlaneView, Subscriber
-from txconsul.client.mesh.upstream import Destination, MeshUpstream, behind_gateway
+from txconsul.client.mesh.upstream import Destination, MeshUpstream, Targets, behind_gateway
 from txconsul.client.reads import Consistency, ReadOptions
 from txconsul.client.services import Instance
 from txconsul.net.interfaces import IReactor
-from txconsul.records.mesh.subscriptions import MeshSubscription
 
 
 class MeshClientEndpoint(ServiceEndpoint):
@@ -36,7 +35,7 @@ class MeshClientEndpoint(ServiceEndpoint):
         service: str,
         *,
         source: str,
-        routing: bool = False,
+        routing: bool | None = None,
         tag: str = "",
         datacenter: str = "",
         near: str = "",
@@ -48,7 +47,8 @@ class MeshClientEndpoint(ServiceEndpoint):
         The other arguments are those of L{ServiceEndpoint}.
 
         @param source: the caller's own service, whose certificate is presented.
-        @param routing: obey the service's resolver and splitter for each connection.
+        @param routing: False ignores the service's resolver and splitter. True chooses instances as Envoy does, even if
+            the service has neither.
         @param consistency: by default C{cached}: the agent sends each change. With any other, each connection reads the
             instances. With C{max_age}, the default is C{stale}.
         """
@@ -72,17 +72,17 @@ class MeshClientEndpoint(ServiceEndpoint):
             destination = await self._client._call(self._read_destination(targets))
         return upstream.instances(destination), partial(self._dial_as, credentials)
 
-    def _prepare(self, view: PlaneView) -> tuple[MeshCredentials, list[MeshSubscription]]:
+    def _prepare(self, view: PlaneView) -> tuple[MeshCredentials, Targets]:
         self._upstream.subscribe(view, with_instances=self._is_cached)
         return self._upstream.credentials(view, self._source), self._upstream.choose_targets(view)
 
-    async def _read_destination(self, targets: list[MeshSubscription]) -> Destination:
+    async def _read_destination(self, targets: Targets) -> Destination:
         """In the client's runtime: read the first target that has a healthy instance."""
         errors = []
-        for target in targets:
+        for target in targets.keys:
             group = InstanceGroup(await read_instances(self._subscriber.connection, target, self._options))
-            if self._upstream.can_use(group):
-                return Destination(target.name, group)
+            if targets.can_use(group):
+                return Destination(target.name, group, targets.is_weighted)
             if group.has_gateway:
                 errors.append(behind_gateway(target.name))
         if errors:
@@ -91,15 +91,14 @@ class MeshClientEndpoint(ServiceEndpoint):
 
     async def _dial_as(self, credentials: MeshCredentials, instance: Instance, factory: IProtocolFactory) -> IProtocol:
         protocol = await dial_instance(self._client.network, credentials, instance, factory, self._timeout)
-        self._upstream.warn_of_ignored_entries(self._subscriber.view(), "Add routing=true to the endpoint")
+        self._upstream.warn_of_ignored_entries(self._subscriber.view())
         return protocol
 
 
 def of_description(
-    reactor: IReactor, service: str = "", *args: Any, source: str = "", routing: str = "false", **kwargs: Any
+    reactor: IReactor, service: str = "", *args: Any, source: str = "", routing: str | None = None, **kwargs: Any
 ) -> MeshClientEndpoint:
     """Return the endpoint for C{mesh:SERVICE:source=NAME}. It takes C{routing}, and the arguments of C{consul:}."""
     arguments = parse_arguments(*args, **kwargs)
-    return MeshClientEndpoint(
-        client_on(reactor), service, source=source, routing=parse_flag("routing", routing), **arguments
-    )
+    is_routed = None if routing is None else parse_flag("routing", routing)
+    return MeshClientEndpoint(client_on(reactor), service, source=source, routing=is_routed, **arguments)

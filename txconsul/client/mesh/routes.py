@@ -31,6 +31,7 @@ class Routes:
     A router needs requests, so a connection takes its default route.
 
     @ivar entries: the kinds of the config entries that make the chain.
+    @ivar is_plain: whether no resolver or splitter applies to a connection.
     @ivar unsupported: what only Envoy can obey, in words.
     @ivar warned: the warnings that were logged about this chain.
     """
@@ -40,6 +41,7 @@ class Routes:
         self.entries = sorted({f"service-{node['Type']}" for node in nodes.values() if not _is_default(node)})
         if not self.entries and not chain.get("Default"):  # a redirect leaves only the default resolver of its target
             self.entries = ["service-resolver"]
+        self.is_plain = _is_plain(chain)
         reasons = {
             "its service-router": "service-router" in self.entries,
             "its targets in cluster peers": any(target.get("Peer") for target in targets),
@@ -63,6 +65,13 @@ class Routes:
 
 def _is_default(node: Mapping[str, Any]) -> bool:
     return bool((node.get("Resolver") or {}).get("Default"))
+
+
+def _is_plain(chain: Mapping[str, Any]) -> bool:
+    node = chain["Nodes"][chain["StartNode"]]
+    if node["Type"] == "router":
+        node = chain["Nodes"][node["Routes"][-1]["NextNode"]]
+    return _is_default(node) and chain["Targets"][node["Resolver"]["Target"]]["Service"] == chain["ServiceName"]
 
 
 def _needs_gateway(target: Mapping[str, Any], datacenter: str) -> bool:

@@ -19,6 +19,21 @@ from txconsul.records.mesh.subscriptions import CHAIN, INSTANCES, MeshSubscripti
 from txconsul.xds.unsupported_listeners import OUTBOUND
 
 
+class Targets(NamedTuple):
+    """
+    The instances for one connection, and then those for its failover.
+
+    @ivar is_weighted: whether instances are chosen by their weights, as Envoy does.
+    """
+
+    keys: list[MeshSubscription]
+    is_weighted: bool
+
+    def can_use(self, group: InstanceGroup) -> bool:
+        """Return whether a group has an instance for a connection."""
+        return group.has_weight if self.is_weighted else bool(group.rows)
+
+
 class Destination(NamedTuple):
     """
     Where one connection goes.
@@ -28,6 +43,7 @@ class Destination(NamedTuple):
 
     service: str
     group: InstanceGroup
+    is_weighted: bool = False
 
 
 def behind_gateway(service: str) -> Unavailable:
@@ -43,12 +59,13 @@ class MeshUpstream:
     """
 
     def __init__(
-        self, service: str, random: Random, *, tag: str = "", datacenter: str = "", near: str = "", routing: bool
+        self, service: str, random: Random, *, tag: str = "", datacenter: str = "", near: str = "", routing: bool | None
     ) -> None:
         """
         Prepare to follow the instances of a service.
 
-        @param routing: obey the service's resolver and splitter.
+        @param routing: whether to choose as Envoy does: by the service's resolver and splitter, by weight, and also
+            among instances with a warning. With None, only if the service has a resolver or a splitter.
         """
         self.service = service
         self._random = random
@@ -72,19 +89,25 @@ class MeshUpstream:
         credentials.check_direction(OUTBOUND, self.service)
         return credentials
 
-    def choose_targets(self, view: PlaneView) -> list[MeshSubscription]:
-        """Return the instances for one connection, and then those for its failover. See L{PlaneView.values}."""
-        if not self._routing:
-            return [self._instances]
-        routes: Routes = view.values(self._chain)[0]
-        return [*map(self._subscription, routes.choose(self._random))]
+    def choose_targets(self, view: PlaneView) -> Targets:
+        """Return the targets of one connection. See L{PlaneView.values}."""
+        routes: Routes | None = None if self._routing is False else view.values(self._chain)[0]
+        if routes is None or not self._obeys(routes):
+            return Targets([self._instances], is_weighted=False)
+        if not (targets := routes.choose(self._random)):
+            raise Unavailable(f"{self.service} is redirected to a cluster peer, so its callers need an Envoy sidecar")
+        return Targets([*map(self._subscription, targets)], is_weighted=True)
+
+    def _obeys(self, routes: Routes | None) -> bool:
+        """Return whether connections follow a chain. An unknown one counts as plain, as most are."""
+        return routes is not None and not routes.is_plain if self._routing is None else self._routing
 
     def subscribe(self, view: PlaneView, *, with_instances: bool = True) -> None:
         """Subscribe to all that any connection may need. So a failover also works while the agent is away."""
         routes: Routes | None = view.last_value(self._chain)
         if with_instances and not view.plane.is_polling:
-            targets = () if routes is None or not self._routing else routes.all_targets
-            for key in map(self._subscription, targets) if self._routing else [self._instances]:
+            targets = () if routes is None else routes.all_targets
+            for key in map(self._subscription, targets) if self._obeys(routes) else [self._instances]:
                 view.subscribe(key)
 
     def _subscription(self, target: RouteTarget) -> MeshSubscription:
@@ -96,10 +119,10 @@ class MeshUpstream:
             with_warnings=not target.only_passing,
         )
 
-    def destination(self, view: PlaneView, targets: list[MeshSubscription]) -> Destination:
+    def destination(self, view: PlaneView, targets: Targets) -> Destination:
         """Return the first of some targets that has a healthy instance. See L{PlaneView.values}."""
         errors: list[Unavailable] = []
-        for target in targets:
+        for target in targets.keys:
             try:
                 group: InstanceGroup = view.values(target)[0]
             except NotArrived:
@@ -107,21 +130,17 @@ class MeshUpstream:
             except Unavailable as error:
                 errors.append(error)
             else:
-                if self.can_use(group):
-                    return Destination(target.name, group)
+                if targets.can_use(group):
+                    return Destination(target.name, group, targets.is_weighted)
                 if group.has_gateway:
                     errors.append(behind_gateway(target.name))
         if errors:
             raise errors[0]
         return Destination(self.service, InstanceGroup(()))
 
-    def can_use(self, group: InstanceGroup) -> bool:
-        """Return whether a group has an instance for a connection."""
-        return group.has_weight if self._routing else bool(group.rows)
-
     def instances(self, destination: Destination) -> Iterator[Instance]:
         """Yield the instances of a destination, in the order in which a connection tries them."""
-        group, weighted = destination.group, self._routing
+        group, weighted = destination.group, destination.is_weighted
         ordered = (
             group.in_order(weighted=weighted)
             if self._instances.near
@@ -129,13 +148,17 @@ class MeshUpstream:
         )
         return (replace(instance, service=destination.service) for instance in ordered)
 
-    def warn_of_ignored_entries(self, view: PlaneView, remedy: str) -> None:
-        """Log once which config entries of the service have no effect. @param remedy: for a caller without routing."""
+    def warn_of_ignored_entries(self, view: PlaneView, *, is_proxy: bool = False) -> None:
+        """
+        Log once which config entries of the service have no effect, unless the caller has turned routing off.
+
+        @param is_proxy: the caller is the built-in proxy, which has no routing.
+        """
         routes: Routes | None = view.last_value(self._chain)
-        if routes is None:
+        if routes is None or (self._routing is False and not is_proxy):
             return
-        if ignored := routes.unsupported if self._routing else [f"its {kind}" for kind in routes.entries]:
+        if ignored := [f"its {kind}" for kind in routes.entries] if is_proxy else routes.unsupported:
             text = f"Connections to {self.service} ignore {' and '.join(ignored)}."
             if text not in routes.warned:
                 routes.warned.add(text)
-                log(view.plane.connection, "warn", f"{text} {'That needs Envoy' if self._routing else remedy}")
+                log(view.plane.connection, "warn", f"{text} That needs Envoy")

@@ -65,7 +65,7 @@ class ServiceFinder:
         self,
         *,
         source: str | None,
-        routing: bool,
+        routing: bool | None,
         make_client: Callable[[], Client],
         domain: str,
         attempts: int,

@@ -14,22 +14,21 @@ from txconsul.client.connection import ADDRESS_READERS
 from txconsul.client.mesh.credentials import MeshIdentity
 from txconsul.client.mesh.ssl_contexts import MeshDestination
 from txconsul.client.mesh.subscriber import NotArrived, PlaneView, Subscriber
-from txconsul.client.mesh.upstream import Destination, MeshUpstream
+from txconsul.client.mesh.upstream import Destination, MeshUpstream, Targets
 from txconsul.client.runtime.call import BlockingCall
 from txconsul.client.web.instance_lists import InstanceList, InstanceQuery, RecentFailures
 from txconsul.errors import TxconsulError
-from txconsul.records.mesh.subscriptions import MeshSubscription
 
 
 class MeshLists:
     """Like L{InstanceLists<txconsul.client.web.instance_lists.InstanceLists>}, for a caller in the mesh."""
 
-    def __init__(self, make_client: Callable[[], Client], source: str, *, routing: bool) -> None:
+    def __init__(self, make_client: Callable[[], Client], source: str, *, routing: bool | None) -> None:
         """
         Begin without subscriptions.
 
         @param source: the caller's own service.
-        @param routing: obey the resolver and the splitter of each service.
+        @param routing: see L{MeshUpstream}.
         """
         self._make_client = make_client
         self._source = MeshIdentity(source)
@@ -72,7 +71,7 @@ class _MeshList(InstanceList):
         super().__init__(failed)
         self._source = source
         self._upstream = upstream
-        self._targets: list[MeshSubscription] | None = None
+        self._targets: Targets | None = None
         self._chosen: Destination | None = None
 
     def fill(self, view: PlaneView) -> None:
@@ -89,7 +88,7 @@ class _MeshList(InstanceList):
         except TxconsulError as error:
             self.update(str(error))
             return
-        upstream.warn_of_ignored_entries(view, "Give the transport or the adapter routing=True")
+        upstream.warn_of_ignored_entries(view)
         with suppress(StopIteration):
             datacenter = next(chosen.group.in_order(weighted=False)).datacenter
             self.destination = MeshDestination(credentials, chosen.service, datacenter, ssl.SSLContext)

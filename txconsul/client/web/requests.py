@@ -49,7 +49,7 @@ class ConsulAdapter(BaseAdapter):
         self,
         *,
         source: str | None = None,
-        routing: bool = False,
+        routing: bool | None = None,
         make_client: Callable[[], Client] = Client,
         domain: str = "consul",
         attempts: int = ATTEMPTS,
@@ -60,7 +60,8 @@ class ConsulAdapter(BaseAdapter):
         Make an adapter that starts its watches at the first request.
 
         @param source: the caller's own service. With it, services are called in the mesh, with its certificate.
-        @param routing: in the mesh, obey the resolver and the splitter of each service.
+        @param routing: in the mesh, False ignores resolvers and splitters. True chooses instances as Envoy does, even
+            for a service that has neither.
         @param make_client: makes the client for the watches, which the adapter closes.
         @param domain: the end of the names of services.
         @param attempts: for one request; with 1, none is sent again.
