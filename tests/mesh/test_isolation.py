@@ -13,6 +13,8 @@ from urllib.parse import unquote
 from tests.mesh.harness import Address, MeshTestCase, new_address
 
 GREETING = b"private feed"
+#: Nearly as many characters as an entry may deny.
+MANY_DENIED = {f"partner-portal-{number:04}": "deny" for number in range(1000)}
 
 
 class HandshakeTests(MeshTestCase):
@@ -63,6 +65,7 @@ class HandshakeTests(MeshTestCase):
             ({"web": "allow"}, ["web"]),
             ({"web": "deny", "*": "allow"}, ["we", "web2"]),
             ({"*": "allow"}, ["web", "we", "web2"]),
+            ({**MANY_DENIED, "web2": "deny", "*": "allow"}, ["web", "we"]),
             ({"we": "deny"}, []),
         ):
             rows = [{"Name": name, "Action": action} for name, action in sources.items()]

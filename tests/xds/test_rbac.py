@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from itertools import product
+from unittest.mock import patch
 
 from hypothesis import given
 from hypothesis import strategies as st
@@ -20,7 +21,8 @@ from txconsul.records.config_entry.intentions import (
     IntentionPermission,
 )
 from txconsul.records.mesh.intentions import ANY, Intention
-from txconsul.xds.builders.allowed_certificates import DENIED_LENGTH_MAX, allowed_ids, allows_any
+from txconsul.xds.builders import allowed_certificates
+from txconsul.xds.builders.allowed_certificates import COMPARED_LENGTH_MAX, allowed_ids, allows_any
 from txconsul.xds.builders.rbac import rbac_rules, without_requirements
 from txconsul.xds.envoy_protobuf import encode_message
 
@@ -38,7 +40,7 @@ def is_allowed(intentions: list[Intention], source: str, request: Request | None
 
     @param request: None if only a connection is known.
     """
-    for one in intentions:
+    for position, one in enumerate(intentions):
         if one.source_name in (source, ANY):
             if _lacks_token(one.jwt, request) or (one.permissions and request is None):
                 return False
@@ -52,7 +54,8 @@ def is_allowed(intentions: list[Intention], source: str, request: Request | None
                 judged = request if allows else merged
                 if permission.http is None or _is_meant(permission.http, judged, permission.action):
                     return allows
-            return default
+            later = [other.action for other in intentions[position + 1 :] if other.source_name in (source, ANY)]
+            return default and not (one.permissions[-1].action == "allow" and later[:1] == ["deny"])
     return default
 
 
@@ -173,8 +176,8 @@ class RulesTests(SynchronousTestCase):
         """For TCP, the handshake accepts the same services as the rules, and nothing that they deny."""
         intentions = [replace(one, source_peer=peer) for one, peer in zip(intentions, peers, strict=False)]
         rules = rbac_rules(intentions, TRUST, default_allow=default, is_http=False, peers={"east": "2.consul"})
-        ids, accepted = allowed_ids(intentions, {"": TRUST, "east": "2.consul"}, default_allow=default)
-        self.assertEqual((accepted, ids == []), ([], False))
+        ids = allowed_ids(intentions, {"": TRUST, "east": "2.consul"}, default_allow=default)
+        self.assertNotEqual(ids, [])
         for trust, name in product((TRUST, "2.consul"), (*NAMES, "w", "we", "we-b", "web2", "d", "other")):
             uri = str(ServiceID(trust, "dc2", name))
             self.assertEqual(shakes_hands(ids, uri), lets_in(rules, uri, {}), uri)
@@ -188,7 +191,7 @@ class RulesTests(SynchronousTestCase):
         name in other namespaces or partitions.
         """
         denial = Intention(source_name="web", source_peer="east", action="deny")
-        ids, _ = allowed_ids([denial], {"": TRUST, "east": "2.consul"}, default_allow=True)
+        ids = allowed_ids([denial], {"": TRUST, "east": "2.consul"}, default_allow=True)
         uris = [f"spiffe://2.consul/{one}/dc/dc1/svc/web" for one in ("ns/default", "ns/shop", "ap/a/ns/default")]
         self.assertEqual([shakes_hands(ids, uri) for uri in uris], [False, True, True])
 
@@ -198,16 +201,58 @@ class RulesTests(SynchronousTestCase):
             denial = Intention(source_name=name, source_peer="east", action="deny")
             self.assertIs(allows_any([denial], "east", default_allow=True), expected)
 
-    def test_manyDenials(self) -> None:
-        """
-        If the names of denied sources exceed C{DENIED_LENGTH_MAX} in total, the last one passes the TLS handshake, and
-        C{allowed_ids} returns its name.
-        """
-        names = [f"name-{number:05}" for number in range(DENIED_LENGTH_MAX // 10 + 1)]
-        denials = [Intention(source_name=name, action="deny") for name in names]
-        ids, accepted = allowed_ids(denials, {"": TRUST}, default_allow=True)
-        passing = [name for name in names if shakes_hands(ids, str(ServiceID(TRUST, "dc1", name)))]
-        self.assertEqual((accepted, passing), (names[-1:], names[-1:]))
+    def accepted(self, denied, callers):
+        """Return the callers that pass the handshake if some names are denied, and the default allows."""
+        ids = allowed_ids(
+            [Intention(source_name=name, action="deny") for name in denied], {"": TRUST}, default_allow=True
+        )
+        return [name for name in callers if shakes_hands(ids, str(ServiceID(TRUST, "dc1", name)))]
+
+    def test_manyDenials(self):
+        """However many names are denied, the handshake accepts exactly the others."""
+        denied = [f"name-{number}" for number in range(1, 20_000, 3)]
+        others = ["n", "name-", "name-2", "name-11", "name-19998", "name-199990", "other"]
+        self.assertEqual(self.accepted(denied, [*denied[::97], denied[-1], *others]), others)
+
+    @given(st.lists(st.text("ab-^] é", min_size=1, max_size=4), min_size=1, max_size=12), st.integers(0, 8))
+    def test_splitExpressions(self, names, length):
+        """The handshake accepts exactly the names that are not denied, wherever its expressions are split."""
+        with patch.object(allowed_certificates, "_EXPRESSION_LENGTH_MAX", length):
+            denied = {*names[::2]}
+            self.assertEqual(self.accepted(denied, names), [name for name in names if name not in denied])
+
+    def test_longDeniedName(self):
+        """A very long denied name is refused, and with it only the names that have the same long beginning."""
+        start = "a" * (COMPARED_LENGTH_MAX - 1)
+        for denied in (["a" * 100_000], [f"{start}a{number}" for number in range(2000)]):
+            self.assertEqual(self.accepted(denied, [denied[0], start, f"{start}b"]), [start, f"{start}b"])
+
+    def unmatched(self, *pairs, last="allow"):
+        """Return the callers whose request passes without matching a permission. An empty action stands for those."""
+        permissions = (IntentionPermission(action=last, http=IntentionHTTPPermission(path_exact="/status")),)
+        intentions = [
+            Intention(source_name=name, action=action, permissions=None if action else permissions)
+            for name, action in pairs
+        ]
+        found = rbac_rules(intentions, TRUST, default_allow=True, is_http=True)
+        return [name for name in ("web", "db") if lets_in(found, name, {":path": "/admin"})]
+
+    def test_lastAllowBeforeDeny(self):
+        """A last C{allow} before a plain deny opens no other path."""
+        self.assertEqual(self.unmatched(("web", ""), (ANY, "deny")), [])
+
+    def test_lastDenyBeforeDeny(self):
+        """After a last C{deny}, the default decides about the other paths."""
+        self.assertEqual(self.unmatched(("web", ""), (ANY, "deny"), last="deny"), ["web"])
+
+    def test_onlyNextIntention(self):
+        """A deny that is not the caller's next intention closes no path."""
+        self.assertEqual(self.unmatched(("web", ""), ("web", "allow"), (ANY, "deny")), ["web"])
+
+    def test_callersOfWildcard(self):
+        """For each caller of a wildcard with permissions, its own next intention counts."""
+        self.assertEqual(self.unmatched((ANY, ""), ("web", "deny")), ["db"])
+        self.assertEqual(self.unmatched((ANY, ""), ("web", "allow"), (ANY, "deny")), ["web"])
 
     def test_missingHeader(self) -> None:
         """A permission that denies requests whose header is not C{1} also denies a request without that header."""

@@ -105,32 +105,6 @@ class FirstWriteTests(ClusterTestCase):
 
 
 class WarningTests(ClusterTestCase):
-    def warnings(self, *permissions, wildcard="deny"):
-        """Write permissions beside a wildcard. Return whether the command, the list and the doctor warn."""
-        self.ask("PUT", "/v1/config", HTTP)
-        self.ask("PUT", "/v1/connect/intentions/exact?source=*&destination=*", {"Action": wildcard})
-        entry = {"Kind": "service-intentions", "Name": "db", "Sources": [{"Name": "web", "Permissions": permissions}]}
-        written = self.command("config", "write", "-", stdin=json.dumps(entry).encode())
-        texts = [outcome.err for outcome in (written, self.command("intention", "list"))]
-        self.cluster.advance(10)  # a diagnosis is reused for a moment
-        diagnosis = self.ask("GET", "/v1/txconsul/diagnosis").text
-        return [*("web => db: requests that match no" in text for text in texts), "open-permissions" in diagnosis]
-
-    def test_openPermissions(self):
-        """
-        C{config write}, C{intention list} and the doctor warn if requests that match no permission bypass a denying
-        wildcard intention. A final denying permission, or an allowing wildcard, gives no warning.
-        """
-        self.start()
-        self.assertEqual(self.warnings(ONE_PATH), [True] * 3)
-        self.assertEqual(self.warnings(ONE_PATH, {"Action": "deny", "HTTP": {"PathPrefix": "/"}}), [False] * 3)
-        self.assertEqual(self.warnings(ONE_PATH, wildcard="allow"), [False] * 3)
-
-    def test_defaultDeny(self):
-        """With C{default_intention_policy = "deny"}, permissions that match only some requests give no warning."""
-        self.start(default_intention_policy="deny")
-        self.assertEqual(self.warnings(ONE_PATH), [False] * 3)
-
     def test_missingProtocol(self):
         """The error names the entry without a protocol, and what needs HTTP."""
         self.start()

@@ -38,6 +38,7 @@ class ServerSettings(Struct, frozen=True, kw_only=True):
     @ivar read_replica: it is meant to have no vote.
     @ivar follower_reads: serve linearizable reads also while not leading.
     @ivar session_ttl_min: ns.
+    @ivar intention_policy: C{default_intention_policy}.
     @ivar disable_kv_key_validation: keys with dot segments or a leading slash may be written.
     @ivar default_query_time: seconds that a blocking query waits by default; C{max_query_time}: at most.
     @ivar hold_timeout: seconds that a request waits for a leader (Consul's C{rpc_hold_timeout}).
@@ -72,6 +73,7 @@ class ServerSettings(Struct, frozen=True, kw_only=True):
     policy: SnapshotPolicy = SnapshotPolicy()
     session_ttl_min: int = SESSION_TTL_MIN
     disable_kv_key_validation: bool = False
+    intention_policy: str = ""
     default_query_time: float = 300.0
     max_query_time: float = 600.0
     hold_timeout: float = 7.0
@@ -112,6 +114,7 @@ def server_settings(configuration: AgentConfiguration, node_id: str, registratio
         ),
         policy=snapshot_policy(configuration),
         session_ttl_min=int(configuration.session_ttl_min * SECOND) or SESSION_TTL_MIN,
+        intention_policy=configuration.default_intention_policy,
         disable_kv_key_validation=configuration.disable_kv_key_validation,
         default_query_time=configuration.default_query_time,
         max_query_time=configuration.max_query_time,

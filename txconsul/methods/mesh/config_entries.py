@@ -23,6 +23,7 @@ from txconsul.door.method_registry import NoCommit, Rows, Rule, read, server, wr
 from txconsul.errors import InvalidRequest, PermissionDenied
 from txconsul.language.go.quote import quote
 from txconsul.methods.acl.write_permissions import WritePermissions
+from txconsul.methods.mesh.denied_names import require_room_for_denials
 from txconsul.methods.mesh.envoy_customizations import of_entry, require_for_changes
 from txconsul.methods.mesh.required_release import for_older_agent, gateway_entries, require_upgraded_servers
 from txconsul.methods.new_capitals import refuse_new_capitals
@@ -38,6 +39,7 @@ from txconsul.records.config_entry.exported_services import (
     ImportedService,
     ResolvedExportedService,
 )
+from txconsul.records.config_entry.intentions import ServiceIntentionsConfigEntry
 from txconsul.records.config_entry.kinds import record_of
 from txconsul.records.config_entry.rate_limits import ADDRESS_ENTRIES_MAX, RateLimitIPConfigEntry
 from txconsul.records.config_entry.requests import (
@@ -168,6 +170,8 @@ def _entry_to_store(
             return None
     else:
         _require_room(store, entry)
+    if isinstance(entry, ServiceIntentionsConfigEntry):
+        require_room_for_denials(store, entry.name, entry.sources, authorizer, leader)
     require_upgraded_servers(entry, leader)
     return entry
 

@@ -25,6 +25,7 @@ from txconsul.errors import BadRequest, InvalidRequest, NotFound, NotYetWritten,
 from txconsul.language.go.quote import quote
 from txconsul.language.go.time import pack_time
 from txconsul.methods.acl.write_permissions import WritePermissions
+from txconsul.methods.mesh.denied_names import require_room_for_denials, stored_sources
 from txconsul.records.command import Command
 from txconsul.records.config_entry.base import check_meta
 from txconsul.records.config_entry.intentions import (
@@ -106,12 +107,13 @@ def apply(
         raise InvalidRequest("Intentions are read only while being upgraded to config entries")
     if request.mutation is not None:
         raise InvalidRequest("Mutation field is internal only and must not be set via RPC")
-    return _prepare(store, request, WritePermissions(store, leader.pending, authorizer), leader)
+    return _prepare(store, request, authorizer, leader)
 
 
 def _prepare(
-    store: Store, request: IntentionRequest, permissions: WritePermissions, leader: LeaderContext
+    store: Store, request: IntentionRequest, authorizer: Authorizer, leader: LeaderContext
 ) -> Steps[IntentionRequest | NoCommit]:
+    permissions = WritePermissions(store, leader.pending, authorizer)
     op, intention = _keeping_metadata(store, request.op, request.intention or Intention(), permissions)
     change: IntentionMutation | None
     match op:
@@ -130,6 +132,10 @@ def _prepare(
     if op != "delete":
         _require_stored_jwt(store, intention)
     _require_local_source(store, change, leader)
+    if change.value is not None and change.value.action == "deny":
+        destination = intention.destination_name
+        others = [one for one in stored_sources(store, destination) if not change.id or one.legacy_id != change.id]
+        require_room_for_denials(store, destination, [*others, change.value], authorizer, leader)
     return IntentionRequest(datacenter=request.datacenter, op=op, mutation=change)
 
 

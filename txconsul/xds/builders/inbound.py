@@ -18,7 +18,7 @@ from txconsul.records.config_entry.mesh import MeshHTTPConfig, RequestNormalizat
 from txconsul.records.mesh.certificate_requests import IndexedCARoots
 from txconsul.records.mesh.intentions import Intention
 from txconsul.records.peering import PeerTrust
-from txconsul.xds.builders.allowed_certificates import DENIED_LENGTH_MAX, allowed_ids, allows_any
+from txconsul.xds.builders.allowed_certificates import allowed_ids, allows_any
 from txconsul.xds.builders.ambiguous_certificates import ambiguity_filters
 from txconsul.xds.builders.filters import envoy_filter, http_connection_manager, normalization_fields, tcp_proxy
 from txconsul.xds.builders.forwarded_callers import REMOVE_HEADER
@@ -133,7 +133,8 @@ def inbound_filter_chain(
     else:
         rbac = envoy_filter("network.rbac", "NetworkRBAC", rules=rules, stat_prefix="connect_authz")
         filters = [rbac, tcp_proxy(out, stat_prefix, cluster, inbound.idle_timeout)]
-    ids = None if is_http else _allowed_ids(out, inbound)
+    domains = {"": options.trust_domain, **inbound.peers}
+    ids = None if is_http else allowed_ids(inbound.intentions, domains, default_allow=options.default_allow)
     tls = downstream_tls(out, inbound.protocol if inbound.is_sidecar else "tcp", inbound.leaf, inbound.roots, ids)
     ambiguity_guard = ambiguity_filters(options.trust_domain, inbound.peers.values())
     chain = {"filters": [*first, *ambiguity_guard, *filters], "transport_socket": tls}
@@ -194,17 +195,6 @@ def _forged_claims_filters(unusable: JWTProviders) -> list[Message]:
     if not rules:
         return []
     return [envoy_filter("http.header_mutation", "HeaderMutation", mutations={"request_mutations": rules})]
-
-
-def _allowed_ids(out: Output, inbound: Inbound) -> list[Message] | None:
-    domains = {"": out.options.trust_domain, **inbound.peers}
-    ids, accepted = allowed_ids(inbound.intentions, domains, default_allow=out.options.default_allow)
-    if accepted:
-        out.missing(
-            f"{len(accepted)} denied sources, such as {accepted[0]}, are refused only when they send data: "
-            f"the names of denied sources have more than {DENIED_LENGTH_MAX} characters"
-        )
-    return ids
 
 
 def _http_filter(

@@ -18,9 +18,8 @@ from txconsul.methods.catalog.check_changes import changed_checks
 from txconsul.methods.catalog.external_checks import checks_not_run
 from txconsul.records.catalog.check_changes import ChangedChecks
 from txconsul.records.catalog.failing import FailingRequest
-from txconsul.records.mesh.open_permissions import open_permissions_in_steps
 from txconsul.records.operator.checks_not_run import ChecksNotRun
-from txconsul.records.operator.client_problems import KEYS_FROM_OLD_PRIMARY, OPEN_PERMISSIONS
+from txconsul.records.operator.client_problems import KEYS_FROM_OLD_PRIMARY
 from txconsul.records.operator.doctor import FlappingCheck
 from txconsul.records.operator.object_problems import ObjectWarnings
 from txconsul.state.descent import promoted_without
@@ -53,7 +52,7 @@ class StateSection(ReportSection):
             ),
             "flapping_count": flapping.total,
             "not_run": await self._not_run(request.authorizer),
-            "warnings": await self._warnings_of_intentions() + self._warnings_of_replication(),
+            "warnings": self._warnings_of_replication(),
             "object_warnings": await object_warnings,
         }
 
@@ -74,15 +73,6 @@ class StateSection(ReportSection):
             return await within(_SEARCH_SECONDS, server.clock, search)
         except CallTimedOut:
             return None
-
-    async def _warnings_of_intentions(self) -> tuple[str, ...]:
-        """Return a warning at the leader if permissions let unmatched requests pass a wildcard's deny."""
-        server = self.server
-        policy = self.configuration.default_intention_policy or self.configuration.acl.default_policy
-        if not server.status.is_leader or policy != "allow":
-            return ()
-        found = await server.slices.queue(open_permissions_in_steps(server.store.intentions.each()))
-        return (OPEN_PERMISSIONS,) * bool(found)
 
     def _warnings_of_replication(self) -> tuple[str, ...]:
         """Return a warning at the leader of a promoted datacenter that still waits for keys of the old primary."""

@@ -2,19 +2,14 @@
 
 from __future__ import annotations
 
-from txconsul.cli.api_client import APIClient
 from txconsul.cli.command_call import Call
 from txconsul.records.config_entry.base import ConfigEntry
 
 _INSECURE = "services take traffic without mutual TLS, which anybody on the network can send"
 
 
-def warn_of_risks(call: Call, client: APIClient, written: list[ConfigEntry]) -> None:
+def warn_of_risks(call: Call, written: list[ConfigEntry]) -> None:
     """Print the warnings for entries that were just written."""
-    if destinations := {entry.entry_name for entry in written if entry.KIND == "service-intentions"}:
-        from txconsul.cli.commands.entries.open_permissions import warn_of_open_permissions
-
-        warn_of_open_permissions(call, client, lambda one: not destinations.isdisjoint(("*", one.destination_name)))
     if any(getattr(entry, "mutual_tls_mode", "") == "permissive" for entry in written):
         call.print_error(f"WARNING: MutualTLSMode=permissive is insecure: {_INSECURE}.")
     if any(getattr(entry, "allow_enabling_permissive_mutual_tls", False) for entry in written):

@@ -80,10 +80,16 @@ function Permission({ permission, number, onChange, onRemove, onMoveUp }) {
       <button type="button" class="quiet danger" onClick=${onRemove}>Remove</button></div></div>`;
 }
 
+const withoutMatch = (permissions) =>
+  permissions.at(-1)?.Action === "allow"
+    ? "If none fits, the request is denied if the caller's next intention is a plain deny, such as one for all" +
+      " services. Otherwise the default policy decides."
+    : "If none fits, the default policy decides, even if another intention denies the caller.";
+
 export function Permissions({ permissions, onChange }) {
   const add = () => onChange([...permissions, { Action: "allow", HTTP: { PathPrefix: "/" } }]);
   return html`<fieldset><legend>Permissions</legend>
-    <p class="soft">The first one that fits a request decides. If none fits, the default policy does.</p>
+    <p class="soft">The first one that fits a request decides. ${withoutMatch(permissions)}</p>
     ${permissions.map(
       (permission, i) => html`<${Permission} permission=${permission} number=${i + 1}
         onChange=${(next) => onChange(permissions.with(i, next))} onRemove=${() => onChange(permissions.toSpliced(i, 1))}
