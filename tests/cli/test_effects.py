@@ -223,7 +223,7 @@ class OneServerTests(SynchronousTestCase):
         self.write_entry()
         Path(directory := self.mktemp()).mkdir()
         self.enterContext(chdir(directory))
-        for line in ("shop db", "-replace web db"):
+        for line in ("shop db", "-replace -meta=a=b web db"):
             *_, read, write = self.terminal.run(f"intention create {line}").err.splitlines()
             read, _, file = read.strip().removeprefix("txconsul ").partition(" > ")
             Path(file).write_text(self.terminal.output(read).replace('"deny"', '"allow"'))

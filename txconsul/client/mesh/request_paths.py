@@ -1,5 +1,5 @@
 """
-Normalizes the path of an incoming request as a sidecar of Envoy does. This does no I/O.
+Normalizes the path and the headers of an incoming request as a sidecar of Envoy does. This does no I/O.
 
 Source: Envoy's documentation of path normalization; RFC 3986, 5.2.4 and 6.2.2. A test compares it with a real Envoy.
 """
@@ -67,6 +67,16 @@ def normalized(path: bytes, rules: RequestNormalizationMeshConfig) -> bytes:
     if action == "UNESCAPE_AND_REDIRECT":
         raise RedirectedPath(path)
     return path
+
+
+def without_underscores(headers: list[tuple[bytes, bytes]], action: str) -> list[tuple[bytes, bytes]]:
+    """Apply C{HeadersWithUnderscoresAction} of the C{mesh} entry."""
+    if action in ("", "ALLOW"):
+        return headers
+    kept = [(name, value) for name, value in headers if b"_" not in name]
+    if action != "DROP_HEADER" and len(kept) < len(headers):
+        raise BadRequest("the name of a header has an underscore")
+    return kept
 
 
 def _with_normal_escapes(path: bytes) -> bytes:

@@ -27,6 +27,8 @@ from txconsul.xds.builders.rbac import rbac_rules
 CALLERS_MAX = 4096
 #: The wildcard for all services.
 _ANY = "*"
+#: Two reasons for which a request is denied whatever its permissions say. The second continues with an error.
+HIDDEN_DOT_SEGMENT, CANNOT_APPLY = "its path has a hidden dot segment", "its intention cannot be applied"
 
 
 class IntentionRules:
@@ -47,7 +49,7 @@ class IntentionRules:
                 self._by_source.setdefault(intention["SourceName"], []).append((position, intention))
         self._has_permissions = any(intention.get("Permissions") for intention in intentions)
         for_this_service = (intention for intention in intentions if intention.get("DestinationName") == service)
-        #: Intentions without IDs were written as a config entry, which C{intention create} refuses to change.
+        #: Intentions without IDs were written as a config entry, which is best changed as a whole.
         self._has_config_entry = not all(intention.get("ID") for intention in for_this_service)
         self._denials: dict[ServiceID, str] = {}
         self._matchers: dict[ServiceID, tuple[Matcher, Matcher] | None] = {}
@@ -99,14 +101,14 @@ class IntentionRules:
                 self._matchers[caller] = self._request_matchers(caller)
             matchers, path = self._matchers[caller], request.path
             if is_normalized and self._has_permissions and b".." in path and _has_dot_segment()(request):
-                return "its path has a hidden dot segment"
+                return HIDDEN_DOT_SEGMENT
             if matchers is None:
                 return self.denial(caller)
             matches_sent, matches_decoded = matchers
             if self.default_allow in (matches_sent(request), *map(matches_decoded, _as_applications_see(request))):
                 return "the permissions of its intention do not allow the request"
         except (InvalidRequest, BadRegexp) as error:
-            return f"its intention cannot be applied: {error}"
+            return f"{CANNOT_APPLY}: {error}"
         return ""
 
     def _request_matchers(self, caller: ServiceID) -> tuple[Matcher, Matcher] | None:

@@ -12,7 +12,7 @@ from urllib.parse import unquote
 from txconsul.client.mesh.credentials import MeshCredentials
 from txconsul.client.mesh.inbound import REVIEW_SECONDS
 from txconsul.client.mesh.request_matchers import JudgedRequest
-from txconsul.client.mesh.request_paths import RedirectedPath, normalized, path_of_target
+from txconsul.client.mesh.request_paths import RedirectedPath, normalized, path_of_target, without_underscores
 from txconsul.client.mesh.rules import IntentionRules
 from txconsul.client.web.asgi import Application, Message, Receive, Send
 from txconsul.client.web.caller import KEY, MeshCaller
@@ -110,7 +110,7 @@ class GuardedApp:
         if sum(name == b"host" for name, _ in headers) > 1:
             raise BadRequest("a request names several hosts")
         if requirements.protocol in HTTP_LIKE:
-            headers = _without_underscores(headers, requirements.normalization.headers_with_underscores_action)
+            headers = without_underscores(headers, requirements.normalization.headers_with_underscores_action)
             path = normalized(path, requirements.normalization)
         return JudgedRequest(method.encode(), path, scope["query_string"], [*headers, (HEADER, peer.header)])
 
@@ -146,16 +146,6 @@ def _scheme_of(request: JudgedRequest, protocol: str) -> str:
     if named in (b"http", b"https"):
         return named.decode()
     return "https" if protocol in HTTP_LIKE else "http"
-
-
-def _without_underscores(headers: list[tuple[bytes, bytes]], action: str) -> list[tuple[bytes, bytes]]:
-    """Apply C{HeadersWithUnderscoresAction} of the C{mesh} entry."""
-    if action in ("", "ALLOW"):
-        return headers
-    kept = [(name, value) for name, value in headers if b"_" not in name]
-    if action != "DROP_HEADER" and len(kept) < len(headers):
-        raise BadRequest("the name of a header has an underscore")
-    return kept
 
 
 async def respond(scope: Message, send: Send, status: int, *headers: tuple[bytes, bytes], text: bytes = b"") -> None:
