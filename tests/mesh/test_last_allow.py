@@ -1,0 +1,73 @@
+"""Requests that match no permission, in a cluster whose default policy allows."""
+
+import re
+import subprocess
+
+from tests.interop.discovering import needs
+from tests.mesh.harness import MeshTestCase
+from tests.mesh.harness.pages import ROOT
+
+STATUS = {"Action": "allow", "HTTP": {"PathExact": "/status"}}
+ALLOWING = {"default_intention_policy": "allow"}
+
+
+class LastAllowTests(MeshTestCase):
+    def setUp(self):
+        self.open = self.shared_cluster("allowing", server=ALLOWING, client=ALLOWING)
+        self.open.write(Kind="proxy-defaults", Name="global", Config={"protocol": "http"})
+
+    def write(self, destination, **sources):
+        """Write the action or the permissions of each source. The source C{all} is the wildcard."""
+        rows = [
+            {"Name": "*" if name == "all" else name, "Action" if isinstance(rule, str) else "Permissions": rule}
+            for name, rule in sources.items()
+        ]
+        self.open.write(Kind="service-intentions", Name=destination, Sources=rows)
+
+    def assertOpen(self, *expected):
+        """Envoy and C{intention check} allow exactly these pairs of a caller and a path."""
+        pairs = [(caller, path) for caller in self.callers for path in ("/status", "/admin")]
+        statuses = {pair: 200 if " ".join(pair) in expected else 403 for pair in pairs}
+        self.assertEventually(lambda: {pair: self.callers[pair[0]].get(pair[1]).status for pair in pairs}, statuses)
+        for (caller, path), status in statuses.items():
+            outcome = self.open.agent.command("intention", "check", f"-path={path}", caller, "api")
+            self.assertEqual(outcome.status, 0 if status == 200 else 1, (caller, path, outcome.err))
+
+    def check(self):
+        self.callers = {name: self.open.service(name, upstreams=["api"]).upstreams["api"] for name in ("web", "shop")}
+        self.write("*", all="deny")
+        self.write("api", web=[STATUS])
+        self.assertOpen("web /status")
+        self.write("api", all=[STATUS])
+        self.write("*", shop="allow", all="deny")
+        self.assertOpen("web /status", "shop /status", "shop /admin")
+        self.write("*", shop="deny")
+        self.assertOpen("web /status", "web /admin", "shop /status")
+
+    def test_sidecar(self):
+        """A sidecar denies the other paths to exactly those callers whose next intention is a deny."""
+        self.open.service("api")
+        self.check()
+
+    def test_terminatingGateway(self):
+        """A terminating gateway denies the other paths to exactly those callers whose next intention is a deny."""
+        self.open.external_service("api")
+        self.open.write(Kind="terminating-gateway", Name="out", Services=[{"Name": "api"}])
+        self.open.gateway("terminating-gateway", "out")
+        self.check()
+
+    def test_upgradeStep(self):
+        """The upgrade step's command finds the intentions that change, and its permission opens the other paths."""
+        needs("jq")
+        text = (ROOT / "docs" / "upgrading.md").read_text()
+        program = re.search(r"intention list -format=json \| jq -r '(.*?)'", text, re.DOTALL)[1]
+        self.open.service("api")
+        self.callers = {"web": self.open.service("web", upstreams=["api"]).upstreams["api"]}
+        self.write("*", all="deny")
+        self.write("api", web=[STATUS], shop=[STATUS, {**STATUS, "Action": "deny"}], cart="allow")
+        listed = self.open.agent.command("intention", "list", "-format=json").out
+        found = subprocess.run(["jq", "-r", program], input=listed, capture_output=True, check=True)
+        self.assertEqual(found.stdout, b"web => api\n")
+        self.assertIn('{ Action = "allow", HTTP { PathPrefix = "/" } }', text)
+        self.write("api", web=[STATUS, {"Action": "allow", "HTTP": {"PathPrefix": "/"}}])
+        self.assertOpen("web /status", "web /admin")
