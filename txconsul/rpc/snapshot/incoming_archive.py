@@ -7,10 +7,10 @@ archive is unpacked on its way, and only the end of its gzip stream, with the ri
 
 from __future__ import annotations
 
-import zlib
 from collections import deque
 from collections.abc import Iterator
 
+from isal import isal_zlib
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
 
@@ -31,7 +31,7 @@ class IncomingArchive:
 
     def __init__(self, clock: IReactorTime, transport: IStreamTransport) -> None:
         self._transport = transport
-        self._unpacker = zlib.decompressobj(_GZIP)
+        self._unpacker = isal_zlib.decompressobj(_GZIP)
         self._held: deque[bytes] = deque()
         self._held_bytes = 0
         self._reading = True
@@ -84,8 +84,11 @@ class IncomingArchive:
     def _take_piece(self) -> bytes:
         data = self._held.popleft()
         try:
-            self._unpacker.decompress(data, _UNPACKED_BYTES)
-        except zlib.error as error:
+            unpacked = self._unpacker.decompress(data, _UNPACKED_BYTES)
+            # ISA-L reads a few bytes ahead, so the last ones may be consumed before the end is reached.
+            while unpacked and not self._unpacker.unconsumed_tail and not self._unpacker.eof:
+                unpacked = self._unpacker.decompress(b"", _UNPACKED_BYTES)
+        except isal_zlib.error as error:
             self.close()
             raise CallLost(f"the snapshot is damaged: {error}") from None
         if unconsumed := self._unpacker.unconsumed_tail:
