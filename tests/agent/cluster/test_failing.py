@@ -167,7 +167,7 @@ class FailingTests(SynchronousTestCase):
         self.assertEqual(columns(self.failing("limit=1")["Services"], "Name"), [("db",)])
         self.assertEqual(found["Checks"], [])
         checks = ask(self.client, "GET", "health/state/any", secret=ROOT).json()
-        statuses = [check["Status"] for check in checks if "_maintenance" not in check["CheckID"]]
+        statuses = [check["Status"] for check in checks if (check["Node"], check["Status"]) != ("paused", "critical")]
         self.assertEqual(found["TotalChecks"], len(statuses))
         self.assertEqual(found["FailingChecks"], len(statuses) - statuses.count("passing"))
         self.assertEqual(columns(self.failing("service=WEB")["Checks"], "Node", "CheckID"), [("a", "web-proxy")])
@@ -201,6 +201,15 @@ class FailingTests(SynchronousTestCase):
         for query in ("", "service=web", "node=A", "node=a&service=web"):
             found = self.failing(query)["Services"]
             self.assertEqual(columns(found, "Check", "Instances", "Sidecars"), [("web responds", 1, 0)], query)
+
+    def test_checksInMaintenance(self) -> None:
+        """The checks of an instance in maintenance and of its sidecar count neither as failing nor in the total."""
+        before = self.failing()["TotalChecks"]
+        for node in ("a", "b"):
+            self.register(node, "web", "critical")
+            self.sidecar(node, "web", "critical")
+        self.node_check("a", "_service_maintenance:web", ServiceID="web")
+        self.assertEqual(columns([self.failing()], "FailingChecks", "TotalChecks"), [(2, before + 2)])
 
     def test_permissions(self) -> None:
         """The summary of failures has neither names nor counts of services and nodes that the token may not read."""

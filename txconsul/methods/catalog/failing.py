@@ -175,6 +175,7 @@ class _Search:
 
     @ivar causes: all that were found.
     @ivar shown: the first cause of each C{(node, service id)}; the id is empty for the checks of the node.
+    @ivar failing: the instances that were counted as critical or warning, and their sidecars.
     @ivar instances: those that were counted and are not passing; None if they are not listed.
     """
 
@@ -186,6 +187,7 @@ class _Search:
         self._in_mesh: Callable[[str], list[Pair]] = store.tables.services_by_mesh_name.unsorted_keys
         self.causes: list[_Cause] = []
         self.shown: dict[Pair, _Cause] = {}
+        self.failing: set[Pair] = set()
         self.instances: list[FailingInstance] | None = [] if lists_instances else None
 
     def limit_to_node(self, node: str) -> Steps[None]:
@@ -294,11 +296,18 @@ class _Search:
                     cause = other
             if cause:
                 counts.add(instances[key], cause, only_sidecar=not own_cause)
+                if cause.status != MAINTENANCE:
+                    self.failing.update((key, *sidecars.get(key, ())))
                 if self.instances is not None:
                     self.instances.append(self._instance_record(key, cause, members))
             if position % STEP_ROWS == 0:
                 yield
         return [counts] if counts.cause or counts.pause else []
+
+    def is_failure(self, cause: _Cause) -> bool:
+        """Whether a check belongs to a failing node or instance. A maintenance explains the checks of the others."""
+        node, id = cause.key[0], cause.check.service_id.lower()
+        return (node, id) in self.failing if id else self.shown[node, ""].status != MAINTENANCE
 
     def _instance_record(self, key: Pair, cause: _Cause, members: _Members) -> FailingInstance:
         proxies = map(self._tables.services.rows.get, members.sidecars.get(key, ()))
@@ -413,7 +422,8 @@ def failing(store: Store, request: FailingRequest, authorizer: Authorizer) -> lo
     instances = search.instances and (yield from long_reads.sort_rows(search.instances, _place))
     failing_services = sum([counts.cause is not None for counts in services])
     failing_nodes = sum([cause.status != MAINTENANCE for cause in nodes])
-    maintenance_checks = sum([cause.status == MAINTENANCE for cause in search.causes])
+    failing_checks = sum((yield from long_reads.map_rows(search.is_failure, search.causes)))
+    maintenance_checks = len(search.causes) - failing_checks
     lost = (yield from _lost_services(store, authorizer)) if is_unfiltered else []
     has_totals = is_unfiltered and authorizer.reads_catalog
     return index, Failing(
@@ -423,7 +433,7 @@ def failing(store: Store, request: FailingRequest, authorizer: Authorizer) -> lo
         instances=None if instances is None else tuple(instances),
         failing_services=failing_services,
         failing_nodes=failing_nodes,
-        failing_checks=len(search.causes) - maintenance_checks,
+        failing_checks=failing_checks,
         services_in_maintenance=len(services) - failing_services,
         nodes_in_maintenance=len(nodes) - failing_nodes,
         total_services=(yield from search.total_services()) if has_totals else None,

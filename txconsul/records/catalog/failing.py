@@ -116,7 +116,7 @@ class Failing(Record, frozen=True):
     @ivar instances: likewise, and without a limit: all others are passing. None if it names neither.
     @ivar total_services: without proxies; None if the token may not read the whole catalog, or if the request names a
         service or a node. C{total_nodes} and C{total_checks} likewise.
-    @ivar failing_checks: without those that stand for maintenance, which C{total_checks} lacks too.
+    @ivar failing_checks: without those of what is in maintenance, which C{total_checks} lacks too.
     @ivar unavailable_services: those of which no instance gets requests; C{paused_services}: those of them whose
         instances are all in maintenance. None from the servers of older releases.
     @ivar lost: those of the last hour, the newest first; C{lost_services}: their number. Both are empty if the request
