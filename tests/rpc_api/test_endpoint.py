@@ -151,6 +151,7 @@ class RefusalTests(SynchronousTestCase):
             ("ACL support disabled: bootstrap ACLs in the primary datacenter, dc1", InvalidRequest, 500),
             ('The first source named "ACL not found" belongs to the peer "east"', BadRequest, 400),
             ('no such service: "Missing key name"', InvalidRequest, 500),
+            ("Failed to parse ACL rules: At 1:9: object expected closing RBRACE got: EOF", InvalidRequest, 500),
             ("something new", InvalidRequest, 500),
         ):
             error = error_from_message(HOP + HOP + text)

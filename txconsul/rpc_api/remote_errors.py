@@ -63,6 +63,7 @@ _BEGINNINGS: dict[type[errors.TxconsulError], tuple[str, ...]] = {
     ),
     errors.PermissionDenied: ("invalid peering establishment secret", "the peering of this token has ended"),
     errors.TooLarge: ("Transaction contains too many operations", "a snapshot of more than "),
+    errors.InvalidRequest: ("Failed to parse ACL rules: ",),
     errors.NotFound: ("The servers have no timeline",),
     errors.TokenUnchecked: (errors.TokenUnchecked.text,),
 }

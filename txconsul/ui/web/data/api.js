@@ -15,6 +15,8 @@ export const ABOUT_UI = "/v1/txconsul/ui/";
 const GATEWAY_STATUSES = [502, 504];
 // Errors of servers after which a write may still be committed.
 const UNCERTAIN = /leadership lost|i\/o deadline reached|EOF$|stream closed|session shutdown|timed out/i;
+// Errors about the user's text. They may quote it, or end with the EOF at which a parser has stopped.
+const OF_INPUT = /^(failed to parse|invalid) /i;
 
 // The number of writes so far. What is polled is read again after each.
 export const writes = new Signal(0);
@@ -28,6 +30,7 @@ export const tokenRefusals = new Signal(0);
 export const last = { goodProbe: 0, part: 0 };
 
 // status: 0 if there was no response. uncertain: it is a write that may have happened nevertheless.
+// reason: the message without any advice.
 export class APIError extends Error {
   uncertain = false;
   isOfUnknownToken = false;
@@ -36,6 +39,7 @@ export class APIError extends Error {
   constructor(status, message) {
     super(message || `The agent responded with status ${status}.`);
     this.status = status;
+    this.reason = this.message;
   }
 
   // The agent or the servers have failed, not the request.
@@ -127,11 +131,13 @@ async function exchange(path, { method, body, signal, secret, seconds = LIMIT_SE
   const limit = new TimeLimit(seconds, isStrict);
   const abort = () => limit.abort();
   let sentAt = 0;
+  let hasBegun = false;
   const run = async () => {
     sentAt = Date.now();
     limit.restart(); // it may have waited for a connection
     // Without no-store, a browser lets a request wait for an equal one of another window.
     const response = await fetch(apiPrefix + path, { method, body, headers, signal: limit.signal, cache: "no-store" });
+    hasBegun = true;
     adjustClock(response.headers, sentAt);
     return receive(response, () => limit.restart());
   };
@@ -143,6 +149,7 @@ async function exchange(path, { method, body, signal, secret, seconds = LIMIT_SE
     if (!sentAt) {
       throw Object.assign(new APIError(0, "Not sent: earlier requests still have no response."), { wasSent: false });
     }
+    if (hasBegun) throw new APIError(0, "The response broke off before its end.");
     if (limit.signal.aborted) throw new APIError(0, `No response within ${limit.waited} s.`);
     throw new APIError(0, `The agent cannot be reached: ${error.message.replace(/\.$/, "")}.`);
   } finally {
@@ -153,7 +160,8 @@ async function exchange(path, { method, body, signal, secret, seconds = LIMIT_SE
 
 function markIfUncertain(error) {
   const { status, message } = error;
-  error.uncertain = status === 0 || GATEWAY_STATUSES.includes(status) || (status >= 500 && UNCERTAIN.test(message));
+  const isOfServer = status >= 500 && UNCERTAIN.test(message) && !OF_INPUT.test(message);
+  error.uncertain = status === 0 || GATEWAY_STATUSES.includes(status) || isOfServer;
   if (!error.uncertain) return;
   error.message = `${message.replace(/\.$/, "")}. The change may or may not have happened. Check before you repeat it.`;
 }
@@ -161,7 +169,7 @@ function markIfUncertain(error) {
 function markIfTokenIsUnknown(error) {
   if (error.message !== "ACL not found") return;
   error.isOfUnknownToken = true;
-  error.message = "Your token was deleted or has expired. Log in again.";
+  error.message = error.reason = "Your token was deleted or has expired. Log in again.";
   tokenRefusals.set(tokenRefusals.value + 1);
 }
 
