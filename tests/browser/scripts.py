@@ -25,6 +25,15 @@ def responding(path: str, value: object) -> str:
     }}"""
 
 
+#: What the page does before it sends a request that deletes keys.
+BEFORE_DELETION = """
+const real = (window.realFetch ??= fetch);
+window.fetch = async (path, request) => {
+  if (request.body?.includes?.("delete-cas")) %s;
+  return real(path, request);
+};
+"""
+
 #: Where script/npm-packages puts axe-core.
 AXE = ROOT / ".ci" / "npm" / "node_modules" / "axe-core" / "axe.min.js"
 

@@ -73,6 +73,7 @@ class AccessTests(BrowserTestCase):
         self.fill("Value", "unsaved secret")
         self.assertIn("unsaved secret", self.browser.execute_script("return JSON.stringify(sessionStorage)"))
         self.click("Log out")
+        self.click("Discard and log out")
         self.sees("Log in")
         self.assertIsNone(self.browser.execute_script("return localStorage.getItem('consul:token')"))
         self.assertEqual(self.browser.execute_script("return sessionStorage.length"), 0)
@@ -126,6 +127,7 @@ class AccessTests(BrowserTestCase):
         self.assertEqual((rule["Description"], rule["BindVars"]), ("for the shop", {"name": "web"}))
 
         self.click("Log out")
+        self.click("Discard and log out")
         self.click("Settings")
         self.click("Log in")
         self.click("Use an auth method")
@@ -192,6 +194,7 @@ class AccessTests(BrowserTestCase):
         self.fill("Name", "reader")
         self.fill("Valid in", "dc1, dc2")
         self.click("Save")
+        self.click("Save anyway")
         self.sees("Saved reader", "only in dc1, dc2")
 
         rules = '# one\r\n# two\nacl = "read"\r\n'

@@ -30,13 +30,13 @@ export function keep(area, name, value) {
   }
 }
 
-// Forget each value whose name begins so.
-export function forgetAll(area, beginning) {
+// The names of the values that begin so.
+export function namesFrom(area, beginning) {
   const names = [...unsaved.keys()];
   try {
     names.push(...Object.keys(window[area]));
   } catch {
     /* disabled */
   }
-  for (const name of names) if (name.startsWith(beginning)) forget(area, name);
+  return names.filter((name) => name.startsWith(beginning));
 }

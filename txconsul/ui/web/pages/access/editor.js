@@ -14,6 +14,7 @@ import { Missing, usePermissions } from "../../data/permission_checks.js";
 import { go } from "../../router.js";
 import { dateOf } from "../../time.js";
 import { throwWithAdvice } from "./advice.js";
+import { warningForRules } from "./explanation.js";
 import { EDITED_FIELDS, agree, textOf } from "./fields.js";
 import { ACL_WRITE, isMissingToken } from "./lists.js";
 import { warningForOwnToken } from "./own_management.js";
@@ -137,11 +138,13 @@ export function Form({ editor, name, back, after, readOnly, actions, children })
       error.message = inPlainWords(error.message, fields.Rules);
       throw error;
     };
+    const ofRules = await warningForRules(dc, fields.Rules);
+    if (!id && ofRules && !(await askToConfirm(`Save ${name}?`, ofRules, "Save anyway"))) return;
     let saved = null;
     if (id) {
       const question = {
         title: `Save ${name}?`,
-        text: await warningForOwnToken(editor, fields),
+        text: `${ofRules} ${await warningForOwnToken(editor, fields)}`.trim(),
         label: "Stored → yours",
         before: textOf(stored),
         after: textOf(fields),

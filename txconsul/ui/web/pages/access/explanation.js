@@ -73,6 +73,17 @@ function Permissions({ permissions, omitted }) {
     ${omitted > 0 && html`<p class="problem">${plural(omitted, "further rule")} cannot be listed here.</p>`}`;
 }
 
+const explain = (dc, question) =>
+  write("POST", url`/v1/txconsul/acl/explain?dc=${dc}&stale`, question, { changes: false });
+
+// Sentences on the parts of a policy's rules that have no effect, or "". If that is not known, saving says what is wrong.
+export async function warningForRules(dc, Rules) {
+  const warnings = (Rules && (await explain(dc, { Rules }).catch(() => null))?.Warnings) || [];
+  if (!warnings.length) return "";
+  const more = warnings.length > 1 ? ` The form lists ${plural(warnings.length - 1, "more such part")}.` : "";
+  return `A part of the rules has no effect: ${warnings[0].replace(/([^.?])$/, "$1.")}${more}`;
+}
+
 // {data}, {error}, or {} at first. isOld: the result is that of an earlier question.
 function useExplanation(dc, question) {
   const body = JSON.stringify(question);
@@ -80,7 +91,7 @@ function useExplanation(dc, question) {
   useEffect(() => {
     let current = true;
     const ask = async () => {
-      const next = await write("POST", url`/v1/txconsul/acl/explain?dc=${dc}&stale`, body, { changes: false }).then(
+      const next = await explain(dc, body).then(
         (data) => ({ data }),
         (error) => ({ error }),
       );

@@ -1,12 +1,16 @@
 // The two steps of a peering: one cluster makes a token, and the other one establishes the peering with it.
-import { html, useRef, useState } from "../../vendor/preact-htm.js";
+import { html, useState } from "../../vendor/preact-htm.js";
 import { Action } from "../../action.js";
-import { read, write } from "../../data/api.js";
+import { read, url, write } from "../../data/api.js";
 import { Copy } from "../../copy.js";
 import { Modal, notify } from "../../dialog.js";
 import { Failure, LISTENING } from "./advice.js";
+import { isUnfinished } from "./peer_state.js";
 
 export const PEERING_WRITE = [["peering", "write"]];
+// The leader removes a deleted peering a moment later. So it is read this often.
+const READS = 20;
+const PAUSE_MS = 250;
 
 // The fields of a peering token, which is JSON in base64.
 function contentOf(token) {
@@ -19,24 +23,30 @@ function contentOf(token) {
   throw new Error("This is not a peering token, or only a part of one. Copy it again.");
 }
 
+const readPeering = async (name) => (await read("/v1/peerings")).find(({ Name }) => Name === name);
+
 // The API would replace a peering of this name, or its token.
-async function refuseExisting(name) {
-  if ((await read("/v1/peerings")).some(({ Name }) => Name === name))
-    throw new Error(`There is a peer ${name} already. Choose another name, or renew the token on its page.`);
+const nameIsUsed = (name) =>
+  new Error(`There is a peer ${name} already. Choose another name, or renew the token on its page.`);
+
+// The servers store a new peering before they call the other cluster, and keep it if that fails.
+async function removeUnfinished(name) {
+  const left = await readPeering(name);
+  if (!left || !isUnfinished(left)) return;
+  await write("DELETE", url`/v1/peering/${name}`);
+  for (let reads = 0; reads < READS && (await readPeering(name)); reads++)
+    await new Promise((done) => setTimeout(done, PAUSE_MS));
 }
 
 // A dialog that asks for the name of a new peer. run: gets the name and the form's fields. What it throws is shown.
 function PeerDialog({ title, text, verb, peering, run, onClose, children }) {
   const [state, setState] = useState({});
-  const tried = useRef(""); // a failed attempt may leave a peering of this name, which the next one takes over
   const submit = async (event) => {
     event.preventDefault();
     if (state.busy) return;
     const fields = Object.fromEntries(new FormData(event.target));
     setState({ busy: true });
     try {
-      if (!peering && fields.name !== tried.current) await refuseExisting(fields.name);
-      tried.current = fields.name;
       await run(peering?.Name || fields.name, fields);
     } catch (error) {
       setState({ error });
@@ -74,6 +84,7 @@ function Generate({ peering, onClose }) {
     const ServerExternalAddresses = addresses.match(/[^\s,]+/g);
     const wrong = ServerExternalAddresses?.find((address) => !/.:\d+$/.test(address));
     if (wrong) throw new Error(`The address ${wrong} has no port.`);
+    if (!peering && (await readPeering(PeerName))) throw nameIsUsed(PeerName);
     setToken((await write("POST", "/v1/peering/token", { PeerName, ServerExternalAddresses })).PeeringToken);
   };
   if (token) return html`<${MadeToken} token=${token} onClose=${onClose} />`;
@@ -93,9 +104,16 @@ function Establish({ peering, onClose }) {
     // The API would replace the peer's authorities at once, even if the token then fails.
     if (peering?.State === "ACTIVE" && ServerName !== peering.PeerServerName)
       throw new Error(`This token is not from ${PeerName}, but from another cluster. Nothing was changed.`);
-    // Establishing again replaces the metadata.
-    const Meta = peering && (await read(`/v1/peering/${encodeURIComponent(PeerName)}`)).Meta;
-    await write("POST", "/v1/peering/establish", { PeerName, Meta, PeeringToken }, { seconds: 60 });
+    const stored = await readPeering(PeerName);
+    if (!peering && stored && !isUnfinished(stored)) throw nameIsUsed(PeerName);
+    try {
+      // Establishing again replaces the metadata.
+      await write("POST", "/v1/peering/establish", { PeerName, Meta: stored?.Meta, PeeringToken }, { seconds: 60 });
+    } catch (error) {
+      // Without a response, the servers may still be trying. If the peering stays, the next attempt takes it over.
+      if (!stored && !error.uncertain) await removeUnfinished(PeerName).catch(() => {});
+      throw error;
+    }
     notify(`The peering with ${PeerName} is established.`);
     onClose();
   };

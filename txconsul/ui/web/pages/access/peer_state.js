@@ -20,8 +20,11 @@ export const State = ({ peering: { State: state } }) =>
 // Whether this cluster calls the other one. The cluster that has made the token waits for the call.
 export const dials = (peering) => Boolean(peering.PeerServerAddresses?.length);
 
+// Whether a token was entered, and has never worked.
+export const isUnfinished = (peering) => peering.State === "PENDING" && dials(peering);
+
 const meaningOf = (peering) =>
-  peering.State === "PENDING" && dials(peering)
+  isUnfinished(peering)
     ? "The other cluster was not reached, or has refused the token. Enter a token again."
     : STATES[peering.State]?.[1];
 

@@ -4,7 +4,7 @@ import { Action } from "../../action.js";
 import { Command, Copy } from "../../copy.js";
 import { url, write } from "../../data/api.js";
 import { useLive } from "../../data/live.js";
-import { Modal, messageOf } from "../../dialog.js";
+import { Modal, askToConfirm, messageOf } from "../../dialog.js";
 import { options } from "../../options.js";
 import { plural } from "../../parts.js";
 import { loadStyles } from "../../styles.js";
@@ -29,11 +29,14 @@ function flagsOf({ Role, Datacenter }) {
   return `${role} --invitation-file invitation`;
 }
 
+const storedIn = (primary) => `It is stored in the primary datacenter, ${primary}, which admits new datacenters.`;
+
 // The line is not part of a command, so that it stays out of the shell's history.
-const Created = ({ invitation, onClose }) => html`<${Modal} label="Start the new agent" onClose=${onClose}>
+const Created = ({ invitation, primary, onClose }) => html`<${Modal} label="Start the new agent" onClose=${onClose}>
   <h2>Start the new agent</h2>
   <p class="soft">This invitation is for ${agentsOf(invitation)}, and expires${" "}
-    <${Until} time=${invitation.ExpirationTime} />. Keep it secret. It is not shown again.</p>
+    <${Until} time=${invitation.ExpirationTime} />. Keep it secret. It is not shown again.
+    ${primary && invitation.Role === "datacenter" && ` ${storedIn(primary)}`}</p>
   <label class="field">Invitation<textarea readonly rows="5" value=${invitation.Invitation} autofocus
     onFocus=${(event) => event.target.select()}></textarea></label>
   <ol class="steps">
@@ -60,7 +63,7 @@ function useRequest() {
   return { run, problem, busy: Boolean(state.busy) };
 }
 
-function InvitationForm({ dc, role, onCreated, onClose }) {
+function InvitationForm({ dc, primary, role, onCreated, onClose }) {
   const [Role, setRole] = useState(role);
   const [TTL, setTTL] = useState("1h");
   const { run, problem, busy } = useRequest();
@@ -71,7 +74,8 @@ function InvitationForm({ dc, role, onCreated, onClose }) {
     run(async () => onCreated(await write("PUT", url`/v1/invitation?dc=${dc}`, body)));
   };
   return html`<form method="post" onSubmit=${submit}><h2>${TITLE}</h2>
-    <p class="soft">With an invitation, a new agent gets its certificate, keys and token from ${dc}.</p>
+    <p class="soft">With an invitation, a new agent gets its certificate, keys and token from${" "}
+    ${(Role === "datacenter" && primary) || dc}.</p>
     <label class="field">Role<select value=${Role} onChange=${(event) => setRole(event.target.value)}>
       ${choices(ROLES)}</select></label>
     <div class="pair">${
@@ -89,29 +93,44 @@ function InvitationForm({ dc, role, onCreated, onClose }) {
       <button class="main" aria-disabled=${busy}>${busy ? "Please wait…" : "Create the invitation"}</button></div></form>`;
 }
 
-function OpenInvitations({ dc }) {
-  const { data, error } = useLive(url`/v1/invitations?dc=${dc}`, { polls: true });
+const useInvitations = (dc) => useLive(dc && url`/v1/invitations?dc=${dc}`, { polls: true });
+
+function OpenInvitations({ dc, primary }) {
+  const { data, error } = useInvitations(dc);
+  const ofDatacenters = (useInvitations(primary).data || []).filter(({ Role }) => Role === "datacenter");
   const { run, problem, busy } = useRequest();
-  const open = (data || []).filter(({ Used, Uses }) => Used < Uses);
-  if (!open.length && !error) return null;
+  const [note, setNote] = useState(""); // the dialog would cover a note of the page
+  const open = [...(data || []), ...ofDatacenters].filter(({ Used, Uses }) => Used < Uses);
+  const isInPrimary = (invitation) => ofDatacenters.includes(invitation);
+  const remove = async (invitation) => {
+    const what = `invitation for ${agentsOf(invitation)}`;
+    const text = "No agent can join with it any more. Those that have joined stay.";
+    setNote("");
+    if (!(await askToConfirm(`Delete the ${what}?`, text, "Delete the invitation"))) return;
+    await write("DELETE", url`/v1/invitation/${invitation.ID}?dc=${isInPrimary(invitation) ? primary : dc}`);
+    setNote(`The ${what} is deleted.`);
+  };
   const row = (invitation) => html`<li key=${invitation.ID}>
     <div><strong>For ${agentsOf(invitation)}</strong>
       <div class="soft">${invitation.Description || invitation.ID.slice(0, 8)} · expires${" "}
-        <${Until} time=${invitation.ExpirationTime} /></div>
+        <${Until} time=${invitation.ExpirationTime} />${isInPrimary(invitation) && ` · stored in ${primary}`}</div>
       ${invitation.RemovedAgent && html`<div>The removed agent ${invitation.RemovedAgent} can return with it.</div>`}</div>
     <button type="button" class="small danger" aria-disabled=${busy}
       aria-label=${`Delete the invitation ${invitation.Description || invitation.ID}`}
-      onClick=${() => run(() => write("DELETE", url`/v1/invitation/${invitation.ID}?dc=${dc}`))}>Delete</button></li>`;
-  return html`<section class="invitations"><h3>Open invitations</h3>
-    ${error && html`<p class="problem">${messageOf(error)}</p>`}${problem}<ul>${open.map(row)}</ul></section>`;
+      onClick=${() => run(() => remove(invitation))}>Delete</button></li>`;
+  if (!open.length && !error && !note) return null;
+  return html`<section class="invitations">${(open.length > 0 || error) && html`<h3>Open invitations</h3>`}
+    ${error && html`<p class="problem">${messageOf(error)}</p>`}${problem}<ul>${open.map(row)}</ul>
+    ${note && html`<p class="note passing below" role="status">${note}</p>`}</section>`;
 }
 
 function InvitationDialog({ dc, role, onClose }) {
   const [invitation, setInvitation] = useState(null);
-  if (invitation) return html`<${Created} invitation=${invitation} onClose=${onClose} />`;
+  const primary = useLive(url`/v1/acl/replication?dc=${dc}`).data?.SourceDatacenter; // empty in the primary itself
+  if (invitation) return html`<${Created} invitation=${invitation} primary=${primary} onClose=${onClose} />`;
   return html`<${Modal} label=${TITLE} onClose=${onClose}>
-    <${InvitationForm} dc=${dc} role=${role} onCreated=${setInvitation} onClose=${onClose} />
-    <${OpenInvitations} dc=${dc} /><//>`;
+    <${InvitationForm} dc=${dc} primary=${primary} role=${role} onCreated=${setInvitation} onClose=${onClose} />
+    <${OpenInvitations} dc=${dc} primary=${primary} /><//>`;
 }
 
 // role: the one that the dialog starts with.

@@ -15,6 +15,12 @@ export const parentOf = (path) => path.slice(0, path.replace(/\/$/, "").lastInde
 export const historyAddress = (dc, key) => `${keyAddress(dc, key, "edit")}?tab=history`;
 export const sizeOf = (value) => (value ? (value.replace(/=+$/, "").length * 3) >> 2 : 0);
 
+// Why no new key may have a name; empty if it may. Commands remove a first slash, and browsers resolve the dots.
+export function problemOfName(key) {
+  if (key.startsWith("/")) return "A name cannot begin with a slash: commands such as kv get would not find the key.";
+  return key.split("/").some((part) => part === "." || part === "..") ? "No part of a name can be . or .. alone." : "";
+}
+
 // [[text, address], ...] of the folders above a key or folder.
 export function trailOf(dc, path) {
   const trail = [["Key/Value", keyAddress(dc, "")]];

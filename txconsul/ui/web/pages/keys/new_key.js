@@ -6,7 +6,7 @@ import { Restored, useFields } from "../../draft.js";
 import { Heading } from "../../parts.js";
 import { Missing, usePermissions } from "../../data/permission_checks.js";
 import { go, keyAddress } from "../../router.js";
-import { Value, trailOf } from "./key_parts.js";
+import { Value, problemOfName, trailOf } from "./key_parts.js";
 import { putKey, stored, textOf } from "./key_requests.js";
 
 function Exists({ dc, entry, text }) {
@@ -25,6 +25,7 @@ export function NewKey({ dc, folder }) {
   const isFolder = draft.fields.name.endsWith("/");
   const { text } = draft.fields;
   const hidesText = isFolder && text !== "";
+  const problem = problemOfName(key);
   const may = usePermissions(dc, [["key", "write", key]]);
   const create = async () => {
     if (!(await putKey(dc, { Key: key }, text))) return setExisting((await stored(dc, [key]))[0] || { Key: key });
@@ -43,9 +44,10 @@ export function NewKey({ dc, folder }) {
         <input name="key" required autofocus value=${draft.fields.name}
           onInput=${(event) => draft.set({ name: event.target.value })} /></label>
       <p class="soft">Slashes make folders. A name that ends with a slash is an empty folder.</p>
+      ${problem && html`<p class="problem">${problem}</p>`}
       ${hidesText && html`<p class="problem">A folder has no value. Finish the name, or delete the value.</p>`}
       ${(!isFolder || hidesText) && html`<${Value} name=${key} text=${text} onChange=${(typed) => draft.set({ text: typed })} />`}
       <${Missing} permission=${may} />
       <div class="actions"><a class="button" href=${keyAddress(dc, folder)} onClick=${draft.done}>Cancel</a>
-        <button class="main" disabled=${!may.all || hidesText}>Create</button></div></form>`;
+        <button class="main" disabled=${!may.all || hidesText || Boolean(problem)}>Create</button></div></form>`;
 }

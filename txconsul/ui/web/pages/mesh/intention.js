@@ -1,5 +1,5 @@
 // Create, edit and delete one intention.
-import { html, useMemo, useState } from "../../vendor/preact-htm.js";
+import { html, useMemo, useRef, useState } from "../../vendor/preact-htm.js";
 import { Action } from "../../action.js";
 import { url } from "../../data/api.js";
 import { ConflictNote } from "../../conflict.js";
@@ -9,7 +9,7 @@ import { Restored, useFields } from "../../draft.js";
 import { useLive } from "../../data/live.js";
 import { Conditions } from "./conditions.js";
 import { Conflict } from "./entry_requests.js";
-import { changeIntention, ruleOf, sameRule } from "./intention_requests.js";
+import { changeIntention, extrasOf, ruleOf, sameRule } from "./intention_requests.js";
 import { formatExactly } from "./exact_json.js";
 import { Empty, Heading, Loaded } from "../../parts.js";
 import { Missing, useAnyWrite, usePermissions } from "../../data/permission_checks.js";
@@ -89,14 +89,17 @@ function Kept({ dc, stored, destination }) {
     ${stored && html`<p class="soft">Metadata and JWT requirements stay as they are. Change them in ${entry}.</p>`}`;
 }
 
-// stored: the intention now, or null. ends: null for a new one. The draft has the changed fields, and as "seen" the rule
-// that they are based on.
+// stored: the intention now, or null. ends: null for a new one. The draft has the changed fields, as "seen" the rule
+// that they are based on, and the intention's "extras", in case it is deleted meanwhile.
 function Form({ dc, stored, ends }) {
   const { query } = useRoute();
   const start = ends || { peer: "", source: "", destination: query.destination || "" };
   const draft = useFields(`${dc} intention ${JSON.stringify(start)}`, { ...start, seen: ruleOf(stored) });
   const { seen, peer, source, destination } = draft.fields;
   const fields = { ...NEW, ...(ends && seen), ...draft.fields };
+  const lastStored = useRef();
+  lastStored.current = stored || lastStored.current;
+  const extras = lastStored.current ? extrasOf(lastStored.current) : draft.fields.extras;
   const [saving, setSaving] = useState(false);
   const [refusal, setRefusal] = useState(null); // {theirs}, until the page follows the change itself
   const theirs = refusal && refusal.stored === stored ? refusal.theirs : ends ? ruleOf(stored) : seen;
@@ -107,13 +110,13 @@ function Form({ dc, stored, ends }) {
   const change = async (rule, message) => {
     setSaving(true);
     try {
-      if (!(await changeIntention(dc, { peer, source, destination }, seen, rule))) return;
+      if (!(await changeIntention(dc, { peer, source, destination }, seen, rule, seen ? null : extras))) return;
       draft.done();
       notify(message);
       go(address(dc, "intentions"));
     } catch (error) {
       if (!(error instanceof Conflict)) throw error;
-      draft.set({ seen });
+      draft.set({ seen, extras });
       setRefusal({ theirs: error.theirs, stored });
     } finally {
       setSaving(false);
@@ -148,15 +151,15 @@ function Form({ dc, stored, ends }) {
     "Delete",
   ];
   const conflict = html`<${ConflictNote} title=${title} keep=${!seen && "Replace it when I save"}
-    onKeep=${() => draft.set({ ...(!theirs && ruleOf(fields)), seen: theirs })} onDiscard=${discard}>
+    onKeep=${() => draft.set({ ...(!theirs && ruleOf(fields)), seen: theirs, extras })} onDiscard=${discard}>
     ${theirs && html`<${Theirs} rule=${theirs} />`}<//>`;
   const remove = html`<${Action} dc=${dc} needs=${needs} kind="quiet danger" question=${question}
     run=${() => change(null, "The intention is deleted.")}>Delete<//>`;
   return html`<form class="card" onSubmit=${save}>${conflicts ? conflict : html`<${Restored} draft=${draft} />`}
     ${!ends && html`<${Ends} dc=${dc} fields=${fields} onChange=${rename} />`}
-    <${Rule} fields=${fields} onChange=${(more) => draft.set({ ...more, seen })} />
+    <${Rule} fields=${fields} onChange=${(more) => draft.set({ ...more, seen, extras })} />
     ${!ends && seen && html`<p class="note warning">Saving replaces the existing intention.</p>`}
-    <${Kept} dc=${dc} stored=${stored} destination=${destination} /><${Missing} permission=${may} />
+    <${Kept} dc=${dc} stored=${stored || extras} destination=${destination} /><${Missing} permission=${may} />
     <div class="actions">${stored && remove}<i class="space"></i>
       <a class="button" href=${address(dc, "intentions")} onClick=${draft.done}>Cancel</a>
       <button class="main" disabled=${!may.all || conflicts || saving}>${seen ? "Save…" : "Save"}</button></div></form>`;
@@ -168,7 +171,7 @@ export function Intention({ dc, id }) {
   const result = useIntention(dc, ends);
   if (!ends && id !== "create") return html`<${Heading} title="Intention" trail=${trail} /><${Absent} />`;
   const title = ends ? `${sourceOf(ends.source, ends.peer)} → ${nameOf(ends.destination)}` : "New intention";
-  const form = (stored) => html`<${Form} dc=${dc} stored=${stored} ends=${ends} />`;
+  const form = (stored) => html`<${Form} key=${id} dc=${dc} stored=${stored} ends=${ends} />`;
   return html`<${Heading} title=${title} trail=${trail} />
     ${ends ? html`<${Loaded} of=${result} what="The intention">${form}<//>` : form(null)}`;
 }
