@@ -49,6 +49,50 @@ class AvailabilityTests(BrowserTestCase):
         self.failing_instance()
         self.session()
 
+    def test_counts(self) -> None:
+        """Maintenance is no failure, and the warning about the last instance holds at the confirmation."""
+        self.mesh_service()
+        self.two_spellings()
+        self.last_meanwhile()
+
+    def mesh_service(self) -> None:
+        """The alias check of a sidecar does not count as failing while its service is in maintenance."""
+        sidecar = {"Checks": [{"Name": "alias", "AliasService": "shop"}]}
+        self.api("PUT", "/v1/agent/service/register", {"Name": "shop", "Connect": {"SidecarService": sidecar}})
+        self.api("PUT", "/v1/agent/service/maintenance/shop?enable=true&reason=moving")
+        self.comes(lambda: len(self.api("GET", "/v1/health/state/critical")), 2)
+
+        def has_no_failure() -> None:
+            self.sees("Services in maintenance", "moving")
+            self.assertNotRegex(self.text(), r"[1-9] failing")
+
+        self.at_both_servers("", has_no_failure)
+        self.open("dc1/nodes")
+        self.sees("moving")
+        self.assertNotIn("services fail", self.text())
+
+    def two_spellings(self) -> None:
+        """Names that differ only in letter case are one service."""
+        self.register("Cache", node="n1")
+        self.register("cache", node="n2")
+        self.open("dc1/services?filter=cache")
+        self.sees("1 match", "2 instances")
+        self.assertNotIn("No other instance", self.start_maintenance("nodes/n1"))
+
+    def last_meanwhile(self) -> None:
+        """If the other instance fails while the question is open, it is asked again, with the reason that was typed."""
+        for node in ("n3", "n4"):
+            self.register("mail", node=node)
+        self.open("dc1/services/mail/instances/n3/mail")
+        self.click("Start maintenance…")
+        self.fill("Reason", "New disks")
+        self.register("mail", "critical", node="n4")
+        self.click("Start the maintenance")
+        self.sees("Nothing was changed yet, since this is new: No other instance of mail gets requests.")
+        self.assertEqual(len(self.api("GET", "/v1/health/node/n3")), 1)
+        self.click("Start the maintenance")
+        self.sees("The maintenance has started.", "New disks")
+
     def one_node(self) -> None:
         """With one of two nodes in maintenance, all services are available."""
         self.assertNotIn("No other instance", self.start_maintenance("nodes/n1"))

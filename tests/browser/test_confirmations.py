@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 from tests.browser.browser import MANAGER, WindowTestCase
 from tests.browser.outages import call
 from tests.real.cluster import HTTP_PORT, Cluster
@@ -20,6 +22,15 @@ return note && [note.classList[1], note.querySelector("span").innerText];
 LINKS = "return [...document.querySelectorAll('main a')].map((one) => one.pathname)"
 ACCESSOR = "8a4ad1b2-0000-4000-8000-000000000002"
 SAVED = ["warning", "The agent has saved the change. Discovery changes once there is a leader."]
+#: The next transfer of leadership fails, as one to a slow server does.
+FAIL_TRANSFER = """
+const real = fetch;
+window.fetch = async (path, request) => {
+  if (!path.includes("/transfer-leader")) return real(path, request);
+  window.successor = new URLSearchParams(path.split("?")[1]).get("id");
+  return new Response(`server ${successor} did not take over leadership in time`, {status: 500});
+};
+"""
 #: The actions that need the leader at once: the page, the button, and the button of its question, if any.
 REFUSED = (
     ("nodes/external", "Start maintenance…", "Start the maintenance"),
@@ -47,8 +58,8 @@ class ConfirmationTests(WindowTestCase):
         self.viewer, self.other = self.cluster.agents[3:]
         self.site = f"http://{self.viewer.host}:{HTTP_PORT}"
         self.comes(lambda: len(self.get("catalog/nodes")), 5)
-        for name in ("web", "mail"):
-            call(self.viewer, "PUT", "/v1/agent/service/register", {"Name": name})
+        for name, id in (("web", "web"), ("web", "web-2"), ("mail", "mail")):
+            call(self.viewer, "PUT", "/v1/agent/service/register", {"Name": name, "ID": id})
         for path, value in {
             "catalog/register": {"Node": "external", "Address": "10.0.0.1", "Service": {"Service": "db"}},
             "session/create": {"Name": "job", "NodeChecks": []},
@@ -88,6 +99,8 @@ class ConfirmationTests(WindowTestCase):
 
     def test_outage(self) -> None:
         """A dead server's services are named. Without a leader, no action is confirmed that has not taken effect."""
+        self.late_transfer()
+        self.open("")
         leader = self.cluster.wait_for_leader()
         first, second = [server for server in self.cluster.servers if server is not leader]
         call(first, "PUT", "/v1/agent/service/register", {"Name": "billing", "Check": {"TTL": "1h"}})
@@ -101,12 +114,49 @@ class ConfirmationTests(WindowTestCase):
         until(lambda: self.get("health/node/client2")[0]["Status"] == "critical", lambda: "client2 does not fail")
         second.kill()
         self.sees("dc1 has no leader")
+        self.sees("No change can take effect now.")
         self.saved_changes()
+        self.last_without_leader()
+        self.killed_server(second.name)
         for action in REFUSED:
             self.assertEqual(self.act(*action)[0], "critical", action)
         self.forced_agents(second.name)
         second.start()
         self.saved_changes_take_effect()
+
+    def late_transfer(self) -> None:
+        """A failed transfer of leadership names the server, and its note changes when that server takes over."""
+        self.open("dc1/overview/server-status")
+        self.sees("Survives the failure of 1 server")
+        self.browser.execute_script(FAIL_TRANSFER)
+        self.activate("Make leader…")
+        self.activate("Transfer")
+        id = self.until(lambda page: page.execute_script("return window.successor"))
+
+        def successor():
+            return next(one for one in self.get("operator/raft/configuration")["Servers"] if one["ID"] == id)
+
+        name = successor()["Node"]
+        self.sees(f"{name} has not become the leader: server {name} did not take over")
+        transferred = ["passing", f"Leadership was transferred to {name}."]
+
+        def is_confirmed() -> bool:
+            if not successor()["Leader"]:  # on a busy machine, Raft may give a transfer up
+                call(self.viewer, "POST", f"/v1/operator/raft/transfer-leader?id={id}")
+            return self.browser.execute_script(NOTE) == transferred
+
+        until(is_confirmed, self.text)
+
+    def last_without_leader(self) -> None:
+        """The warning about the last instance counts the maintenance of the other, which only the agent has saved."""
+        self.open("dc1/services/web/instances/client1/web-2")
+        self.activate("Start maintenance…")
+        self.sees("No other instance of web gets requests.")
+
+    def killed_server(self, server: str) -> None:
+        """The page of a killed server does not call it alive, although no leader updates its check."""
+        self.open(f"dc1/nodes/{server}")
+        self.until(lambda _: re.search(r"Agent\s+does not respond", self.text()), "the state of its agent")
 
     def lost_service(self, server: str) -> None:
         """The overview names the service that went with a removed server, and links to neither."""

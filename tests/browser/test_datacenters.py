@@ -8,6 +8,11 @@ from typing import Any
 from tests.browser.browser import MANAGER, BrowserTestCase
 
 ACL = {"enabled": True, "default_policy": "deny", "enable_token_replication": True}
+#: The agent ends its response in the middle of a snapshot, as it does when the other datacenter stops sending.
+BREAK_SNAPSHOT = """
+const real = fetch, broken = new ReadableStream({start: (stream) => stream.error(new TypeError("network error"))});
+window.fetch = async (path, request) => (path.includes("/snapshot") ? new Response(broken) : real(path, request));
+"""
 
 
 class OtherDatacenterTests(BrowserTestCase):
@@ -86,6 +91,7 @@ class OtherDatacenterTests(BrowserTestCase):
         self.fill_both()
         self.open("dc1/datacenters")
         self.sees("Log in to see this")
+        self.names_below_heading()
         self.log_in()
         self.sees("2 datacenters, as seen from dc1", "is the source", "works", "from dc2")
         self.comes(lambda: len(self.browser.find_elements("css selector", ".links .sign.passing")), 2)
@@ -109,6 +115,23 @@ class OtherDatacenterTests(BrowserTestCase):
         self.do("Deregister", "confirm", until="web is deregistered", services=[])
         self.open("dc2/nodes/n1")
         self.do("Deregister", "confirm", until="n1 is deregistered", services=None)
+        self.broken_snapshot()
+
+    def names_below_heading(self) -> None:
+        """The names of the datacenters are below the heading, also when they are known before the page."""
+        self.click("Nodes")
+        self.until(lambda page: page.find_element("css selector", "h1").text == "Nodes")
+        self.click("Datacenters")
+        self.until(lambda page: page.find_element("css selector", "main section .row"), "the names")
+        self.assertTrue(self.browser.find_elements("css selector", "main > .heading ~ section"))
+
+    def broken_snapshot(self) -> None:
+        """A snapshot that breaks off is said to be missing from its datacenter, and the agent is not blamed."""
+        self.open("dc2/overview/server-status")
+        self.browser.execute_script(BREAK_SNAPSHOT)
+        self.click("Download a snapshot…")
+        self.click("Download")
+        self.sees("The snapshot from the servers of dc2 has not arrived. The response broke off before its end.")
 
     def test_editInSecondary(self) -> None:
         """

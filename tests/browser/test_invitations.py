@@ -64,6 +64,10 @@ class InvitationTests(WindowTestCase):
         self.sees("The removed agent two can return with it.")
         self.look("the form")
         self.click("Delete the invitation <b>web</b>")
+        self.sees("Delete the invitation for 2 more client agents?")
+        self.assertEqual(len(self.api("GET", "invitations")), 1)
+        self.click("Delete the invitation")
+        self.sees("The invitation for 2 more client agents is deleted.")
         self.until(lambda _: "Open invitations" not in self.text())
         self.assertEqual(self.api("GET", "invitations"), [])
 
@@ -74,3 +78,33 @@ class InvitationTests(WindowTestCase):
         self.fill("Name of the datacenter", "dc2")
         self.click("Create the invitation")
         self.sees("twist txconsul --server --dc dc2 --invitation-file invitation")
+        self.assertNotIn("It is stored in", self.text())
+        line = self.named("Invitation").get_attribute("value")
+        self.advice_for_datacenters()
+        self.start("three", self.own_address()[0], "-server", "-datacenter=dc2", TXCONSUL_INVITATION=line)
+        self.datacenter_from_secondary()
+
+    def advice_for_datacenters(self):
+        """The page of datacenters advises an invitation."""
+        self.open("dc1/datacenters")
+        self.sees("No other datacenter has joined. To add one, create an invitation")
+
+    def datacenter_from_secondary(self):
+        """The pages of a secondary datacenter say that the primary has such an invitation, and can delete it."""
+        path, headers = "/v1/invitations?dc=dc2", {"X-Consul-Token": self.token}
+        self.comes(lambda: fetch(self.bind_host, 8500, "GET", path, headers=headers).status, 200)
+        self.open("dc2/members")
+        self.click("Add an agent")
+        self.choose("Role", "First server of a new datacenter")
+        self.fill("Name of the datacenter", "dc3")
+        self.fill("Description", "third")
+        self.click("Create the invitation")
+        self.sees("It is stored in the primary datacenter, dc1")
+        self.click("Done")
+        self.click("Add an agent")
+        self.sees("stored in dc1")
+        self.look("the primary's invitation")
+        self.click("Delete the invitation third")
+        self.click("Delete the invitation")
+        self.sees("The invitation for the first server of dc3 is deleted.")
+        self.assertNotIn("dc3", [one["Datacenter"] for one in self.api("GET", "invitations")])

@@ -14,6 +14,12 @@ window.fetch = async (path, request) => {
   return response;
 };
 """
+#: The list of services arrives only when the test calls C{release}.
+HOLD_SERVICES = """
+const real = fetch;
+const released = new Promise((done) => (window.release = done));
+window.fetch = async (path, request) => (path.includes("/ui/services") && (await released), real(path, request));
+"""
 
 
 class MovingTests(BrowserTestCase):
@@ -94,3 +100,30 @@ class MovingTests(BrowserTestCase):
             self.press("ENTER")
             self.until(lambda page, end=end: page.current_url.endswith(end), end)
             self.instance("billing", "billing")
+        self.early_enter()
+        self.tag_of_proxy()
+        self.unusual_datacenters()
+
+    def early_enter(self) -> None:
+        """An Enter that comes before the results opens the best one."""
+        self.open("dc1/nodes")
+        self.browser.execute_script(HOLD_SERVICES)
+        self.click("Search everything")
+        self.fill("Search dc1", "billing\n")
+        self.browser.execute_script("release()")
+        self.until(lambda page: page.current_url.endswith("/services/billing"), "the service")
+
+    def tag_of_proxy(self) -> None:
+        """The palette offers no tag that only a proxy has, since the list of services has no proxies."""
+        proxy = {"Kind": "connect-proxy", "Service": "p", "Port": 1, "Proxy": {"DestinationServiceName": "shop"}}
+        service = {**proxy, "Tags": ["canary-proxy"]}
+        self.api("PUT", "/v1/catalog/register", {"Node": "n1", "Address": "10.0.0.1", "Service": service})
+        self.click("Search everything")
+        self.fill("Search dc1", "canary")
+        self.sees("Tags", "1 result.")
+
+    def unusual_datacenters(self) -> None:
+        """A datacenter may be named like a partition or a page of Consul's addresses."""
+        for name in ("_edge", "settings"):
+            self.open(f"{name}/nodes")
+            self.until(lambda _, name=name: self.named("Datacenter").get_attribute("value") == name, name)

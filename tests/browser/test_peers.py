@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from typing import Any
 
 from tests.browser.browser import MANAGER, BrowserTestCase, task
@@ -91,6 +92,23 @@ class PeerTests(BrowserTestCase):
         self.click_at("main a[href*='/:west/dc1/services/billing/instances/w1/']")
         self.sees("on w1", "critical")
 
+    def second_try(self) -> None:
+        """A token can be entered for a peer that a failed command has left pending."""
+        old, new = [self.in_west("POST", "peering/token", {"PeerName": "north"})["PeeringToken"] for _ in range(2)]
+        request = json.dumps({"PeerName": "west", "PeeringToken": old})
+        self.ask("POST", "/v1/peering/establish", request, headers={"X-Consul-Token": MANAGER})
+        self.open("dc1/peers")
+        self.sees("Enter a token again")
+        self.enter_token("west", new)
+
+    def last_known_imports(self) -> None:
+        """While the peering fails, no page shows what is imported as current."""
+        for page in ("dc1/services", "dc1/nodes", ":west/dc1/services/billing"):
+            self.open(page)
+            self.sees("The peer west is not connected", "may be outdated")
+            self.until(lambda _: re.search("was (passing|critical)", self.text()), "the last known status")
+            self.assertNotIn("all healthy", self.text())
+
     @task("make a peering, end one")
     @task("see cluster peers")
     def test_peers(self) -> None:
@@ -121,8 +139,9 @@ class PeerTests(BrowserTestCase):
 
         closed = {"PeerName": "north", "ServerExternalAddresses": ["{}:{}".format(*self.own_address())]}
         self.enter_token("west", self.in_west("POST", "peering/token", closed)["PeeringToken"])
-        self.sees("failed to exchange peering secret", "addresses.grpc_tls", "Enter a token again")
-        self.establish(self.in_west("POST", "peering/token", {"PeerName": "north"})["PeeringToken"])
+        self.sees("failed to exchange peering secret", "addresses.grpc_tls")
+        self.assertEqual(self.api("GET", "/v1/peerings"), [])
+        self.second_try()
         check = {"CheckID": "c", "Name": "http", "ServiceID": "billing", "Status": "critical"}
         node = {"Node": "w1", "Address": "10.0.0.1", "Service": {"Service": "billing"}, "Check": check}
         self.in_west("PUT", "catalog/register", node)
@@ -149,6 +168,8 @@ class PeerTests(BrowserTestCase):
         self.until(lambda page: "refused" in page.find_element("css selector", ".peer-problem pre").text)
         self.click("Imported services")
         self.sees("was critical")
+        self.last_known_imports()
+        self.open("dc1/peers/west")
         self.end_peering()
         self.open("west/peers")
         self.sees("The peers of west are not known here")

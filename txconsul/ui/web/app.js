@@ -4,6 +4,7 @@ import { Banner } from "./frame/banner.js";
 import { startProbes, watchDatacenter } from "./data/connection.js";
 import { Dialogs } from "./dialog.js";
 import { startKeyboard } from "./frame/keyboard.js";
+import { ImportsNote, OfPeer, useImports } from "./imports.js";
 import { Guarded, Lazy } from "./lazy.js";
 import { Login, finishLogin, useTokenVersion } from "./frame/login.js";
 import { pageFor } from "./pages.js";
@@ -27,12 +28,13 @@ function App({ callback }) {
     if (callback) finishLogin(callback);
   }, []);
   const { module, component, properties } = pageFor(parts);
+  const imports = useImports(dc, [{ PeerName: peer }]);
   return html`<a class="skip" href="#main" onClick=${skipMenu}>Skip to the page</a>
     <${Guarded} what="The menu"><${Sidebar} key=${version} dc=${dc} /><//>
     <main id="main" tabindex="-1">
-      <${Banner} />
-      <${Lazy} key=${`${version} ${peer} ${dc} ${component} ${properties.name || properties.id || ""}`}
-        module=${`./pages/${module}.js`} component=${component} properties=${{ ...properties, dc, peer }} /></main>
+      <${Banner} /><${ImportsNote} dc=${dc} imports=${imports} />
+      <${OfPeer} imports=${imports} peer=${peer}><${Lazy} key=${`${version} ${peer} ${dc} ${component} ${properties.name || properties.id || ""}`}
+        module=${`./pages/${module}.js`} component=${component} properties=${{ ...properties, dc, peer }} /><//></main>
     <${Login} /><${PaletteIfOpen} dc=${dc} /><${Dialogs} key=${version} />`;
 }
 

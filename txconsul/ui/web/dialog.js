@@ -1,8 +1,8 @@
 // Questions and short notes.
-import { html, useEffect, useLayoutEffect, useRef, useState } from "./vendor/preact-htm.js";
+import { html, useLayoutEffect, useRef, useState } from "./vendor/preact-htm.js";
 import { writeWarning } from "./data/api.js";
 import { openLogin, tokenIsGone } from "./data/token.js";
-import { hasLeftPage } from "./router.js";
+import { hasLeftPage, useRoute } from "./router.js";
 import { useSignal } from "./signal.js";
 
 let showQuestion = () => {};
@@ -55,7 +55,20 @@ function Question({ title, text, action, end }) {
       <button class="danger strong">${action}</button></div></form><//>`;
 }
 
-function Note({ text, kind, onClose }) {
+// A note stays until the user goes on, however slowly somebody reads. With "stays", until the user leaves the page.
+function Note({ text, kind, stays, onClose }) {
+  const page = useRef(null); // it is known at the user's next input, since an action may go to another page by itself
+  const route = useRoute();
+  useLayoutEffect(() => {
+    const listeners = new AbortController();
+    const on = (type, listener) => addEventListener(type, listener, { capture: true, signal: listeners.signal });
+    for (const type of ["keydown", "pointerdown"]) on(type, () => (page.current ??= location.pathname));
+    for (const type of stays ? ["popstate"] : ["popstate", "pointerdown", "click"]) on(type, onClose); // keys click too
+    return () => listeners.abort();
+  }, []);
+  useLayoutEffect(() => {
+    if (page.current && page.current !== location.pathname) onClose();
+  }, [route]);
   return html`<div class=${`note ${kind}`}><span>${text}</span>
     <button aria-label="Close" onClick=${onClose}>×</button></div>`;
 }
@@ -66,12 +79,6 @@ export function Dialogs() {
   const [note, setNote] = useState(null);
   showQuestion = setQuestion;
   showNote = setNote;
-  useEffect(() => {
-    if (!note || note.kind === "critical") return undefined;
-    const end = () => setNote(null); // it stays until the user goes on, however slowly somebody reads
-    addEventListener("pointerdown", end);
-    return () => removeEventListener("pointerdown", end);
-  }, [note]);
   return html`
     ${
       question &&
@@ -81,6 +88,6 @@ export function Dialogs() {
       }} />`
     }
     <div class="notes" role="status">
-      ${warning && html`<${Note} text=${warning} kind="warning" onClose=${() => writeWarning.set("")} />`}
-      ${note && html`<${Note} ...${note} onClose=${() => setNote(null)} />`}</div>`;
+      ${warning && html`<${Note} key=${warning} text=${warning} kind="warning" stays onClose=${() => writeWarning.set("")} />`}
+      ${note && html`<${Note} key=${note} ...${note} stays=${note.kind === "critical"} onClose=${() => setNote(null)} />`}</div>`;
 }

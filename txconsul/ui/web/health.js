@@ -58,12 +58,40 @@ export function healthByName(rows) {
   return (service) => byName.get(service.Name.toLowerCase());
 }
 
+function merged(a, b) {
+  const sums = ["InstanceCount", "ChecksCritical", "ChecksWarning", "ChecksPassing"].map((name) => [
+    name,
+    a[name] + b[name],
+  ]);
+  const lists = ["Nodes", "Tags"].map((name) => [name, [...new Set([a, b].flatMap((one) => one[name] || []))]]);
+  return { ...a, ...Object.fromEntries([...sums, ...lists]) };
+}
+
+// One row for the services of a list whose names differ only in letter case. The catalog takes them for one.
+export function withOneSpelling(services) {
+  const groups = Map.groupBy(services, (service) => `${service.PeerName || ""} ${service.Name.toLowerCase()}`);
+  return [...groups.values()].map((rows) => rows.reduce(merged));
+}
+
+// A check does not say which instance its sidecar serves. Most sidecars are named after it.
+const withoutSidecar = (name = "") => name.replace(/-sidecar-proxy$/, "");
+const instanceOf = (check) => `${check.Node} ${withoutSidecar(check.ServiceID)}`;
+
+// The checks without those that the maintenance of their node or instance explains.
+export function unexplained(checks) {
+  const isMaintenance = (check) => statusOfCheck(check) === "maintenance";
+  const paused = new Set(checks.filter(isMaintenance).map(instanceOf));
+  return checks.filter(
+    (check) => isMaintenance(check) || !(paused.has(instanceOf(check)) || paused.has(`${check.Node} `)),
+  );
+}
+
 // The list does not say how many instances a node has, so a critical node counts as one, unless all nodes are critical.
 function servingByChecks(service, checks) {
   const critical = checks.filter((check) => check.Status === "critical");
   const nodes = new Set(critical.filter((check) => !check.ServiceID).map((check) => check.Node));
   if (nodes.size === service.Nodes?.length) return 0;
-  const others = critical.filter((check) => !nodes.has(check.Node)).map((check) => `${check.Node} ${check.ServiceID}`);
+  const others = critical.filter((check) => !nodes.has(check.Node)).map(instanceOf);
   return service.InstanceCount - nodes.size - new Set(others).size;
 }
 
@@ -71,16 +99,19 @@ function servingByChecks(service, checks) {
 export function healthByChecks(checks) {
   const owned = new Map();
   for (const check of checks || []) {
-    const owner = check.ServiceName ? `service ${check.ServiceName}` : `node ${check.Node}`;
+    const owner = check.ServiceName
+      ? `service ${withoutSidecar(check.ServiceName).toLowerCase()}`
+      : `node ${check.Node}`;
     if (!owned.has(owner)) owned.set(owner, []);
     owned.get(owner).push(check);
   }
   return (service) => {
-    const owners = [`service ${service.Name}`, ...(service.Nodes || []).map((node) => `node ${node}`)];
-    const failing = owners.flatMap((owner) => owned.get(owner) || []);
+    const owners = [`service ${service.Name.toLowerCase()}`, ...(service.Nodes || []).map((node) => `node ${node}`)];
+    const all = owners.flatMap((owner) => owned.get(owner) || []);
+    const failing = unexplained(all);
     const [first] = failing.sort((a, b) => rank(statusOfCheck(a)) - rank(statusOfCheck(b)));
     if (!first) return undefined;
-    const isComplete = failing.length === service.ChecksCritical + service.ChecksWarning; // a sidecar's are missing
+    const isComplete = all.length === service.ChecksCritical + service.ChecksWarning; // not with other names of sidecars
     const both = { Serving: servingByChecks(service, failing), Statuses: failing.map(statusOfCheck) };
     if (statusOfCheck(first) === "maintenance")
       return isComplete && { ...both, Status: "maintenance", Reason: first.Notes };

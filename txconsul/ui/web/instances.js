@@ -1,8 +1,9 @@
 // Instances with their sidecars. The servers decide their status: see methods/catalog/failing.py.
-import { useMemo } from "./vendor/preact-htm.js";
+import { useContext, useMemo } from "./vendor/preact-htm.js";
 import { url } from "./data/api.js";
 import { ROWS_MAX, statusOfCheck, useFailing, worst } from "./health.js";
 import { useLive } from "./data/live.js";
+import { IsLastKnown } from "./parts.js";
 
 export const isProxy = (service) => service.Kind === "connect-proxy";
 export const isGossipCheck = (check) => check.CheckID === "serfHealth";
@@ -81,20 +82,22 @@ export function useInstances(dc, peer, name, node) {
   const query = url`?dc=${dc}` + (node ? url`&filter=${`Node.Node == ${JSON.stringify(node)}`}` : "");
   const own = useLive(url`/v1/health/service/${name}` + query + (peer ? url`&peer=${peer}` : ""));
   const mesh = useLive(peer ? null : url`/v1/health/connect/${name}` + query);
+  const isLastKnown = useContext(IsLastKnown);
   const result = useMemo(() => {
     if (own.data === undefined) return own;
     if (!peer && mesh.data === undefined && mesh.error?.status !== 403) return mesh; // a sidecar may be failing
     const proxies = (mesh.data || []).filter(({ Service }) => isProxy(Service) && Service.Service !== name);
     const filtered = own.filtered || mesh.filtered || Boolean(mesh.error);
-    return { filtered, stale: own.stale || mesh.stale, data: withSidecars(own.data || [], proxies) };
-  }, [own, mesh]);
+    const stale = own.stale || mesh.stale || (isLastKnown && { time: null });
+    return { filtered, stale, data: withSidecars(own.data || [], proxies) };
+  }, [own, mesh, isLastKnown]);
   return useStatuses(peer ? null : dc, { service: name, node }, result);
 }
 
 // node: as in /v1/internal/ui/node.
 export const ownChecks = (node) => (node.Checks || []).filter((check) => !check.ServiceID);
 
-function instancesOfNode(node) {
+export function instancesOfNode(node) {
   const checks = groupBy(node.Checks || [], (check) => keyOf(check.ServiceID || ""));
   const entries = (node.Services || []).map((Service) => ({
     Node: node,
@@ -121,7 +124,9 @@ export function agentState(checks) {
 }
 
 // The status of a node follows from its own checks, not from those of its services. unseen: of useUnseen.
-export function statusOfNode(node, unseen) {
+// isGone: of useGoneAgents.
+export function statusOfNode(node, unseen, isGone) {
+  if (isGone(node)) return "failed";
   const checks = ownChecks(node);
   const status = worst(checks);
   if (status === "passing" && !node.PeerName && unseen.has(node.Node)) return "unseen";

@@ -1,5 +1,5 @@
 // Small parts that pages are made of.
-import { html, useEffect, useRef, useState } from "./vendor/preact-htm.js";
+import { createContext, html, useContext, useEffect, useRef, useState } from "./vendor/preact-htm.js";
 import { openLogin, storedToken } from "./data/token.js";
 import { Signal, useSignal } from "./signal.js";
 
@@ -13,7 +13,13 @@ export function size(bytes) {
   return `${(bytes / 1024 ** power).toLocaleString("en", { maximumFractionDigits: 1 })} ${"KMGT"[power - 1]}iB`;
 }
 
-export const Status = ({ status }) => html`<span class=${`state ${status}`}>${status}</span>`;
+// Whether the statuses in a part of a page are no longer updated.
+export const IsLastKnown = createContext(false);
+
+export const Status = ({ status }) =>
+  useContext(IsLastKnown)
+    ? html`<span class="state last-known">was ${status}</span>`
+    : html`<span class=${`state ${status}`}>${status}</span>`;
 
 // Each tag leads to the items that have it. list: the address of their list; without it, the one on this page, whose
 // filters offer the tags to the keyboard.

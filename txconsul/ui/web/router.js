@@ -15,17 +15,18 @@ function decoded(part) {
   }
 }
 
-// Before the datacenter there may be a partition (_), a namespace (~) and a peer (:). Only peers exist here.
+// Before the datacenter there may be the partition _default, a namespace (~) and a peer (:). Only peers exist here.
 function current() {
   const segments = location.pathname.slice(base.length).split("/").map(decoded);
   let peer = "";
-  while (/^[_~:]/.test(segments[0])) {
+  while (/^(_default$|[~:])/.test(segments[0])) {
     const first = segments.shift();
     if (first.startsWith(":")) peer = first.slice(1);
   }
   const [dc, ...parts] = segments;
-  if (dc === "settings" || dc === "setting") return { dc: home, parts: ["settings"], peer, query: {} };
-  if (dc === "unavailable") return { dc: home, parts: [], peer, query: {} }; // where Consul's UI goes in an outage
+  const alone = !parts.some(Boolean) && dc; // with a page behind it, it is the name of a datacenter
+  if (alone === "settings" || alone === "setting") return { dc: home, parts: ["settings"], peer, query: {} };
+  if (alone === "unavailable") return { dc: home, parts: [], peer, query: {} }; // where Consul's UI goes in an outage
   return { dc: dc || home, parts, peer, query: Object.fromEntries(new URLSearchParams(location.search)) };
 }
 

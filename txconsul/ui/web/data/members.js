@@ -5,6 +5,8 @@ import { useLive } from "./live.js";
 import { homeDatacenter as home } from "../options.js";
 
 const VERSIONS_SECONDS = 60;
+const GONE_SECONDS = 3;
+const ALIVE = 1; // Serf's number
 
 // A build is "1.21.4:txconsul-0.2.0+features", or Consul's version with its commit.
 export function versionsOf(build = "") {
@@ -15,11 +17,12 @@ export function versionsOf(build = "") {
 }
 
 // The agent knows its own pools. For the others it asks a server. every: the seconds between two polls.
+// Without a datacenter, nothing is requested.
 export function usePool(dc, wan, every) {
   const options = { polls: true, every };
   const own = useLive(wan ? "/v1/agent/members?wan=1" : dc === home ? "/v1/agent/members" : null, options);
   const isMember = wan ? own.data !== null : dc === home;
-  const remote = useLive(isMember ? null : url`/v1/txconsul/members?dc=${dc}` + (wan ? "&wan" : ""), options);
+  const remote = useLive(isMember || !dc ? null : url`/v1/txconsul/members?dc=${dc}` + (wan ? "&wan" : ""), options);
   if (isMember) return { ...own, isMember };
   if (/can't find method/.test(remote.error?.message)) {
     return {
@@ -28,6 +31,18 @@ export function usePool(dc, wan, every) {
   }
   const filtered = remote.filtered || remote.data?.Filtered;
   return { ...remote, filtered, data: remote.data && (remote.data.Members || []) };
+}
+
+// A function that says whether gossip has lost the agent of a node. Only a leader writes that into the catalog, so it
+// counts while the nodes are stale.
+export function useGoneAgents(dc, stale) {
+  const { data: members } = usePool(stale ? dc : null, false, GONE_SECONDS);
+  return useMemo(() => {
+    const names = new Set(
+      (members || []).filter(({ Status }) => Status !== ALIVE).map(({ Name }) => Name.toLowerCase()),
+    );
+    return (node) => !node.PeerName && names.has(node.Node.toLowerCase());
+  }, [members]);
 }
 
 // A function from a node of the catalog to its version, such as "txconsul 0.2.0". The catalog alone cannot tell: there

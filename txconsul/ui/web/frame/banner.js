@@ -38,7 +38,7 @@ export function Banner() {
   const isGone = useSignal(tokenIsGone);
   if (outage) {
     return html`<${Note} cause=${outage.cause} title=${outage.title} since=${html`<${Since} outage=${outage} />`}>
-      ${sentence(outage.detail)} Changes cannot be saved. <${Age} stale=${stale} /><//>`;
+      ${sentence(outage.detail)} No change can take effect now. <${Age} stale=${stale} /><//>`;
   }
   if (isGone) {
     return html`<${Note} cause="token" title="Your token is no longer valid" action="Log in" onClick=${openLogin}>

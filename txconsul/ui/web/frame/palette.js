@@ -69,11 +69,12 @@ const Option = ({ id, option, search, isActive, onPoint, onChoose }) => html`<di
   <${Icon} name=${option.icon} /><span><${Marked} text=${option.name} search=${option.isMore ? "" : search} /></span>
   ${option.note && html`<small>${option.note}</small>`}</div>`;
 
-// typed: {text} that was typed before the palette was shown.
+// typed: {text, isEntered}: what was typed before the palette was shown, and whether Enter came last.
 export function Palette({ dc, typed, onClose }) {
   const dialog = useRef();
   const [text, setText] = useState(typed.text);
   const [chosen, setChosen] = useState(null); // by its address, since results that arrive later move it
+  const [isEntered, setEntered] = useState(typed.isEntered); // before there was a result
   const search = text.trim();
   const lists = [];
   for (const kind of KINDS) lists.push(useList(kind, dc, search, lists));
@@ -94,16 +95,22 @@ export function Palette({ dc, typed, onClose }) {
     onClose(); // the event comes a frame later, when the palette may have been opened again
     go(option.to);
   };
+  const isComplete = lists.every((list) => !list || list.items || list.error);
+  useEffect(() => {
+    if (isEntered && isComplete && active) choose(active);
+  }, [isEntered, isComplete, active?.to]);
   const onKeyDown = (event) => {
     const step = { ArrowDown: 1, ArrowUp: -1 }[event.key];
-    if (!active || event.isComposing || (!step && event.key !== "Enter")) return;
+    if (event.isComposing || (!step && event.key !== "Enter")) return;
     event.preventDefault();
-    if (step) setChosen(options.at((options.indexOf(active) + step) % options.length).to);
+    if (!active) setEntered(!step);
+    else if (step) setChosen(options.at((options.indexOf(active) + step) % options.length).to);
     else choose(active);
   };
   const onInput = (event) => {
     setText(event.target.value);
     setChosen(null);
+    setEntered(false);
   };
   const row = (option) => html`<${Option} key=${option.to} id=${idOf(option)} option=${option} search=${search}
     isActive=${option === active} onPoint=${() => setChosen(option.to)} onChoose=${() => choose(option)} />`;

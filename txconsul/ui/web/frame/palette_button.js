@@ -7,10 +7,10 @@ import { Signal, useSignal } from "../signal.js";
 const SHORTCUT = /Mac|iPhone|iPad/.test(navigator.platform) ? "⌘K" : "Ctrl K";
 
 const isOpen = new Signal(false);
-const typed = { text: "" }; // while the palette is loading
+const typed = { text: "", isEntered: false }; // while the palette is loading
 
 function open() {
-  typed.text = "";
+  Object.assign(typed, { text: "", isEntered: false });
   isOpen.set(true);
 }
 
@@ -21,9 +21,10 @@ function onKey(event) {
     event.preventDefault();
     if (isOpen.value) dialog ? dialog.close() : isOpen.set(false);
     else if (!dialog) open();
-  } else if (isOpen.value && !dialog && !isCommand && event.key?.length === 1) {
+  } else if (isOpen.value && !dialog && !isCommand && /^(.|Backspace|Enter)$/.test(event.key)) {
     event.preventDefault();
-    typed.text += event.key;
+    typed.isEntered = event.key === "Enter";
+    if (!typed.isEntered) typed.text = event.key === "Backspace" ? typed.text.slice(0, -1) : typed.text + event.key;
   }
 }
 

@@ -58,7 +58,8 @@ export const KINDS = [
   {
     title: "Tags",
     paths: servicePaths,
-    itemsOf: (services) => [...new Set(services.flatMap((service) => service.Tags || []))],
+    // The list of services has no proxies.
+    itemsOf: (services) => [...new Set(services.flatMap(({ Kind, Tags }) => (Kind !== "connect-proxy" && Tags) || []))],
     textOf: (tag) => tag,
     describe: (dc, tag) => ({ name: tag, icon: "services", to: address(dc, "services") + url`?tag=${tag}` }),
   },
@@ -97,7 +98,7 @@ export const KINDS = [
     title: "Datacenters",
     paths: () => ["/v1/catalog/datacenters"],
     textOf: (name) => name,
-    describe: (_, name) => ({ name, icon: "brand", to: address(name) }),
+    describe: (_, name) => ({ name, icon: "brand", to: address(name, "overview") }),
   },
 ];
 

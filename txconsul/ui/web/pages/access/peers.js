@@ -6,7 +6,7 @@ import { statusOf } from "../../health.js";
 import { Filters, List, byText, select } from "../../list.js";
 import { useLive } from "../../data/live.js";
 import { homeDatacenter } from "../../options.js";
-import { Empty, Facts, Heading, Loaded, Nothing, Pairs, Status, Tabs, plural } from "../../parts.js";
+import { Empty, Facts, Heading, IsLastKnown, Loaded, Nothing, Pairs, Status, Tabs, plural } from "../../parts.js";
 import { address, go, serviceAddress, useRoute } from "../../router.js";
 import { loadStyles } from "../../styles.js";
 import { Ago, dateOf } from "../../time.js";
@@ -96,7 +96,7 @@ function Services({ path, none, row }) {
 function Imported({ dc, peering }) {
   const row = (service) => html`<li key=${service.Name}>
     <a class="row peer" href=${serviceAddress(peering.Name, dc, service.Name, "instances")}>
-      ${isActive(peering) ? html`<${Status} status=${statusOf(service)} />` : html`<span class="soft">was ${statusOf(service)}</span>`}
+      <${IsLastKnown.Provider} value=${!isActive(peering)}><${Status} status=${statusOf(service)} /><//>
       <strong>${service.Name}</strong><div class="soft">${plural(service.InstanceCount || 0, "instance")}</div></a></li>`;
   return html`<${Services} path=${url`/v1/internal/ui/services?dc=${dc}&peer=${peering.Name}`} row=${row}
     none="The other cluster exports them with a config entry of the kind exported-services." />`;

@@ -1,6 +1,6 @@
 // Changes that the agent of this page has saved, and that the catalog does not have yet, such as without a leader.
 import { html, useEffect } from "../../vendor/preact-htm.js";
-import { url } from "../../data/api.js";
+import { read, url } from "../../data/api.js";
 import { outage, useOutage } from "../../data/connection.js";
 import { readEvenIfStale, tryNow, useLive } from "../../data/live.js";
 import { notify } from "../../dialog.js";
@@ -28,12 +28,9 @@ export async function confirmByCatalog(path, isDone, done) {
   return hasEffect;
 }
 
-// services, checks: those that a page shows of a node, from the catalog. The result is a Map from the ID of an instance,
-// or "" for the node, to {change, reason}. The changes are "started" and "ended", of maintenance, and "deregistered".
-export function useAgentChanges(dc, node, services, checks) {
-  const isLocal = servesPage(dc, node);
-  const ownChecks = useLive(isLocal && atOwnAgent("/v1/agent/checks"), { polls: true }).data;
-  const ownServices = useLive(isLocal && atOwnAgent("/v1/agent/services"), { polls: true }).data;
+// services, checks: of the agent's node, from the catalog. The result is a Map from the ID of an instance, or "" for the
+// node, to {change, reason}. The changes are "started" and "ended", of maintenance, and "deregistered".
+function changesOf(services, checks, ownServices, ownChecks) {
   const stored = new Set(checks.map((check) => check.CheckID));
   const ids = services.filter((service) => !isServersService(service)).map((service) => service.ID);
   const changes = new Map();
@@ -43,6 +40,21 @@ export function useAgentChanges(dc, node, services, checks) {
     else if (Boolean(own) !== stored.has(maintenanceID(id)))
       changes.set(id, { change: own ? "started" : "ended", reason: own?.Notes });
   }
+  return changes;
+}
+
+// The changes, read once. There are none if the agent does not tell, such as behind a load balancer.
+export async function readAgentChanges(services, checks) {
+  const own = ["services", "checks"].map((what) => read(atOwnAgent(`/v1/agent/${what}`)).catch(() => null));
+  return changesOf(services, checks, ...(await Promise.all(own)));
+}
+
+// The changes of the services and checks that a page shows of a node.
+export function useAgentChanges(dc, node, services, checks) {
+  const isLocal = servesPage(dc, node);
+  const ownChecks = useLive(isLocal && atOwnAgent("/v1/agent/checks"), { polls: true }).data;
+  const ownServices = useLive(isLocal && atOwnAgent("/v1/agent/services"), { polls: true }).data;
+  const changes = changesOf(services, checks, ownServices, ownChecks);
   useEffect(() => {
     if (changes.size) tryNow(); // the agent is only polled, so the catalog may be the newer one
   }, [changes.size]);

@@ -1,9 +1,9 @@
 // What the lists of services, instances and nodes have in common.
-import { html, useMemo } from "../../vendor/preact-htm.js";
+import { html, useContext, useMemo } from "../../vendor/preact-htm.js";
 import { ROWS_MAX, Since, Status, rank, shortened, statusOfCheck, useFailing } from "../../health.js";
 import { addressOf, agentState, isGossipCheck, isProxy, maintenanceOf, ports } from "../../instances.js";
 import { Filters, List, byText, select } from "../../list.js";
-import { Nothing, Tags, plural } from "../../parts.js";
+import { IsLastKnown, Nothing, Tags, plural } from "../../parts.js";
 import { serviceAddress, useRoute } from "../../router.js";
 import { NotRun, useNotRun } from "./checks_not_run.js";
 import { Flapping, useFlapping } from "./check_changes.js";
@@ -140,6 +140,7 @@ const ownerOf = (check) => (check.ofSidecar ? "Sidecar" : check.ServiceID ? "" :
 function InstanceRow({ dc, peer, instance, timeOf, flapping, notRun, onNode }) {
   const { Node: node, Service: service, checks, status, sidecars } = instance;
   const causes = causesOf(checks);
+  const passing = `${plural(checks.length, "check")} ${useContext(IsLastKnown) ? "passed" : "passing"}`;
   const place = service.Ports ? `${service.Address || node.Address} · ${ports(service)}` : addressOf(instance);
   const other = onNode ? service.ID !== service.Service && service.ID : node.Node;
   const noOutput = peer ? `${peer} shares the state of its services, not the output of their checks` : undefined;
@@ -151,7 +152,7 @@ function InstanceRow({ dc, peer, instance, timeOf, flapping, notRun, onNode }) {
     <${Reasons} checks=${causes} whereOf=${ownerOf} noOutput=${noOutput} />
     ${
       !causes.length &&
-      html`<span class="soft">${checks.length ? `${plural(checks.length, "check")} passing` : "no checks"}</span>
+      html`<span class="soft">${checks.length ? passing : "no checks"}</span>
       ${" "}<${Tags} tags=${service.Tags} />`
     }<//>`;
 }

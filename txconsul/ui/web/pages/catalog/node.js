@@ -5,7 +5,7 @@ import { ServiceHealth, Since, Status } from "../../health.js";
 import { agentState, ownChecks, proportions, statusOfNode, useInstancesOfNode } from "../../instances.js";
 import { useUnseen } from "../../data/diagnosis.js";
 import { useLive } from "../../data/live.js";
-import { useVersions } from "../../data/members.js";
+import { useGoneAgents, useVersions } from "../../data/members.js";
 import { options } from "../../options.js";
 import { Empty, Facts, Heading, Loaded, Nothing, Pairs, Tabs } from "../../parts.js";
 import { address, nodeAddress } from "../../router.js";
@@ -46,13 +46,21 @@ const TABS = [
   ["metadata", "Metadata", Metadata],
 ];
 
-function Summary({ dc, peer, node, instances: { data: instances = [] }, timeOf }) {
+function agentOf(node, stale, unseen, isGone) {
+  if (isGone(node)) return AGENTS.failed;
+  if (unseen.has(node.Node)) return "not seen since a start or a restore";
+  const state = agentState(ownChecks(node));
+  return stale && state === "alive" ? "was alive" : AGENTS[state];
+}
+
+function Summary({ dc, peer, node, result: { stale }, instances: { data: instances = [] }, timeOf }) {
   const versionOf = useVersions(dc);
   const unseen = useUnseen();
-  const checks = ownChecks(node);
-  const agent = unseen.has(node.Node) ? "not seen since a start or a restore" : AGENTS[agentState(checks)];
+  const isGone = useGoneAgents(dc, stale);
+  const agent = agentOf(node, stale, unseen, isGone);
+  const since = timeOf(causesOf(ownChecks(node))[0]);
   const facts = [
-    ["Status", html`<${Status} status=${statusOfNode(node, unseen)} /> <${Since} of=${timeOf(causesOf(checks)[0])} />`],
+    ["Status", html`<${Status} status=${statusOfNode(node, unseen, isGone)} /> <${Since} of=${since} />`],
     ["Instances", instances.length ? html`<${ServiceHealth} service=${proportions(instances)} />` : ""],
     ["Address", node.Address],
     peer ? ["Imported from", html`<a href=${address(dc, "peers", peer)}>${peer}</a>`] : ["Agent", agent],
@@ -77,7 +85,7 @@ export function Node({ dc, peer, name, tab }) {
   const own = !peer && result.data;
   const instances = useInstancesOfNode(own ? dc : null, result.data || NO_NODE);
   const changes = useAgentChanges(dc, own?.Node, own?.Services || [], own?.Checks || []);
-  const actions = own ? actionsOfNode(dc, own, instances.data || [], changes) : [];
+  const actions = own ? actionsOfNode(dc, own, changes) : [];
   return html`<${Heading} title=${name} trail=${[["Nodes", address(dc, "nodes")]]}>
       <${Actions} dc=${dc} actions=${actions} /><//>
     <${Loaded} of=${result} what="The node">${(node) =>

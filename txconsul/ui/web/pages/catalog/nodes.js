@@ -2,11 +2,12 @@
 import { html, useMemo } from "../../vendor/preact-htm.js";
 import { url } from "../../data/api.js";
 import { ROWS_MAX, Status, attention, isFailing, rank, statusOfCheck, useFailing, worst } from "../../health.js";
-import { agentState, isProxy, ownChecks, statusOfNode } from "../../instances.js";
+import { ImportsNote, OfPeer, useImports } from "../../imports.js";
+import { agentState, instancesOfNode, isProxy, maintenanceOf, ownChecks, statusOfNode } from "../../instances.js";
 import { byText } from "../../list.js";
 import { useUnseen } from "../../data/diagnosis.js";
 import { useLive } from "../../data/live.js";
-import { useVersions } from "../../data/members.js";
+import { useGoneAgents, useVersions } from "../../data/members.js";
 import { Heading, Loaded, Nothing, plural } from "../../parts.js";
 import { nodeAddress, useRoute } from "../../router.js";
 import {
@@ -52,15 +53,19 @@ const ORDERS = {
   Version: byText((node) => node.version),
 };
 
-// status: that of the node itself. causes: its own, or else those of its services; ofServices: the worst of these.
-function withHealth(node, unseen) {
-  const status = statusOfNode(node, unseen);
+// The checks of a node's services that are not passing. A maintenance explains those of its instance and its sidecar.
+function failingOfServices(node) {
   const failing = (node.Checks || []).filter((check) => check.ServiceID && check.Status !== "passing");
-  const isMaintenance = (check) => statusOfCheck(check) === "maintenance";
-  const paused = new Set(failing.filter(isMaintenance).map((check) => check.ServiceID));
-  const ofServices = failing
-    .filter((check) => isMaintenance(check) || !paused.has(check.ServiceID))
-    .sort((a, b) => rank(statusOfCheck(a)) - rank(statusOfCheck(b)));
+  if (!maintenanceOf(failing)) return failing;
+  const working = instancesOfNode(node).filter(({ checks }) => !maintenanceOf(checks));
+  const ids = new Set(working.flatMap(({ checks }) => checks.map((check) => check.CheckID)));
+  return failing.filter((check) => ids.has(check.CheckID) || statusOfCheck(check) === "maintenance");
+}
+
+// status: that of the node itself. causes: its own, or else those of its services; ofServices: the worst of these.
+function withHealth(node, unseen, isGone) {
+  const status = statusOfNode(node, unseen, isGone);
+  const ofServices = failingOfServices(node).sort((a, b) => rank(statusOfCheck(a)) - rank(statusOfCheck(b)));
   const isExplained = status === "maintenance" || status === "failed";
   const causes = isExplained ? [] : ofServices;
   return { ...node, status, ofServices: worst(causes.slice(0, 1)), causes: [...causesOf(ownChecks(node)), ...causes] };
@@ -99,17 +104,20 @@ export function Nodes({ dc }) {
   const flapping = useFlapping(dc);
   const versionOf = useVersions(dc);
   const unseen = useUnseen();
+  const isGone = useGoneAgents(dc, result.stale);
+  const imports = useImports(dc, result.data || []);
   const nodes = useMemo(
-    () => (result.data || []).map((node) => ({ ...withHealth(node, unseen), version: versionOf(node) })),
-    [result.data, versionOf, unseen],
+    () => (result.data || []).map((node) => ({ ...withHealth(node, unseen, isGone), version: versionOf(node) })),
+    [result.data, versionOf, unseen, isGone],
   );
   const versions = valueChoices("version", "Version", nodes, minorVersions, query);
   const choices = [STATUS, ...versions.map((choice) => ({ ...choice, test: hasVersion })), SORT];
   const row = (node) =>
-    html`<${NodeRow} key=${`${node.PeerName} ${node.Node}`} dc=${dc} node=${node} leader=${leader}
-      isFlapping=${!node.PeerName && flapping.node(node.Node)}
-      since=${!node.PeerName && (times.get(node.Node) || (failing === null && {}))} />`;
-  return html`<${Heading} title="Nodes" note=${nodes.length ? headingNote(nodes, result) : ""} />
+    html`<${OfPeer} key=${`${node.PeerName} ${node.Node}`} imports=${imports} peer=${node.PeerName}>
+      <${NodeRow} dc=${dc} node=${node} leader=${leader} isFlapping=${!node.PeerName && flapping.node(node.Node)}
+      since=${!node.PeerName && (times.get(node.Node) || (failing === null && {}))} /><//>`;
+  const note = nodes.length ? headingNote(nodes, { ...result, stale: result.stale || imports.stale }) : "";
+  return html`<${Heading} title="Nodes" note=${note} /><${ImportsNote} dc=${dc} imports=${imports} />
     <${Loaded} of=${result} what="Nodes">${() =>
       nodes.length
         ? html`<${FilteredList} items=${nodes} list=${{ choices, search: SEARCH, orders: ORDERS }} row=${row}

@@ -2,7 +2,17 @@
 // It lacks the times, the shares of failing instances, and the number of all checks.
 import { useMemo } from "../../vendor/preact-htm.js";
 import { url } from "../../data/api.js";
-import { GOSSIP_CHECK, healthByChecks, isFailing, rank, statusOf, statusOfCheck, worst } from "../../health.js";
+import {
+  GOSSIP_CHECK,
+  healthByChecks,
+  isFailing,
+  rank,
+  statusOf,
+  statusOfCheck,
+  unexplained,
+  withOneSpelling,
+  worst,
+} from "../../health.js";
 import { useLive } from "../../data/live.js";
 
 const SLOWLY = { polls: true, every: 10 }; // these responses have the whole catalog
@@ -35,14 +45,14 @@ function nodeRows(checks) {
 }
 
 function summarize(allServices, nodes, checks, isFiltered) {
-  const services = allServices.filter((service) => service.Kind !== "connect-proxy" && !service.PeerName);
+  const services = withOneSpelling(allServices.filter((one) => one.Kind !== "connect-proxy" && !one.PeerName));
   const [Services, Nodes] = [serviceRows(services, checks), nodeRows(checks)].map(worstFirst);
   return {
     Services,
     Nodes,
     FailingServices: countFailing(Services),
     FailingNodes: countFailing(Nodes),
-    FailingChecks: checks.filter((check) => statusOfCheck(check) !== "maintenance").length,
+    FailingChecks: unexplained(checks).filter((check) => statusOfCheck(check) !== "maintenance").length,
     ServicesInMaintenance: Services.length - countFailing(Services),
     NodesInMaintenance: Nodes.length - countFailing(Nodes),
     TotalServices: isFiltered ? null : services.length,

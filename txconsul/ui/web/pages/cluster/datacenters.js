@@ -3,9 +3,11 @@ import { html } from "../../vendor/preact-htm.js";
 import { url } from "../../data/api.js";
 import { findingsOfLinks, useDiagnosis } from "../../data/diagnosis.js";
 import { useLive } from "../../data/live.js";
+import { options } from "../../options.js";
 import { Heading, Loaded, plural } from "../../parts.js";
 import { address } from "../../router.js";
 import { Ago, Elapsed, briefly, dateOf } from "../../time.js";
+import { AddAgent } from "./add_agent.js";
 import { Current, Sign, Table, isDenied } from "./cluster_parts.js";
 import { Findings } from "./findings.js";
 
@@ -100,6 +102,11 @@ function Links({ view }) {
       )}</tbody></table></div></section>`;
 }
 
+const HowToJoin = () =>
+  options.secured
+    ? "To add one, create an invitation for its first server with “Add an agent”."
+    : html`Servers join one with <code>retry_join_wan</code>.`;
+
 function View({ dc, view }) {
   const findings = findingsOfLinks(useDiagnosis(dc, { every: OWN_SECONDS }).data);
   const links = view.Datacenters.toSorted((a, b) => isUnwell(b, view) - isUnwell(a, view));
@@ -110,7 +117,7 @@ function View({ dc, view }) {
         ? html`<${Links} view=${view} />`
         : links[0]?.State === "unreachable"
           ? html`<p class="soft below">Other datacenters are not known while no server responds.</p>`
-          : html`<p class="soft below">No other datacenter has joined. Servers join one with <code>retry_join_wan</code>.</p>`
+          : html`<p class="soft below">No other datacenter has joined. <${HowToJoin} /></p>`
     }
     ${findings.length > 0 && html`<section><h2>Findings</h2><${Findings} dc=${dc} findings=${findings} /></section>`}`;
 }
@@ -139,11 +146,12 @@ const OnlyNames = ({ dc, view }) =>
     view ? `no server of ${dc} can respond or check your token` : `the servers of ${dc} run Consul or an older release`
   }.</p>`;
 
+// Without the div, Preact puts the names above the heading when they appear just as the part before them is replaced.
 export function Datacenters({ dc }) {
   const result = useLinks(dc, OWN_SECONDS);
   const lacksState = result.data === null || result.data?.Limited || result.error;
-  return html`<${Heading} title="Datacenters" note=${noteOf(result)} />
-    <${Current} of=${result}><${Loaded} of=${result} what="The state of the datacenters">${(view) =>
-      html`<${lacksState ? OnlyNames : View} dc=${dc} view=${view} />`}<//><//>
+  return html`<${Heading} title="Datacenters" note=${noteOf(result)}><${AddAgent} dc=${dc} role="datacenter" /><//>
+    <div><${Current} of=${result}><${Loaded} of=${result} what="The state of the datacenters">${(view) =>
+      html`<${lacksState ? OnlyNames : View} dc=${dc} view=${view} />`}<//><//></div>
     ${lacksState && html`<${Names} />`}`;
 }

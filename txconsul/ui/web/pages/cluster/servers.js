@@ -1,8 +1,9 @@
 // The servers: leader, voters, zones, health, fault tolerance, versions. It needs no leader.
-import { html } from "../../vendor/preact-htm.js";
+import { html, useEffect, useState } from "../../vendor/preact-htm.js";
 import { Action } from "../../action.js";
-import { send, url, write } from "../../data/api.js";
+import { read, send, url, write } from "../../data/api.js";
 import { findingsOf, useDiagnosis } from "../../data/diagnosis.js";
+import { notify } from "../../dialog.js";
 import { Empty, Heading, Loaded } from "../../parts.js";
 import { address } from "../../router.js";
 import { Ago, dateOf, duration } from "../../time.js";
@@ -35,7 +36,10 @@ function DownloadSnapshot({ dc, stale }) {
     "Download",
   ];
   const run = async () => {
-    const response = await send(url`/v1/snapshot?dc=${dc}` + (stale ? "&stale" : ""), { seconds: SNAPSHOT_SECONDS });
+    const path = url`/v1/snapshot?dc=${dc}` + (stale ? "&stale" : "");
+    const response = await send(path, { seconds: SNAPSHOT_SECONDS }).catch((error) => {
+      throw new Error(`The snapshot from the servers of ${dc} has not arrived. ${error.message}`);
+    });
     const href = URL.createObjectURL(await response.blob());
     const time = new Date().toISOString().replace(/[-:]|\.\d+/g, "");
     Object.assign(document.createElement("a"), { href, download: `consul-${dc}-${time}.snap` }).click();
@@ -45,15 +49,38 @@ function DownloadSnapshot({ dc, stale }) {
     done="The snapshot is downloaded.">Download a snapshot…<//>`;
 }
 
-function MakeLeader({ dc, server }) {
+// Transfer leadership, and read back who has it. The response does not tell: a server may take over too late for it,
+// and another one may win the election.
+async function transferTo(dc, { ID: id, Name: name }) {
+  const failure = await write("POST", url`/v1/operator/raft/transfer-leader?dc=${dc}&id=${id}`).then(
+    () => "another server has won the election",
+    (error) => error.reason.replaceAll(id, name).replace(/\.$/, ""),
+  );
+  const { Servers: servers } = await read(url`/v1/operator/raft/configuration?dc=${dc}`).catch((error) => {
+    throw new Error(`It is not known whether ${name} has become the leader: ${error.message}`);
+  });
+  const leader = servers.find((server) => server.Leader)?.Node;
+  if (leader !== name) throw new Error(`${name} has not become the leader: ${failure}. The leader is ${leader}.`);
+}
+
+const transferred = (name) => `Leadership was transferred to ${name}.`;
+
+// setLate: gets the name of the server after a transfer has failed.
+function MakeLeader({ dc, server, setLate }) {
   const question = [
     `Transfer leadership to ${server.Name}?`,
     "Writes wait for a moment while it takes over.",
     "Transfer",
   ];
-  const run = () => write("POST", url`/v1/operator/raft/transfer-leader?dc=${dc}&id=${server.ID}`);
+  const run = () => {
+    setLate(null);
+    return transferTo(dc, server).catch((error) => {
+      setLate(server.Name);
+      throw error;
+    });
+  };
   return html`<${Action} dc=${dc} needs=${[["operator", "write"]]} question=${question}
-    run=${run} done=${`Leadership was transferred to ${server.Name}.`}>Make leader…<//>`;
+    run=${run} done=${transferred(server.Name)}>Make leader…<//>`;
 }
 
 function lastContact({ Role: role, LastContact: nanoseconds }) {
@@ -63,7 +90,7 @@ function lastContact({ Role: role, LastContact: nanoseconds }) {
   return milliseconds < 2000 ? `${milliseconds} ms` : duration(milliseconds / 1000);
 }
 
-function Server({ dc, server, leader, hasZones }) {
+function Server({ dc, server, leader, hasZones, setLate }) {
   const needsLeader = leader || server.Role === "removed" ? "" : "Without a leader, no server can be removed.";
   const name = html`<strong>${server.Name}</strong>`;
   const removed = dateOf(server.RemovedAt) && html`<div class="soft"><${Ago} time=${server.RemovedAt} /></div>`;
@@ -75,7 +102,7 @@ function Server({ dc, server, leader, hasZones }) {
     ${hasZones && html`<td class="wide">${server.Zone || html`<span class="soft">none</span>`}</td>`}
     <td class="wide">${server.Version || html`<span class="soft">not known</span>`}</td>
     <td class="wide number">${lastContact(server)}</td>
-    <td class="end">${server.Role === "voter" && server.Healthy && server.ID && html`<${MakeLeader} dc=${dc} server=${server} />`}
+    <td class="end">${server.Role === "voter" && server.Healthy && server.ID && html`<${MakeLeader} dc=${dc} server=${server} setLate=${setLate} />`}
       ${server.Status === "failed" && html`<${ForceLeave} dc=${dc} name=${server.Name} unavailable=${needsLeader} />`}</td></tr>`;
 }
 
@@ -93,10 +120,16 @@ function Raft({ diagnosis }) {
 function State({ dc, diagnosis }) {
   const findings = findingsOf(diagnosis, "servers");
   const { Servers: servers, Leader: leader } = diagnosis?.Summary || {};
+  const [late, setLate] = useState(null); // a server that may still take over, which then replaces the note of its failure
+  useEffect(() => {
+    if (late !== leader) return;
+    notify(transferred(late));
+    setLate(null);
+  }, [late, leader]);
   const hasZones = servers?.some((server) => server.Zone);
   const columns = COLUMNS.filter(([title]) => hasZones || title !== "Zone");
   const row = (server) =>
-    html`<${Server} key=${server.Name} dc=${dc} server=${server} leader=${leader} hasZones=${hasZones} />`;
+    html`<${Server} key=${server.Name} dc=${dc} server=${server} leader=${leader} hasZones=${hasZones} setLate=${setLate} />`;
   return html`${
     servers?.length
       ? html`<${Raft} diagnosis=${diagnosis} />
