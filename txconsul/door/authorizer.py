@@ -82,6 +82,14 @@ class Authorizer(Struct, eq=False, gc=False):
     def require(self, verb: str, resource: str, name: str | bytes = "") -> None:
         """@raise PermissionDenied: the token lacks this permission."""
 
+    def require_new_name(self, resource: str, name: str) -> None:
+        """
+        Check a name that the token may write, and that a request adds. Lookups ignore letter case, so they would take
+        C{DB} for C{db}.
+
+        @raise PermissionDenied: a rule forbids writing it in another letter case.
+        """
+
     def require_write_to(self, purpose: str, resource: str) -> None:
         """
         Require a write permission that only some requests need. The refusal says what it is needed for.
@@ -198,6 +206,14 @@ class TokenAuthorizer(Authorizer):
     def require(self, verb: str, resource: str, name: str | bytes = "") -> None:
         if not self.decision.may(verb, resource, name):
             raise self.refusal(verb, resource, name)
+
+    def require_new_name(self, resource: str, name: str) -> None:
+        if resource in self.decision.uneven_types and (rule := self.decision.rule_in_other_case(resource, name)):
+            refusal = str(self.refusal("write", resource, name)).removesuffix(".")
+            raise PermissionDenied(
+                f"{refusal}. Lookups ignore letter case, so the rule {rule} also applies to this new name."
+                f" To allow it, add a rule for {quote(name)}"
+            )
 
     def unreadable(self, resource: str, names: set[str]) -> set[str]:
         decision = self.decision

@@ -25,6 +25,7 @@ SECRET = "s3cr3t-0123456789"
 OIDC = {"OIDCDiscoveryURL": "https://a.example.com", "OIDCClientID": "a", "AllowedRedirectURIs": ["https://b/"]}
 VAULT = {"Address": "https://vault.example.com", "RootPKIPath": "root", "IntermediatePKIPath": "next"}
 OVERRIDES = "differs config entry service-intentions/web: Its source * overrides intentions such as admin => *"
+NOT_DB = 'service "db" { policy = "deny" }'
 HTTP = {"Protocol": "http"}
 TO_B = [{"Match": {"HTTP": {"PathPrefix": "/"}}, "Destination": {"Service": "b"}}]
 
@@ -57,6 +58,12 @@ def with_token(state, *services, policy="write"):
     state.tables.acl.tokens.put(SECRET, token)
     rules = "\n".join(f'service "{name}" {{ policy = "{policy}" }}' for name in services)
     return state.policy(rules).sidecar("web1-sidecar-proxy", destination_service_id="web1")
+
+
+def without_tokens(state):
+    for secret in [*state.tables.acl.tokens.rows]:
+        state.tables.acl.tokens.remove(secret)
+    return state
 
 
 def with_keys(state, *keys):
@@ -150,6 +157,11 @@ CASES = {
     "tokenOfSidecar": (lambda s: with_token(s, "web-proxy"),),
     "tokenThatReads": (lambda s: with_token(s, "web", policy="read"),),
     "tokenWithoutSidecar": (lambda s: with_token(s, "web"), f"differs token {ID}: It cannot deregister"),
+    "otherCaseOfUnusedPolicy": (lambda s: s.policy(NOT_DB).service("DB"),),
+    "otherCaseWithoutTokens": (
+        lambda s: without_tokens(s).policy(NOT_DB).service("DB").service("other", service="db"),
+        'differs policy p: It cannot register the service "DB" anew',
+    ),
     "keys": (
         lambda s: with_keys(s, b"a.b/..c", b"b/../c", b"c\a", b"d" * 60_000, b"e" * 70_000),
         'fails key "eee',

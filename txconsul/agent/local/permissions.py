@@ -15,7 +15,11 @@ from txconsul.agent.local.maintenance import is_maintenance_id, maintenance_id
 from txconsul.configuration.definitions.plan import ServicePlan, complete_sidecar, plan_registration
 from txconsul.configuration.definitions.sidecar import ids_of, with_sidecars
 from txconsul.door.authorizer import Authorizer
-from txconsul.methods.acl.write_permissions import require_for_mesh_gateway, require_service_write
+from txconsul.methods.acl.write_permissions import (
+    require_for_mesh_gateway,
+    require_new_service_names,
+    require_service_write,
+)
 from txconsul.methods.mesh.envoy_customizations import require_for_service
 from txconsul.records.agent import CheckDefinition
 from txconsul.records.catalog.services import SERVERS_SERVICE, NodeService, ServiceDefinition
@@ -63,8 +67,10 @@ class Permissions:
         service = registration.service
         require_service_write(authorizer, service)
         self._require_services(service.id, authorizer)
-        require_for_mesh_gateway(authorizer, service, self._local.service(service.id))
-        require_for_service(authorizer, service, [self._local.service(service.id), self._unmerged(service.id)])
+        stored = self._local.service(service.id)
+        require_new_service_names(authorizer, service, stored)
+        require_for_mesh_gateway(authorizer, service, stored)
+        require_for_service(authorizer, service, [stored, self._unmerged(service.id)])
         check_ids = ids_of(service.id, registration.checks)
         self._require_reserved(check_ids, service.id, authorizer)
         # The service's other checks are removed, or get its new name and tags.

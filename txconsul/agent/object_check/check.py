@@ -15,6 +15,7 @@ from txconsul.agent.object_check.authority import AUTHORITY
 from txconsul.agent.object_check.catalog import KEYS, NODES, PREPARED_QUERIES
 from txconsul.agent.object_check.config_entries import CONFIG_ENTRIES, UNKNOWN_KINDS
 from txconsul.agent.object_check.kinds import CheckContext, ObjectKind, Problems, fails, own_fault
+from txconsul.agent.object_check.letter_case import POLICY_SPELLINGS, TOKEN_SPELLINGS
 from txconsul.agent.object_check.proxies import DISCOVERY_CHAINS, ProxyBuilder
 from txconsul.door.long_reads import in_steps
 from txconsul.errors import TxconsulError
@@ -22,6 +23,7 @@ from txconsul.steps import Steps
 
 _KINDS: tuple[ObjectKind[Any], ...] = (
     *(POLICIES, TOKENS, LEGACY_TOKENS, AUTH_METHODS, BINDING_RULES),
+    *(TOKEN_SPELLINGS, POLICY_SPELLINGS),
     *(KEYS, PREPARED_QUERIES, NODES),
     *(AUTHORITY, CONFIG_ENTRIES, UNKNOWN_KINDS, DISCOVERY_CHAINS),
 )

@@ -4,6 +4,8 @@ the new name.
 
 Requests find rows by IDs and by names in any letter case, while ACL rules match exact names. So the names in a request
 do not say whose rows it changes. C{docs/internals/acl.md} lists the exceptions to the rule.
+
+Lookups ignore letter case too, so a name that a row does not have yet must also pass L{Authorizer.require_new_name}.
 """
 
 from __future__ import annotations
@@ -33,6 +35,21 @@ def require_service_write(authorizer: Authorizer, service: NodeService) -> None:
     authorizer.require("write", "service", service.service)
     if service.kind == "connect-proxy":
         authorizer.require("write", "service", service.proxy.destination_service_name)
+
+
+def require_new_service_names(authorizer: Authorizer, service: NodeService, stored: NodeService | None) -> None:
+    """
+    Check the name and the proxy's destination that a registration adds.
+
+    @param stored: the service that it replaces.
+    @raise PermissionDenied: a rule forbids one of them in another letter case.
+    """
+    if stored is None or stored.service != service.service:
+        authorizer.require_new_name("service", service.service)
+    if service.kind == "connect-proxy":
+        destination = service.proxy.destination_service_name
+        if stored is None or (stored.kind, stored.proxy.destination_service_name) != (service.kind, destination):
+            authorizer.require_new_name("service", destination)
 
 
 def require_for_mesh_gateway(authorizer: Authorizer, service: NodeService, stored: NodeService | None) -> None:
@@ -85,6 +102,9 @@ class WritePermissions:
     def require_node_update(self, node: Node) -> None:
         """Require the permissions to write a node, and to delete another node that has its ID."""
         self.require_node(node.node)
+        stored = self._store.tables.nodes.rows.get(node.node.lower())
+        if stored is None or stored.node != node.node:
+            self._authorizer.require_new_name("node", node.node)
         if node.id:
             self._require_write("node", self._pending.names_with_id(self._store, node.id))
 
@@ -97,18 +117,20 @@ class WritePermissions:
     def require_service(self, node: str, service: NodeService) -> None:
         """Require the permissions to write a service, and to replace the one with its ID."""
         require_service_write(self._authorizer, service)
-        self.require_stored_service(node, service.id)
+        stored = self.require_stored_service(node, service.id)
+        require_new_service_names(self._authorizer, service, stored)
         if service.kind:
-            require_for_mesh_gateway(self._authorizer, service, self._store.catalog.service(node, service.id))
+            require_for_mesh_gateway(self._authorizer, service, stored)
         self._written_services.add((node.lower(), service.id.lower()))
 
-    def require_stored_service(self, node: str, id: str) -> None:
-        """Require the permissions to replace or delete the service with this ID, if there is one."""
+    def require_stored_service(self, node: str, id: str) -> NodeService | None:
+        """Require the permissions to replace or delete the service with this ID, if there is one, and return it."""
         stored = self._store.catalog.service(node, id)
         if stored is not None:
             require_service_write(self._authorizer, stored)
         for kind in (pending_writes.SERVICE, pending_writes.DESTINATION):
             self._require_write("service", self._pending.get(kind, node, id))
+        return stored
 
     # ---- checks ----
 
@@ -148,6 +170,13 @@ class WritePermissions:
         stored = self._store.config_entries.get(kind.KIND, name)
         self._require_write(kind.WRITE, [name] if stored is None else [name, stored.entry_name])
         self._require_write(kind.WRITE, self._pending.get(pending_writes.CONFIG_ENTRY, kind.KIND, name))
+
+    def require_new_entry_name(self, kind: type[ConfigEntry], name: str) -> None:
+        """Check the name of a config entry that is written or gets an intention, unless it is stored with that name."""
+        if kind.WRITE not in ("mesh", "operator"):
+            stored = self._store.config_entries.get(kind.KIND, name)
+            if stored is None or stored.entry_name != name:
+                self._authorizer.require_new_name(kind.WRITE, name)
 
     def require_query(self, query: PreparedQuery) -> None:
         """Require the permissions to write a prepared query. One without a name is protected only by its ID."""

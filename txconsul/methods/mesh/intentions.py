@@ -130,6 +130,7 @@ def _prepare(
     if change is None:
         return NoCommit("")
     if op != "delete":
+        permissions.require_new_entry_name(ServiceIntentionsConfigEntry, intention.destination_name)
         _require_stored_jwt(store, intention)
     _require_local_source(store, change, leader)
     if change.value is not None and change.value.action == "deny":
