@@ -7,7 +7,7 @@ L{txconsul.door.server_context.ServerContext} adds what only a server has.
 from __future__ import annotations
 
 import typing
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from dataclasses import dataclass, field
 from enum import Enum
 from random import Random
@@ -105,6 +105,8 @@ class DoorContext:
     @ivar token_resolver: finds the permissions of a token; None while ACLs are disabled.
     @ivar keep_token_current: renews a cached token until the returned function is called. Only C{async-cache} needs
         that, since it would give a request that has waited the permissions from its start.
+    @ivar former_tokens: the tokens that a client agent's registrations have lost. C{on_former_token} is called when a
+        request presents one of them.
     @ivar token_uses: when this server last saw each token; None in a client agent, and while ACLs are disabled.
     @ivar acl_default_allow: whether C{acl.default_policy} is C{allow}. For intentions it counts also while ACLs are
         disabled.
@@ -141,6 +143,8 @@ class DoorContext:
     is_silent: Callable[[str], bool] = lambda datacenter: False
     token_resolver: TokenResolver | None
     keep_token_current: Callable[[str], Callable[[], None]] = lambda token: lambda: None
+    former_tokens: Container[str] = ()
+    on_former_token: Callable[[str], object] = lambda token: None
     token_uses: TokenUses | None = None
     acl_default_allow: bool
     agent: AgentContext = field(default_factory=AgentContext)
@@ -206,6 +210,8 @@ class DoorContext:
         """
         if context is ITSELF or not checks_token:
             return ALLOW_ALL
+        if context.token in self.former_tokens:
+            self.on_former_token(context.token)
         if context.token == ANONYMOUS_SECRET and isinstance(context, FromAgent):
             return self.authorizer(context.token).for_agent()
         return self.authorizer(context.token)

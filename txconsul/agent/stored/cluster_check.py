@@ -56,7 +56,9 @@ class ClusterCheck(Service):
         self._check: Deferred[None] | None = None
         #: When the first server joined after the last check.
         self._met_at: float | None = None
-        stored.on_first_item = self._check_soon
+        #: When the next regular check is due. Other checks do not postpone it.
+        self._due_at = 0.0
+        stored.check_soon = self._check_soon
 
     def on_event(self, pool: GossipPool, event: Event) -> None:
         """
@@ -107,7 +109,9 @@ class ClusterCheck(Service):
             met_at, self._met_at = self._clock.seconds() if self._met_at is None else self._met_at, None
             self._stored.note_cluster(ClusterMarks(roots, tuple(sorted(self._server_ids()))), met_at)
         if self.running and len(self._stored):
-            self._alarm.start(pause)
+            now = self._clock.seconds()
+            self._due_at = min(self._due_at, now + pause) if self._due_at > now else now + pause
+            self._alarm.set(self._due_at)
 
     async def _read_roots(self) -> tuple[str, ...] | None:
         """Return the IDs of the roots, which are none without a mesh; None if no server has them yet."""

@@ -69,6 +69,10 @@ class ItemOwners(Service):
         self._used: dict[str, dict[str, None]] = {}
         #: By the ID of a terminating gateway: the names of its linked services.
         self._linked: dict[str, set[str]] = {}
+        #: By the ID of a service: the token of its registration, as L{add_service} has last seen it.
+        self._registered: dict[str, str] = {}
+        #: The tokens that registrations have lost, with the IDs of these services. The one that was lost last is last.
+        self.former_tokens: dict[str, set[str]] = {}
         self._index: dict[tuple[str, str], set[str]] | None = None
         self._listeners: list[Callable[[], Steps[None]]] = []
         self._slices = TimeSlicer(clock)
@@ -110,6 +114,9 @@ class ItemOwners(Service):
         """Forget the tokens and links of the services that are no longer registered."""
         self._used = {id: tokens for id, tokens in self._used.items() if self.is_registered(id)}
         self._linked = {id: names for id, names in self._linked.items() if self.is_registered(id)}
+        self._registered = {id: token for id, token in self._registered.items() if id in self._local.services}
+        for token in [*self.former_tokens][: -TOKENS_MAX * len(self._registered) or None]:
+            del self.former_tokens[token]
         self._index = None  # it may have former names and tokens
 
     def _run_listeners(self) -> Steps[None]:
@@ -124,6 +131,10 @@ class ItemOwners(Service):
 
         The functions that were registered with L{listen} are called soon afterwards.
         """
+        token = self._local.services[service_id].token
+        if (former := self._registered.get(service_id)) and former != token:
+            self.former_tokens[former] = self.former_tokens.pop(former, set()) | {service_id}
+        self._registered[service_id] = token
         if self._index is not None:
             for key in self._keys_of(service_id):
                 self._index.setdefault(key, set()).add(service_id)
@@ -142,6 +153,13 @@ class ItemOwners(Service):
             if len(tokens) > TOKENS_MAX:
                 del tokens[next(iter(tokens))]
             self.add_service(service_id)
+
+    def remove_token(self, token: str) -> None:
+        """Forget that a token was used to act for services."""
+        for used in self._used.values():
+            used.pop(token, None)
+        self._used = {id: used for id, used in self._used.items() if used}
+        self._index = None
 
     def add_link(self, gateway_id: str, name: str) -> None:
         """Note that the local terminating gateway C{gateway_id} represents the service C{name}."""
@@ -198,6 +216,19 @@ class ItemOwners(Service):
     def of_token(self, token: str) -> set[str]:
         """Return the IDs of the local services that use a token."""
         return self._find("token", token)
+
+    def token_of(self, service_id: str) -> str | None:
+        """Return the token that a local service is registered with; None if there is no such service."""
+        return self._local.services[service_id].token if self.is_registered(service_id) else None
+
+    def registered_with(self, token: str) -> set[str]:
+        """Return the IDs of the local services that are registered with a token."""
+        return {id for id in self.of_token(token) if self._local.services[id].token == token}
+
+    def of_same_names(self, service_ids: Iterable[str]) -> set[str]:
+        """Return the IDs of all local instances and sidecars of the services that some of them belong to."""
+        services = [self._local.services[id].service for id in service_ids]
+        return {id for one in services for id in self.of_name(one.proxy.destination_service_name or one.service)}
 
     def natives_of_token(self, token: str) -> set[str]:
         """Return the IDs of the local native services that were registered with a token."""

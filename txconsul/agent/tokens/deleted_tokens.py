@@ -23,7 +23,7 @@ from txconsul.records.query import Context, QueryOptions
 
 class DeletedTokens(Service):
     """
-    Handles each "ACL not found" of a server. It also asks about the tokens of idle services.
+    Handles each "ACL not found" of a server. It also asks about the stored tokens that nobody uses.
 
     That error may be about another token, or from another datacenter. So the resolver requests the token, and decides.
     """
@@ -57,7 +57,7 @@ class DeletedTokens(Service):
     def on_error(self, failure: Failure, context: Context) -> Failure | Deferred[Failure]:
         """Return the failure of a forwarded request. If its token was deleted, remove that from the disk first."""
         is_resolution = context.source == "acl"
-        if is_resolution or not is_acl_not_found(failure.value) or not self._stored.has(context.token):
+        if is_resolution or not is_acl_not_found(failure.value) or not self._stored.has_files(context.token):
             return failure
         return Deferred.fromCoroutine(self._renew(context.token)).addCallback(lambda _: failure)
 

@@ -52,6 +52,14 @@ class ProxyTokens:
             del self._proxies[token]
             self.on_unused(token)
 
+    def is_known(self, proxy_id: str) -> bool:
+        """Return whether a proxy has presented a token since the agent's start."""
+        return "" in self._tokens.get(proxy_id, ())
+
+    def proxies_of(self, token: str) -> set[str]:
+        """Return the IDs of the proxies that have last presented a token."""
+        return {id for id, purpose in self._proxies.get(token, ()) if not purpose}
+
     def has(self, token: str) -> bool:
         """Whether a registered proxy uses a token."""
         return any(self._is_registered(id) for id, _ in self._proxies.get(token, ()))

@@ -186,6 +186,8 @@ class RemoteTokenResolver:
         if now < self._disabled_until:
             return ALLOW_ALL
         cached = self._cache.get(token)
+        if cached is None and self._stored is not None:
+            self._stored.note_use(token)
         if cached is not None and cached.expires_at is not None and cached.expires_at <= self._wall_ns():
             if now >= cached.until:  # a new token may have its secret by now. The refusal waits for no server.
                 self._put(token, cached._replace(until=self._until(self._settings.token_ttl)))
