@@ -133,6 +133,18 @@ class OtherDatacenterTests(BrowserTestCase):
         self.click("Download")
         self.sees("The snapshot from the servers of dc2 has not arrived. The response broke off before its end.")
 
+    def test_localToken(self) -> None:
+        """With a local token, the keys of the other datacenter count as hidden, and only its pages name the cause."""
+        self.start_other()
+        self.fill_both()
+        token = self.api("PUT", "/v1/acl/token", {"Local": True, "Policies": [{"Name": "global-management"}]})
+        self.open("dc2/kv")
+        self.log_in(token["SecretID"])
+        self.sees("Your token is local to dc1", "Nothing that you may read")
+        self.open("dc1/kv")
+        self.sees("Log out", "a/")
+        self.assertNotIn("is local", self.text())
+
     def test_editInSecondary(self) -> None:
         """
         The UI stays in the secondary datacenter after a visit to the settings. A config entry can be saved there

@@ -2,11 +2,14 @@
 import { html } from "../vendor/preact-htm.js";
 import { atAgent, now } from "../data/clock.js";
 import { isOutdated, useOutage } from "../data/connection.js";
-import { staleResults, tryNow } from "../data/live.js";
-import { openLogin, tokenIsGone } from "../data/token.js";
+import { staleResults, tryNow, useLive } from "../data/live.js";
+import { openLogin, storedToken, tokenIsGone } from "../data/token.js";
+import { homeDatacenter } from "../options.js";
+import { useRoute } from "../router.js";
 import { followsChanges } from "../settings.js";
 import { useSignal } from "../signal.js";
 import { Ago, Elapsed, dateAndTime, timeOfDay } from "../time.js";
+import { SELF, SELF_POLLING } from "./login.js";
 
 const sentence = (text) => text && `${text.replace(/\.$/, "")}.`;
 
@@ -36,6 +39,8 @@ export function Banner() {
   const stale = useSignal(staleResults);
   const outdated = useSignal(isOutdated);
   const isGone = useSignal(tokenIsGone);
+  const { dc } = useRoute();
+  const token = useLive(dc !== homeDatacenter && storedToken() && SELF, SELF_POLLING).data;
   if (outage) {
     return html`<${Note} cause=${outage.cause} title=${outage.title} since=${html`<${Since} outage=${outage} />`}>
       ${sentence(outage.detail)} No change can take effect now. <${Age} stale=${stale} /><//>`;
@@ -48,6 +53,10 @@ export function Banner() {
   if (failed.length) {
     return html`<${Note} cause="request" title="A part of this page cannot be updated">
       ${sentence(failed[0].error.message)} What you see may be old. <${Age} stale=${failed} /><//>`;
+  }
+  if (token?.Local) {
+    return html`<${Note} cause="local" kind="hint warning" title=${`Your token is local to ${homeDatacenter}`} action="Log in"
+      onClick=${openLogin}>In ${dc} you see only what needs no token. Other datacenters need a global token.<//>`;
   }
   if (stale.length && !followsChanges()) {
     return html`<${Note} cause="settings" kind="hint warning" title="Updates are turned off in the settings" action="Update">
