@@ -9,7 +9,8 @@ Source: Consul's documentation of ACL rules.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
+from typing import NamedTuple
 
 from txconsul.acl.resource_types import CLUSTER_WIDE, KINDS
 from txconsul.language.go.quote import quote
@@ -22,6 +23,13 @@ _ELSEWHERE = frozenset({"namespace", "namespace_prefix", "partition", "partition
 _FORMER = frozenset({"identity", "identity_prefix"})
 
 
+class IneffectivePart(NamedTuple):
+    """A part of a policy without effect. @ivar is_mistake: it resembles a known rule, which was probably meant."""
+
+    message: str
+    is_mistake: bool = False
+
+
 def warnings_for_rules(text: str) -> list[str]:
     """
     Return one line for each part of the rules that has no effect. For rules that cannot be parsed, return none: the
@@ -30,20 +38,28 @@ def warnings_for_rules(text: str) -> list[str]:
     >>> warnings_for_rules('key_prefx "secret/" { policy = "deny" }')
     ['line 1: unknown rule "key_prefx" has no effect; did you mean "key_prefix"?']
     """
+    return [part.message for part in ineffective_parts(text)]
+
+
+def ineffective_parts(text: str) -> list[IneffectivePart]:
+    """Return the parts that L{warnings_for_rules} describes."""
     try:
         items = read(text)
     except HCLError:
         return []
-    return [f"line {item.line}: {warning}" if item.line else warning for item, warning in _warnings(items)]
+    return [
+        part._replace(message=f"line {item.line}: {part.message}") if item.line else part
+        for item, part in _warnings(items)
+    ]
 
 
-def _warnings(items: Iterable[Item]) -> Iterator[tuple[Item, str]]:
+def _warnings(items: Iterable[Item]) -> Iterator[tuple[Item, IneffectivePart]]:
     for item in items:
         kind = item.keys[0].lower()
         if kind in CLUSTER_WIDE:
             continue
         if kind not in KINDS:
-            yield item, _unknown_name_message("rule", item.keys[0], (*KINDS, *CLUSTER_WIDE))
+            yield item, _unknown_name("rule", item.keys[0], (*KINDS, *CLUSTER_WIDE))
         elif len(item.keys) > 1:
             yield from _field_warnings(kind, item.keys[1], _nested_items(item))
         else:
@@ -52,15 +68,15 @@ def _warnings(items: Iterable[Item]) -> Iterator[tuple[Item, str]]:
                     yield from _field_warnings(kind, field.keys[0], _nested_items(field))
                 else:
                     warning = f"rule {kind} has no name, and is taken for one of {quote(field.keys[0])}"
-                    yield item, f'{warning}; write {kind} "NAME" {{ ... }}'
+                    yield item, IneffectivePart(f'{warning}; write {kind} "NAME" {{ ... }}', is_mistake=True)
                     break
 
 
-def _field_warnings(kind: str, name: str, fields: Iterable[Item]) -> Iterator[tuple[Item, str]]:
+def _field_warnings(kind: str, name: str, fields: Iterable[Item]) -> Iterator[tuple[Item, IneffectivePart]]:
     known = ("policy", "intentions") if kind.startswith("service") else ("policy",)
     for field in fields:
         if field.keys[0].lower() not in known:
-            yield field, _unknown_name_message(f"field of {kind} {quote(name)}:", field.keys[0], known)
+            yield field, _unknown_name(f"field of {kind} {quote(name)}:", field.keys[0], known)
 
 
 def _nested_items(item: Item) -> list[Item]:
@@ -70,12 +86,14 @@ def _nested_items(item: Item) -> list[Item]:
     return value.items if isinstance(value, Body) else []
 
 
-def _unknown_name_message(what: str, name: str, known: Iterable[str]) -> str:
+def _unknown_name(what: str, name: str, known: Sequence[str]) -> IneffectivePart:
     lower = name.lower()
     if lower in _ELSEWHERE:
-        return f"{what} {quote(name)} has no effect: it is Consul Enterprise's"
+        return IneffectivePart(f"{what} {quote(name)} has no effect: it is Consul Enterprise's")
     if lower in _FORMER:
-        return f"{what} {quote(name)} has no effect any more"
-    whole = lower.removesuffix("_prefix")
-    near = whole if whole in CLUSTER_WIDE else nearest(lower, known, similarity_min=0.6)
-    return f"unknown {what} {quote(name)} has no effect{did_you_mean(near)}"
+        return IneffectivePart(f"{what} {quote(name)} has no effect any more")
+    # Without the common ending, which would make any two names alike.
+    stem = lower.removesuffix("_prefix")
+    near = nearest("key" if stem == "kv" else stem, known, similarity_min=0.6)
+    near = f"{near}_prefix" if stem != lower and f"{near}_prefix" in known else near
+    return IneffectivePart(f"unknown {what} {quote(name)} has no effect{did_you_mean(near)}", is_mistake=bool(near))

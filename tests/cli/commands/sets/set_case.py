@@ -2,9 +2,13 @@
 
 import json
 import shutil
+from base64 import urlsafe_b64encode
 from io import BytesIO
 from pathlib import Path
 
+from cryptography.hazmat.primitives.asymmetric.ec import ECDSA
+from cryptography.hazmat.primitives.asymmetric.utils import decode_dss_signature
+from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, PublicFormat
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -52,8 +56,20 @@ def method(*roles, **more):
     return {"Type": "jwt", "Config": config, "BindingRules": [*map(rule, roles)], **more}
 
 
+def signed_token(**claims):
+    """Return a JWT that the auth methods of L{method} accept."""
+    parts = [json.dumps(part).encode() for part in ({"alg": "ES256"}, claims | {"exp": 2**32, "iat": 1})]
+    signed = b".".join(urlsafe_b64encode(part, padded=False) for part in parts)
+    signature = b"".join(half.to_bytes(32) for half in decode_dss_signature(OWN.sign(signed, ECDSA(SHA256()))))
+    return (signed + b"." + urlsafe_b64encode(signature, padded=False)).decode()
+
+
 def entries(*listed):
     return {f"config/{one['Kind']}/{one['Name']}.json": one for one in listed}
+
+
+def record_rule(name="shop", access="write"):
+    return f' key_prefix "txconsul/sets/{name}/" {{ policy = "{access}" }} '
 
 
 def is_write(request):
@@ -79,7 +95,7 @@ class SetTestCase(FilesTestCase):
     Runs commands at an agent in memory.
 
     @ivar writes: those of the last command.
-    @ivar before_write: called with the number of the command's earlier writes.
+    @ivar before_write: and C{after_write}: called with the number of the command's earlier writes.
     """
 
     def setUp(self):
@@ -89,7 +105,7 @@ class SetTestCase(FilesTestCase):
         self.cluster = self.enterContext(MemoryCluster(**options))
         self.agent = self.cluster[agent]
         self.writes = []
-        self.before_write = lambda number: None
+        self.reconnect()
 
     def connect(self, settings):
         def exchange(request):
@@ -97,19 +113,46 @@ class SetTestCase(FilesTestCase):
                 self.before_write(len(self.writes))
                 self.writes.append(request)
             response = self.agent.ask(request.method, request.target, request.body or b"", request.headers)
+            if is_write(request):
+                self.after_write(len(self.writes) - 1)
             return APIResponse(response.status, response.headers, BytesIO(response.body))
 
         return APIClient(settings, exchange)
 
+    def reconnect(self):
+        self.before_write = self.after_write = lambda number: None
+
     def cut_off_after(self, writes, error=None):
-        """Let the next command fail after so many writes."""
+        """Let one write of the next command fail, after so many others."""
 
         def cut(number):
             if number == writes:
-                self.before_write = lambda number: None
+                self.reconnect()
                 raise error or TransportFailed("connection reset by peer")
 
         self.before_write = cut
+
+    def lose_response(self, writes):
+        """Let one write of the next command take effect without a response, after so many others."""
+        self.cut_off_after(writes)
+        self.before_write, self.after_write = self.after_write, self.before_write
+
+    def kill_after(self, writes, files, *flags):
+        """Apply a set in a run that can make only so many writes, as if it were killed then."""
+
+        def cut(number):
+            if number >= writes:
+                raise TransportFailed("connection reset by peer")
+
+        self.before_write = cut
+        outcome = self.command("apply", *flags, self.folder(files))
+        self.reconnect()
+        return outcome
+
+    @property
+    def object_writes(self):
+        """The writes of the last command, except those of records."""
+        return [one for one in self.writes if not one.target.startswith("/v1/kv/txconsul/sets/")]
 
     def ask(self, method, path, body=b""):
         return self.agent.ask(method, f"/v1/{path}", body, {"X-Consul-Token": ROOT})

@@ -1,6 +1,7 @@
 """C{txconsul apply} with a server in memory."""
 
 import json
+import re
 from io import BytesIO
 
 from tests import slow
@@ -15,8 +16,10 @@ from tests.cli.commands.sets.set_case import (
     intentions,
     method,
     reads,
+    record_rule,
     resolver,
     rule,
+    signed_token,
     splitter,
 )
 from txconsul.cli.commands import progress
@@ -62,7 +65,7 @@ class HandTestCase(SetTestCase):
         if file == "config/db.json":
             self.put("connect/intentions/exact?source=web&destination=db", {"Action": "deny"})
             return intentions("db", web="deny")
-        self.put(f"kv/shop/colour?flags={self.get('kv/shop/colour')[0]['Flags']}", b"hand")
+        self.put("kv/shop/colour", b"hand")
         return "hand"
 
     def rules(self):
@@ -90,6 +93,7 @@ class OutputTests(SetTestCase):
         document = json.loads(self.apply({"keys/a": "22", "keys/b": "1"}, "-format=json"))
         change = {"Action": "update", "Kind": "key", "Name": "shop/a", "File": f"{self.root}/keys/a"}
         expected = {"Set": "shop", "DryRun": False, "Unchanged": 1, "Kept": [{"Kind": "key", "Name": "shop/c"}]}
+        expected["Forgotten"] = []
         self.assertEqual(document, expected | {"Changes": [change | {"Details": ["value: 1 -> 2 bytes"]}]})
 
     def test_secrets(self):
@@ -104,13 +108,61 @@ class OutputTests(SetTestCase):
         output = self.apply(new, name="pay", status=1) + self.apply(new, "-dry-run", "-format=json", status=2)
         output += self.apply(new)
         self.assertNotRegex(output, "-secret|BEGIN")
-        self.assertIn("PrivateKey: (not shown)", output)
+        self.assertIn('PrivateKey: "<hidden>" -> "<hidden, new>"', output)
 
     def test_passwordInURL(self):
         """The password in a URL is not printed."""
         self.apply(entries(defaults("web", Meta={"docs": "https://me:old-secret@a"})))
         output = self.apply(entries(defaults("web", Meta={"docs": "https://me:new-secret@a"})))
-        self.assertIn('Meta.docs: "https://me:***@a" -> "https://me:***@a"', output)
+        self.assertIn('Meta.docs: "<hidden>" -> "<hidden, new>"', output)
+
+    def test_credentialInHeader(self):
+        """The value of a header with a credential is not printed, but the rest of its route is."""
+
+        def files(token, path):
+            destination = {"PrefixRewrite": path, "RequestHeaders": {"Set": {"Authorization": token}}}
+            route = {"Match": {"HTTP": {"PathPrefix": "/"}}, "Destination": destination}
+            return entries(defaults("web"), {"Kind": "service-router", "Name": "web", "Routes": [route]})
+
+        self.apply(files("old-secret", "/old"))
+        output = self.apply(files("new-secret", "/new"), "-dry-run", status=2)
+        self.assertNotIn("-secret", output)
+        self.assertRegex(output, '"/new".*"Authorization": "<hidden, new>"')
+
+    def test_newPolicyAndRole(self):
+        """The review of a new policy has its rules, and that of a new role its links."""
+        lines = self.apply(FILES, "-dry-run", status=2).splitlines()
+        self.assertEqual(lines[:2], ["create policy a", '    + key_prefix "a/" {'])
+        self.assertEqual(lines[4:6], ["create role ci", '    Policies: + "a"'])
+
+    def failure(self, files, *flags, **options):
+        """Return the JSON document of a run that fails."""
+        outcome = self.command("apply", "-format=json", *flags, self.folder(files), **options)
+        self.assertEqual(outcome.status, 1)
+        return json.loads(outcome.out)
+
+    def test_problemsInJSON(self):
+        """With C{-format=json}, each problem has the kind of its cause."""
+        self.apply({"keys/a": "1", "keys/b": "1"})
+        self.put("kv/shop/a", b"2")
+        self.put("kv/shop/c", b"2")
+        for kind, document in [
+            ("invalid", self.failure({"set.hcl": "="})),
+            ("invalid", self.failure({"notes.txt": ""})),
+            ("drift", self.failure({"keys/a": "1"})),
+            ("ownership", self.failure({"keys/c": "1"})),
+            ("deletion", self.failure({}, "-prune", "-adopt=all")),
+            ("permission", self.failure({}, token=self.token(""))),
+            ("order", self.failure(entries(splitter("web", "")))),
+        ]:
+            self.assertEqual({problem["Kind"] for problem in document["Problems"]}, {kind})
+
+    def test_failedWriteInJSON(self):
+        """The document of a run that has lost its agent has the changes that were made."""
+        self.cut_off_after(3)
+        document = self.failure({"policies/a.hcl": "", "keys/a": ""})
+        self.assertEqual([change["Name"] for change in document["Changes"]], ["a"])
+        self.assertEqual([problem["Kind"] for problem in document["Problems"]], ["unreachable"])
 
     def test_controlCharacters(self):
         """Control characters of stored rules are printed as text."""
@@ -147,19 +199,19 @@ class OutputTests(SetTestCase):
 @slow
 class OwnershipTests(HandTestCase):
     def test_editStopsRun(self):
-        """An object that was changed by hand stops the next run, until C{-adopt} undoes the change."""
+        """An object that was changed by hand stops the next run, until C{-adopt=all} undoes the change."""
         self.apply(FILES)
         for file in FILES:
             self.edit(file)
             self.assertRefused("since the last run", FILES | {"keys/new": ""})
-            self.assertIn("1 change,", self.apply(FILES, "-adopt"))
+            self.assertIn("1 change,", self.apply(FILES, "-adopt=all"))
             self.assertSettled(FILES)
 
     def test_fileAgrees(self):
         """After a file has taken over a change by hand, later changes of that file need no flag."""
         self.apply(FILES)
         for file in FILES:
-            self.assertIn("only its mark changes", self.apply(FILES | {file: self.edit(file)}))
+            self.apply(FILES | {file: self.edit(file)})
             self.apply(FILES)
 
     def test_roundedNumber(self):
@@ -174,17 +226,10 @@ class OwnershipTests(HandTestCase):
         self.apply(entries({"Kind": "service-defaults", "Name": "web", "Meta": {"id": 2**53 + 1}}))
         self.assertEqual(self.get("config/service-defaults/web")["Meta"]["id"], str(2**53 + 1))
 
-    def test_overwritten(self):
-        """A key that has lost its mark stops the run until its file agrees, and is not taken over then."""
-        self.apply({"keys/a": "1"})
-        self.put("kv/shop/a", b"2")
-        self.assertRefused("-adopt takes it over", {"keys/a": "1"})
-        self.assertSettled({"keys/a": "2"})
-
     def test_equalButForeign(self):
         """An object that was made by hand needs C{-adopt}, also if it equals its file."""
         self.put("kv/shop/a", b"1")
-        self.assertRefused("-adopt takes it over", {"keys/a": "1"})
+        self.assertRefused("-adopt=key:shop/a takes it over", {"keys/a": "1"})
 
     def test_otherSet(self):
         """Each object of another set needs C{-adopt-from}; C{-adopt} is not enough."""
@@ -193,7 +238,7 @@ class OwnershipTests(HandTestCase):
             self.assertRefused("-adopt-from", {file: data}, "-adopt", name="pay")
         self.apply(FILES, "-adopt-from=shop", name="pay")
         self.assertSettled(FILES, name="pay")
-        self.assertSettled({})
+        self.assertIn("0 changes", self.apply({}, "-prune"))
 
     def test_keysOfPrograms(self):
         """Keys with flags or a lock are not adopted."""
@@ -217,11 +262,11 @@ class OwnershipTests(HandTestCase):
         self.assertRegex(policy["Description"], r"^for it \[txconsul-set:shop:")
 
     def test_addedRule(self):
-        """A binding rule that was added by hand stops the run, and C{-adopt} deletes it."""
+        """A binding rule that was added by hand stops the run, and C{-adopt=all} deletes it."""
         self.apply(FILES)
         self.put("acl/binding-rule", rule("hand") | {"AuthMethod": "ci"})
         self.assertRefused("since the last run", FILES)
-        self.apply(FILES, "-adopt")
+        self.apply(FILES, "-adopt=all")
         self.assertEqual({*self.rules()}, {"ci", "ops"})
 
     def test_rulesInPlace(self):
@@ -236,6 +281,30 @@ class OwnershipTests(HandTestCase):
         """The type of an auth method cannot change."""
         self.apply(FILES)
         self.assertRefused("cannot change", FILES | {"auth-methods/ci.json": {"Type": "ldap"}, "policies/b.hcl": ""})
+
+
+@slow
+class AccidentTests(SetTestCase):
+    POINTER = f"version https://git-lfs.github.com/spec/v1\noid sha256:{'0' * 64}\nsize 5\n"
+
+    def test_editorFiles(self):
+        """A file that an editor has left behind becomes a key only if a flag names it, once."""
+        for name in ("db~", "a/db.orig", "a/#db#"):
+            files = {f"keys/{name}": ""}
+            self.assertRefused("an editor or a merge has left behind", files, "-adopt=all")
+            self.apply(files, f"-adopt=key:shop/{name}")
+            self.apply({f"keys/{name}": "changed"})
+
+    def test_similarNames(self):
+        self.apply({f"keys/{name}": "" for name in ("a~b", "#1", "db.origin", "~", "old~/a")})
+
+    def test_pointer(self):
+        """A pointer of Git LFS neither becomes a key nor replaces a value, unless a flag names the key."""
+        self.assertRefused("pointer of Git LFS", {"keys/a": self.POINTER})
+        self.apply({"keys/a": "value"})
+        self.assertRefused("pointer of Git LFS", {"keys/a": self.POINTER})
+        self.apply({"keys/a": self.POINTER}, "-adopt=key:shop/a")
+        self.assertSettled({"keys/a": self.POINTER})
 
 
 @slow
@@ -254,29 +323,56 @@ class PruningTests(HandTestCase):
         self.assertRefused("4 of the set's 6", dict([*PADDING.items()][:2]), "-prune")
         self.apply(dict([*PADDING.items()][:3]), "-prune")
         self.apply({}, "-prune", "-allow-mass-delete")
-        self.assertIsNone(self.get("kv/?recurse"))
+        self.assertIsNone(self.get("kv/shop/?recurse"))
 
     def test_copies(self):
         """Copies of the set's objects, with their marks, are not deleted."""
         self.apply(FILES)
-        self.put(f"kv/shop/copy?flags={self.get('kv/shop/colour')[0]['Flags']}", b"blue")
+        self.put("kv/shop/copy", b"blue")
         self.put("config", self.get("config/service-intentions/db") | {"Name": "copy"})
         self.put("acl/policy", self.get("acl/policy/name/a") | {"ID": "", "Name": "copy"})
         self.assertSettled(FILES)
 
     def test_edited(self):
-        """An object that was changed by hand is deleted only with C{-adopt}."""
+        """An object that was changed by hand is deleted only if C{-adopt} names it."""
         self.apply(FILES | PADDING)
         self.edit("config/db.json")
         self.assertRefused("since the last run", PADDING, "-prune")
-        self.assertIn("5 changes", self.apply(PADDING, "-prune", "-adopt"))
+        self.assertIn("5 changes", self.apply(PADDING, "-prune", "-adopt=Service-Intentions:DB"))
 
     def test_token(self):
         """A policy or role that a token has is not deleted."""
         self.apply(FILES | PADDING)
         token = self.put("acl/token", {"Policies": [{"Name": "a"}], "Roles": [{"Name": "ci"}]})
         output = self.apply(PADDING, "-prune", "-adopt", status=1)
-        self.assertEqual((output.count(token["AccessorID"]), self.writes), (2, []))
+        self.assertEqual((output.count(f"the token {token['AccessorID']}"), self.writes), (2, []))
+
+    def test_tokenOfLogin(self):
+        """The refusal to delete a role that a login's token has names steps, after which it is deleted."""
+        files = {"roles/ci.json": {}, "auth-methods/ci.json": method("ci", MaxTokenTTL="1h")} | PADDING
+        self.apply(files)
+        self.ask("POST", "acl/login", {"AuthMethod": "ci", "BearerToken": signed_token(team="ci")})
+        files["auth-methods/ci.json"]["BindingRules"] = []
+        without_role = {path: data for path, data in files.items() if path != "roles/ci.json"}
+        refusal = self.apply(without_role, "-prune", status=1)
+        self.assertRegex(refusal, "auth method ci .* removal of its binding rules. Then wait until .* expired, at 2")
+        self.apply(files, "-prune")
+        self.command(*re.search('"txconsul (.*)"', refusal)[1].split())
+        self.assertIn("delete role ci", self.apply(without_role, "-prune"))
+
+    def test_emptyFolder(self):
+        """A folder without any entry prevents deletions, unless C{-allow-mass-delete} is given."""
+        self.apply({"keys/common/a": ""} | PADDING)
+        self.folder(PADDING)
+        (self.root / "keys/common").mkdir()
+        self.assertIn("keys/common: this folder is empty", self.command("apply", "-prune", str(self.root)).err)
+        self.assertEqual((self.writes, self.command("apply", str(self.root)).status), ([], 0))
+        self.assertIn(b"delete key", self.command("apply", "-prune", "-allow-mass-delete", str(self.root)).out)
+
+    def test_gitkeep(self):
+        """A folder with only C{.gitkeep} is empty on purpose."""
+        self.apply({"keys/common/a": ""} | PADDING)
+        self.assertIn("delete key", self.apply({"keys/common/.gitkeep": ""} | PADDING, "-prune"))
 
     def test_tokenMeanwhile(self):
         """A policy that a token gets during the run is not deleted."""
@@ -298,7 +394,7 @@ class PruningTests(HandTestCase):
 
 @slow
 class PermissionTests(SetTestCase):
-    TEAM = 'service_prefix "shop" { policy = "write" } key_prefix "shop/" { policy = "write" }'
+    TEAM = 'service_prefix "shop" { policy = "write" } key_prefix "shop/" { policy = "write" }' + record_rule()
 
     def test_team(self):
         """A token for the set's own services and keys can create, change and delete them."""
@@ -307,7 +403,22 @@ class PermissionTests(SetTestCase):
         self.apply(entries(defaults("shop"), resolver("shop", "v1"), splitter("shop", "v1")) | PADDING, token=token)
         output = self.apply(entries(defaults("shop", "tcp")) | PADDING, "-prune", token=token)
         self.assertIn("3 changes", output)
-        self.assertIn("may not list policies, roles, auth methods", output)
+        self.assertNotIn("policies", output)
+
+    def test_unlistedObjectsOfTheSet(self):
+        """C{-prune} says so if the set has objects that the token may not list."""
+        self.apply({"policies/a.hcl": ""})
+        self.assertIn("has policies that cannot be pruned", self.apply({}, "-prune", token=self.token(self.TEAM)))
+
+    def test_hiddenRouter(self):
+        """If the servers refuse to remove a subset, the error says that a hidden router may use it."""
+        token = self.token(self.TEAM)
+        self.apply(entries(defaults("shop"), resolver("shop", "v1", "v2")), token=token)
+        routes = [{"Destination": {"Service": "shop", "ServiceSubset": "v1"}}]
+        self.apply(entries(defaults("pay"), {"Kind": "service-router", "Name": "pay", "Routes": routes}), name="pay")
+        files = entries(defaults("shop"), resolver("shop", "v2"))
+        self.assertIn("a router that the token may not read", self.apply(files, token=token, status=1))
+        self.assertRefused("the service-router pay of the set pay", files)
 
     def test_lacking(self):
         """Each permission that a write would need is asked for first."""
@@ -339,12 +450,14 @@ class PermissionTests(SetTestCase):
         config = {"OIDCDiscoveryURL": "https://id.example", "OIDCClientID": "a", "OIDCClientSecret": "b"}
         files = {"auth-methods/a.json": {"Type": "oidc", "Config": config | {"AllowedRedirectURIs": ["http://a/"]}}}
         self.apply(files)
-        self.assertIn("count as unchanged", self.apply(files, "-dry-run", token=self.token('acl = "read"')))
+        self.assertIn(
+            "count as unchanged", self.apply(files, "-dry-run", token=self.token('acl = "read"' + record_rule()))
+        )
 
     def test_filteredOrder(self):
         """A change that depends on an entry which the token cannot read gets a warning, and is tried."""
         self.put("config", defaults("db"))
-        rules = 'service "shop" { policy = "write" } service "db" { policy = "read" }'
+        rules = 'service "shop" { policy = "write" } service "db" { policy = "read" }' + record_rule()
         self.put("config", {"Kind": "service-resolver", "Name": "pay"})
         files = entries(splitter("shop", ""))
         self.assertRefused("in no order", files)
@@ -356,14 +469,14 @@ class InterferenceTests(HandTestCase):
     def test_changedMeanwhile(self):
         """An object that somebody changes during the run is not overwritten."""
         for file in FILES:
-            self.before_write = lambda number: None
-            self.apply(FILES, "-adopt")
+            self.reconnect()
+            self.apply(FILES, "-adopt=all")
             edited = []
             self.before_write = lambda number, file=file, edited=edited: number or edited.append(self.edit(file))
             files = FILES | {f"policies/0{len(file)}{file[0]}.hcl": "", file: CHANGED[file]}
             self.assertIn("during this run", self.apply(files, status=1))
-            self.before_write = lambda number: None
-            self.assertIn("only its mark changes", self.apply(FILES | {file: edited[0]}))
+            self.reconnect()
+            self.apply(FILES | {file: edited[0]})
 
     def test_createdMeanwhile(self):
         """An object that somebody creates during the run is not overwritten."""
@@ -393,23 +506,24 @@ class InterferenceTests(HandTestCase):
         self.apply(files("a", 1))
         self.cluster.advance(2)
         self.apply(files("b", 2))
-        self.assertEqual(len(self.writes), 3)
+        self.assertEqual(len(self.object_writes), 3)
 
     def test_cutOff(self):
         """After a run that was cut off at any write, the next one finishes without a flag."""
         for files in (FILES, CHANGED, FILES):
             self.apply(files, "-dry-run", status=2)
-            for _ in range(20):
-                self.cut_off_after(2)
+            for writes in range(30):
+                self.cut_off_after(writes)
                 outcome = self.command("apply", str(self.root))
                 if not outcome.status:
                     break
                 self.assertRegex(outcome.err, r"reset by peer\nStopped after \d of \d change")
+            self.reconnect()
             self.assertSettled(files)
 
     def test_signal(self):
         """A signal ends the run with the number of its changes."""
-        self.cut_off_after(2, Interrupted(15))
+        self.cut_off_after(7, Interrupted(15))
         self.assertIn("auth-method ci: interrupted\nStopped after 2 of 5 changes.", self.apply(FILES, status=1))
 
     def test_manyKeys(self):
@@ -418,7 +532,7 @@ class InterferenceTests(HandTestCase):
         files |= {f"keys/b{number}": "x" * 200_000 for number in "12"}
         files["keys/c"] = "x" * 512 * 1024
         self.apply(files)
-        self.assertEqual([one.target[:7] for one in self.writes], ["/v1/txn"] * 3 + ["/v1/kv/"])
+        self.assertEqual([one.target[:7] for one in self.object_writes], ["/v1/txn"] * 3 + ["/v1/kv/"])
         self.assertSettled(files)
 
 
@@ -440,9 +554,20 @@ class SecondaryTests(SetTestCase):
         for files in (FILES, CHANGED):
             self.apply(files)
             self.assertSettled(files)
-        self.assertEqual((self.get("acl/auth-methods?dc=dc1"), self.get("kv/?recurse&dc=dc1")), ([], None))
+        self.assertEqual((self.get("acl/auth-methods?dc=dc1"), self.get("kv/shop/?recurse&dc=dc1")), ([], None))
         self.agent = self.cluster["client1"]
         self.assertIn("0 changes", self.apply(CHANGED, "-datacenter=dc2"))
+
+    def test_secondStage(self):
+        """A pipeline's run in another datacenter accepts the first one's writes, but not a rollback by hand."""
+        self.start_with(acl=ACL | {"enable_token_replication": True})
+        self.apply(FILES, "-datacenter=dc1")
+        self.apply(FILES)
+        old = self.get("config/service-intentions/db?dc=dc1")
+        self.apply(CHANGED, "-datacenter=dc1")
+        self.assertIn("2 changes", self.apply(CHANGED))
+        self.put("config", old)
+        self.assertRefused("since the last run", CHANGED)
 
     def test_users(self):
         """Pruning sees the local tokens and the binding rules of both datacenters."""

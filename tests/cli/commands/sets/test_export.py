@@ -4,11 +4,14 @@ import os
 import stat
 from pathlib import Path
 
+from tests import ROOT as CHECKOUT
 from tests import slow
 from tests.cli.commands.sets.set_case import ACL, CERTIFICATE, ROOT, SetTestCase, defaults, method, reads, rule
 from txconsul.cli.command_call import Failed
 from txconsul.cli.commands.sets.kinds.config_entries import ENTRIES
 from txconsul.codec.apipath import key_path
+
+EXAMPLE = CHECKOUT / "examples" / "deploy"
 
 
 @slow
@@ -22,7 +25,7 @@ class ExportTests(SetTestCase):
         self.directory = self.parent / "set"
         outcome = self.command("export", "-set=shop", "-key-prefix=shop/", str(self.directory), token=token)
         self.assertEqual(outcome.status, 0, outcome.err)
-        paths = [path for path in self.parent.rglob("*") if path.is_file() and path.name != "set.hcl"]
+        paths = [path for path in self.parent.rglob("*") if path.is_file() and path.parent != self.directory]
         return {str(path.relative_to(self.directory)) for path in paths}, outcome.err
 
     def fill(self):
@@ -40,7 +43,7 @@ class ExportTests(SetTestCase):
         files, messages = self.export()
         self.assertEqual((len(files), messages), (6, ""))
         output = self.command("apply", "-adopt", "-prune", str(self.directory)).out.decode()
-        self.assertEqual(output.count("only its mark changes"), 6)
+        self.assertEqual(output.count("only its mark changes") + output.count("its value stays"), 6)
         self.assertIn(b"0 changes, 6 unchanged", self.command("apply", "-prune", str(self.directory)).out)
 
     def create_intention(self, **fields):
@@ -89,11 +92,36 @@ class ExportTests(SetTestCase):
         config = {"Host": "https://a", "CACert": CERTIFICATE["Certificate"], "serviceaccountjwt": "e30.e30.c2VjcmV0"}
         self.put("acl/auth-method", {"Name": "k8s", "Type": "kubernetes", "Config": config})
         self.put("acl/policy", {"Name": "limited", "Datacenters": ["dc1"]})
-        self.put("acl/policy", {"Name": "unknown", "Rules": 'colour "a" { policy = "write" }'})
+        self.put("acl/policy", {"Name": "unknown", "Rules": 'keys "a" { policy = "write" }'})
         self.put("kv/shop/flags?flags=1", b"")
         self.put("txconsul/kv/shop/expires?ttl=1h", b"")
         files, messages = self.export()
         self.assertEqual((files, messages.count("Left out: ")), (set(), 8))
+
+    def test_gitAttributes(self):
+        """Git is told to leave the line ends of values alone, as in the example."""
+        self.export()
+        self.assertEqual((self.directory / ".gitattributes").read_text(), (EXAMPLE / ".gitattributes").read_text())
+        self.assertIn("\nkeys/** -text\n", (EXAMPLE / ".gitattributes").read_text())
+
+    def test_credential(self):
+        """An entry with a credential is named with its field, but without its value."""
+        self.put("config", defaults("web", Meta={"api_key": "s3cret"}))
+        warning = "Warning: service-defaults web: its file may have a credential, in Meta.api_key\n"
+        self.assertEqual(self.export()[1], warning)
+
+    def test_roleWithoutItsPolicy(self):
+        """A role whose policy is left out gets a warning."""
+        self.put("acl/policy", {"Name": "limited", "Datacenters": ["dc1"]})
+        self.put("acl/role", {"Name": "ci", "Policies": [{"Name": "limited"}, {"Name": "global-management"}]})
+        warnings = [line for line in self.export()[1].splitlines() if line.startswith("Warning")]
+        self.assertRegex("\n".join(warnings), r"^Warning: role ci: it needs the policy limited, which is left out.*$")
+
+    def test_records(self):
+        """The records of sets are neither exported nor named."""
+        self.apply({"keys/a": ""})
+        outcome = self.command("export", "-set=all", "-key-prefix=txconsul/", self.mktemp())
+        self.assertEqual((outcome.out.split()[2], outcome.err), (b"0", ""))
 
     def test_laterRelease(self):
         """An entry with a field that only the servers know is left out, since its file would lack the field."""

@@ -7,7 +7,7 @@ import os
 from tests.cli.commands.sets.set_case import CERTIFICATE, FilesTestCase, defaults, method, reads, rule
 from tests.cli.invoking import invoke
 from txconsul.cli.commands.sets.directory import read_directory
-from txconsul.cli.commands.sets.marks import make_flags, make_mark
+from txconsul.cli.commands.sets.marks import SetMark, make_mark, read_flags
 from txconsul.cli.commands.sets.objects import Findings
 
 #: Files, and a part of their error.
@@ -28,6 +28,9 @@ FAULTS = {
     "config/key.json": (CERTIFICATE | {"PrivateKey": "none"}, "private key"),
     "config/z.json": (defaults("WEB"), "is also in"),
     "policies/typo.hcl": ('key_prefx "a" { policy = "deny" }', 'line 1: unknown rule "key_prefx"'),
+    "policies/near.hcl": ('servce_prefix "a" { policy = "write" }', 'did you mean "service_prefix"'),
+    "policies/denial.hcl": ('coordinate = "deny"', '"coordinate" = "deny"'),
+    "policies/nameless.hcl": ('key_prefix { policy = "read" }', "has no name"),
     "policies/capital.hcl": ('key "a" { policy = "DENY" }', "in lower case"),
     "policies/a b.hcl": (reads("a"), "invalid Name"),
     "policies/TXCONSUL-dns.hcl": (reads("a"), "the cluster itself"),
@@ -89,6 +92,34 @@ class ValidationTests(FilesTestCase):
         outcome = self.validate({"policies/a.hcl": ""})
         self.assertEqual(outcome.status, 0)
         self.assertIn("has no rules", outcome.err)
+
+    def test_rulesWithoutEffect(self):
+        """An unknown rule that denies nothing and resembles no known one gets only a warning."""
+        for text in (
+            'coordinate = "write"',
+            'coordinate_prefix "" { policy = "read" }',
+            'identity_prefix "" { policy = "read" }',
+            'partition "a" { mesh = "write" }',
+        ):
+            outcome = self.validate({"policies/a.hcl": reads("a/") + text})
+            self.assertEqual(outcome.status, 0, outcome.err)
+            self.assertRegex(outcome.err, "^Warning: .* has no effect")
+
+    def test_editorFile(self):
+        """Only a run knows whether an editor's file is a key already, so C{-validate} warns."""
+        outcome = self.validate({"keys/db~": ""})
+        self.assertEqual(outcome.status, 0)
+        self.assertIn("keys/db~: its name is that of a file which an editor", outcome.err)
+
+    def test_recordAsKey(self):
+        """No file can stand for a record."""
+        files = {"set.hcl": 'Name = "a" KeyPrefix = "txconsul/"', "keys/sets/pay/keys": ""}
+        self.assertIn("have the records of sets", self.validate(files).err)
+
+    def test_valueOfAdopt(self):
+        """A value of C{-adopt} needs a type and a name, also if it comes from an unset variable."""
+        for value in ("", "web", "key:"):
+            self.assertIn("expected TYPE:NAME", self.validate({}, f"-adopt={value}").err)
 
     def test_ignored(self):
         """Names with a leading dot, and Markdown at the top, are no objects."""
@@ -168,4 +199,5 @@ class ValidationTests(FilesTestCase):
             "service-resolver": "shop:973c2b37:6ad56a07",
             "service-splitter": "shop:a05c8162:104db2dc",
         }
-        self.assertEqual((marks, make_flags("shop", "shop/a", b"1")), (released, 8268825966210999))
+        self.assertEqual(marks, released)
+        self.assertEqual(read_flags(8268825966210999, ["shop"], "shop/a", b"1"), SetMark("shop"))

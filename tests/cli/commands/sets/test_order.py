@@ -5,8 +5,9 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests import slow
 from tests.cli.commands.sets.set_case import SetTestCase, defaults, entries, intentions, resolver, splitter
 from txconsul.cli.commands.sets import entry_order
+from txconsul.cli.commands.sets.findings import Findings
 from txconsul.cli.commands.sets.kinds.config_entries import ENTRIES
-from txconsul.cli.commands.sets.objects import Findings, SetChange
+from txconsul.cli.commands.sets.objects import SetChange
 from txconsul.codec.config_entry import entry_from
 
 
@@ -34,7 +35,17 @@ class OrderTests(SynchronousTestCase):
         """Renaming a subset that is in use has no order."""
         self.order(*[[defaults("a"), resolver("a", name), splitter("a", name)] for name in ("v1", "v2")])
         self.assertEqual(len(self.findings.problems), 3)
-        self.assertIn("two commits", self.findings.problems[-1])
+        self.assertIn("two commits", self.findings.problems[-1].message)
+
+    def test_otherUser(self):
+        """The refusal to remove a subset names only the router that uses it, and does not advise two commits."""
+        others = [defaults(name) for name in ("a", "pay", "mail")]
+        for name, subset in (("pay", "v1"), ("mail", "v2")):
+            routes = [{"Destination": {"Service": "a", "ServiceSubset": subset}}]
+            others.append({"Kind": "service-router", "Name": name, "Routes": routes})
+        self.order([*others, resolver("a", "v1", "v2")], [*others, resolver("a", "v2")])
+        (problem,) = self.findings.problems
+        self.assertIn("this would break the service-router pay, which must change first", problem.message)
 
     def test_wildcard(self):
         """Intentions that lose a source, or are deleted, change after those of C{*}, and the others before."""

@@ -6,11 +6,13 @@ No fixed order does: a new subset needs its resolver before the splitter, and dr
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterator
 from itertools import groupby
 from typing import TYPE_CHECKING
 
-from txconsul.cli.commands.sets.objects import Findings, ObjectID, SetChange, SetObject
+from txconsul.cli.commands.sets.findings import Findings, ProblemKind
+from txconsul.cli.commands.sets.objects import ObjectID, SetChange, SetObject
 from txconsul.errors import RequestRefused
 from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.config_entry.kinds import KINDS
@@ -25,6 +27,8 @@ _FIRST_KINDS = (
     *("mesh", "proxy-defaults", "jwt-provider", "inline-certificate", "file-system-certificate", "service-defaults"),
     *("service-resolver", "service-splitter", "service-router", _INTENTIONS),
 )
+#: The kinds that need the subsets or the protocol of a service.
+_USING_KINDS = ("service-resolver", "service-splitter", "service-router", _INTENTIONS, "ingress-gateway")
 #: The kinds that users write, in the order in which they are tried first.
 ENTRY_KINDS = (*_FIRST_KINDS, *(kind for kind in KINDS if kind not in (*_FIRST_KINDS, "bound-api-gateway")))
 
@@ -59,12 +63,22 @@ def order_entries(
         while accepted := [*_accepted(store, waiting, refusals)]:
             ordered += accepted
             waiting = [change for change in waiting if refusals[change.target.id]]
-    refused = [f"{change}: {refusals[change.target.id]}" for change in waiting]
-    if not is_complete:
-        findings.warnings += [f"{line}, unless that is due to entries that the token cannot read" for line in refused]
-    elif refused:
+    present = {entry.id: entry for entry in stored if not entry.reserved}
+    for change in ordered:
+        present.pop(change.target.id, None)
+        present |= {} if change.is_deletion else {change.target.id: change.target}
+    needs_commits = False
+    for change, users in _with_users(store, waiting, present):
+        cause = f"this would break {' and '.join(map(_with_owner, users))}, which must change first: " if users else ""
+        line = f"{change}: {cause}{refusals[change.target.id]}"
+        if is_complete:
+            findings.refuse(ProblemKind.ORDER, line)
+            needs_commits |= not users
+        else:
+            findings.warnings.append(f"{line}, unless that is due to entries that the token cannot read")
+    if needs_commits:
         advice = "Servers accept these changes in no order. If the files are right, make them in two commits."
-        findings.problems += [*refused, advice]
+        findings.refuse(ProblemKind.ORDER, advice)
     findings.warnings += _early_admissions(ordered + waiting)
     return ordered + waiting
 
@@ -75,6 +89,37 @@ def _accepted(store: Store, changes: list[SetChange], refusals: dict[ObjectID, s
         refusals[change.target.id] = _try(store, change.target, "delete" if change.is_deletion else "upsert")
         if not refusals[change.target.id]:
             yield change
+
+
+def _with_users(
+    store: Store, refused: list[SetChange], present: dict[ObjectID, SetObject]
+) -> Iterator[tuple[SetChange, list[SetObject]]]:
+    """
+    Yield each refused change with the other entries that it would break. A server's error does not name them.
+
+    @param present: the entries of the store.
+    """
+    by_service = defaultdict[str, list[SetObject]](list)
+    for entry in sorted(present.values(), key=lambda entry: ENTRY_KINDS.index(entry.type)) if refused else ():
+        if entry.type in _USING_KINDS:
+            for service in {name.lower() for name in (entry.name, *record_of(entry).related_services)}:
+                by_service[service].append(entry)
+    changing = {change.target.id for change in refused}
+    for change in refused:
+        target = change.target
+        users = [entry for entry in by_service[target.name.lower()] if entry.id != target.id]
+        for entry in users:
+            _try(store, entry, "delete-unchecked")
+        is_possible = not _try(store, target, "delete" if change.is_deletion else "upsert")
+        broken = [entry for entry in users if is_possible and _try(store, entry, "upsert")]
+        _try(store, target, "delete-unchecked")
+        for entry in filter(None, [present.get(target.id), *users]):
+            _try(store, entry, "upsert-unchecked")
+        yield change, [entry for entry in broken if entry.id not in changing]
+
+
+def _with_owner(entry: SetObject) -> str:
+    return f"the {entry} of the set {entry.mark.owner}" if entry.mark.owner else f"the {entry}"
 
 
 def _try(store: Store, entry: SetObject, op: str) -> str:

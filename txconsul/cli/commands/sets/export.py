@@ -5,26 +5,32 @@ from __future__ import annotations
 import errno
 import json
 import os
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
+from copy import copy
 from dataclasses import replace
 from pathlib import Path
 
 from txconsul.cli.api_client import APIClient, ApiError
 from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.commands.progress import ProgressLines
-from txconsul.cli.commands.sets.cluster import find_datacenters
+from txconsul.cli.commands.sets.cluster import DatacenterClient, find_datacenters
 from txconsul.cli.commands.sets.directory import SETTINGS_FILE, check_settings
-from txconsul.cli.commands.sets.objects import OF_THE_CLUSTER, SetFile, SetObject, SetScope
-from txconsul.cli.commands.sets.preparation import DENIED, denied_lists, read_stored
+from txconsul.cli.commands.sets.kinds.config_entries import ENTRIES
+from txconsul.cli.commands.sets.kinds.keys import KEYS
+from txconsul.cli.commands.sets.last_run import all_records, claimed
+from txconsul.cli.commands.sets.objects import OF_THE_CLUSTER, Objects, SetFile, SetObject, SetScope
+from txconsul.cli.commands.sets.preparation import DENIED, read_stored
 from txconsul.cli.commands.sets.report import counted, one_line
 from txconsul.cli.http_flags import CLIENT_FLAGS, DATACENTER_FLAG, TENANCY_FLAGS
 from txconsul.cli.kv_requests import KeyAndValue, KeyDetails
 from txconsul.errors import TxconsulError
 from txconsul.language.go.flags import STRING, Flag
 from txconsul.net.os_errors import system_error
+from txconsul.records.hidden_fields import credential_fields
 
 #: The errors for a name that no file can have here, or that another file or folder has.
 _NAME_ERRORS = (errno.EEXIST, errno.EILSEQ, errno.EINVAL, errno.ENAMETOOLONG, errno.ENOTDIR)
+_GIT_ATTRIBUTES = b"# Git must not convert the line ends of values.\nkeys/** -text\n"
 
 
 @command(
@@ -56,32 +62,53 @@ def run(call: Call) -> None:
             raise Failed(f"{root} is not empty")
         with failing("Error reading the cluster", ApiError):
             stored, unlisted = read_stored(find_datacenters(client), SetScope((name,), key_prefix, None), progress)
+            # The copy keeps a filtered list of records from counting as objects that were left out.
+            records, reason = all_records(DatacenterClient(copy(client)), KEYS.FOLDER) if key_prefix else ([], None)
+        if reason:
+            call.print_error(one_line(f"Warning: other sets may own some of the keys. {reason}"))
+        stored = {id: claimed(one, records if one.kind is KEYS else ()) for id, one in stored.items()}
         for key in _expiring_keys(call, client, key_prefix, stored.values()) if key_prefix else ():
             stored["key", key] = replace(stored["key", key], reserved="it expires, which a file cannot say")
         root.mkdir(0o700, parents=True, exist_ok=True)
-        written = 0
-        # In reverse, the keys below a/ get their folder before the key a can take its name.
-        for _, one in sorted(stored.items(), reverse=True):
-            progress(f"Writing files: {written}")
-            try:
-                if one.reserved != OF_THE_CLUSTER:
-                    _export(root, one, name, key_prefix)
-                    written += 1
-                    for loss in one.losses:
-                        call.print_error(one_line(f"Warning: {one}: {loss} when its file is applied"))
-            except TxconsulError as error:
-                risk = ". It has the set's mark, so -prune would delete it" if one.mark.owner == name else ""
-                call.print_error(one_line(f"Left out: {one}: {str(error).rstrip()}{risk}"))
+        written = _export_all(call, root, stored, name, key_prefix, progress)
+        _create(root, [".gitattributes"], _GIT_ATTRIBUTES)
         settings = {"Name": name, "KeyPrefix": key_prefix}
         lines = [f"{field} = {json.dumps(text, ensure_ascii=False)}\n" for field, text in settings.items() if text]
         _create(root, [SETTINGS_FILE], "".join(lines).encode())  # last, so that a part of an export is no set
     except OSError as error:
         raise Failed(f"Error writing {error.filename or root}: {system_error(error)}") from None
-    if denied := denied_lists(unlisted):
+    if denied := ", ".join(kind.PLURAL for kind, cause in unlisted.items() if cause == DENIED):
         call.print_error(f"Left out: {denied}: {DENIED}")
     if client.has_hidden_results or client.may_need_token:
         call.print_error("Left out: the objects that the token may not read")
     call.print(f"Set {name}: {counted(written, 'object')} in {root}.")
+
+
+def _export_all(
+    call: Call, root: Path, stored: Objects, owner: str, key_prefix: str, progress: Callable[[str], object]
+) -> int:
+    """Write the files of the objects, and return their number. Name those that are left out, or need attention."""
+    written, left_out = [], set()
+    # In reverse, the keys below a/ get their folder before the key a can take its name.
+    for _, one in sorted(stored.items(), reverse=True):
+        progress(f"Writing files: {len(written)}")
+        try:
+            if one.reserved != OF_THE_CLUSTER:
+                _export(root, one, owner, key_prefix)
+                written.append(one)
+        except TxconsulError as error:
+            left_out.add(one.id)
+            risk = ". It is the set's, so -prune would delete it" if one.claim.owner == owner else ""
+            call.print_error(one_line(f"Left out: {one}: {str(error).rstrip()}{risk}"))
+    for one in written:
+        warnings = [f"{loss} when its file is applied" for loss in one.losses]
+        if one.kind is ENTRIES and (fields := credential_fields(one.type, one.content)):
+            warnings.append(f"its file may have a credential, in {', '.join(fields)}")
+        for type, name in sorted(left_out.intersection(one.kind.requires(one))):
+            warnings.append(f"it needs the {type} {name}, which is left out. Another cluster must get that first")
+        for warning in warnings:
+            call.print_error(one_line(f"Warning: {one}: {warning}"))
+    return len(written)
 
 
 def _expiring_keys(call: Call, client: APIClient, prefix: str, stored: Iterable[SetObject]) -> list[str]:
@@ -97,9 +124,9 @@ def _export(root: Path, stored: SetObject, owner: str, key_prefix: str) -> None:
     """Write the file of an object. @raise TxconsulError: it must be left out; the message says why."""
     if stored.reserved:
         raise Failed(stored.reserved)
-    if stored.mark.owner not in ("", owner):
-        raise Failed(f"it belongs to the set {stored.mark.owner}")
-    if stored.type == "key" and "\ufffd" in stored.name and not stored.mark.owner:
+    if stored.claim.owner not in ("", owner):
+        raise Failed(f"it belongs to the set {stored.claim.owner}")
+    if stored.type == "key" and "\ufffd" in stored.name and not stored.claim.owner:
         raise Failed("its name is not UTF-8, or has the character U+FFFD")
     kind = stored.kind
     name, data = kind.to_file(stored, key_prefix)

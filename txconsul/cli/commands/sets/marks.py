@@ -2,8 +2,8 @@
 The marks by which a set recognizes its objects. Later releases must accept the marks of this one.
 
 A mark has a checksum of the object's name, so that a copy belongs to no set. A second checksum, of the content, shows
-whether somebody else has changed the object. There is no list of a set's objects: whoever could write it could make an
-administrator's run delete anything, while whoever can mark an object can already delete it.
+whether somebody else has changed the object. Only marked entries and ACL objects are deleted: whoever can mark one can
+already delete it, unlike whoever can write a record. Keys have no marks, except those that 0.15.0 has written.
 """
 
 from __future__ import annotations
@@ -20,8 +20,7 @@ SET_NAME = re.compile("[a-z0-9-]{1,64}")
 _MARK = re.compile(f"({SET_NAME.pattern}):([0-9a-f]{{8}}):([0-9a-f]{{8}})")
 _IN_DESCRIPTION = re.compile(rf" ?\[{META_KEY}:({_MARK.pattern})\]")
 
-#: The flags of a key have this bit, 32 bits for the set's and the key's name, and 20 for the value. That is below
-#: 2 ** 53, so programs that read all numbers as floats keep them.
+#: 0.15.0 marked a key in its flags: this bit, 32 bits for the set's and the key's name, and 20 for the value.
 _FLAGS_START = 1 << 52
 _VALUE_BITS = 20
 
@@ -40,7 +39,8 @@ class SetMark(NamedTuple):
     is_unfinished: bool = False
 
 
-def _checksum(value: object) -> str:
+def checksum(value: object) -> str:
+    """Return the checksum of a JSON value."""
     return f"{crc32(json.dumps(value, sort_keys=True, separators=(',', ':')).encode()):08x}"
 
 
@@ -51,15 +51,15 @@ def make_mark(owner: str, type: str, name: str, content: object) -> str:
     >>> make_mark("shop", "role", "ci", {"Policies": ["shop"]})
     'shop:fe73b120:2289550a'
     """
-    return f"{owner}:{_checksum([type, name.lower()])}:{_checksum(content)}"
+    return f"{owner}:{checksum([type, name.lower()])}:{checksum(content)}"
 
 
 def read_mark(mark: str, type: str, name: str, content: object) -> SetMark:
     """Compare a mark with the object that has it."""
     match = _MARK.fullmatch(mark)
-    if match is None or match[2] != _checksum([type, name.lower()]):
+    if match is None or match[2] != checksum([type, name.lower()]):
         return SetMark()
-    return SetMark(match[1], is_edited=match[3] != _checksum(content))
+    return SetMark(match[1], is_edited=match[3] != checksum(content))
 
 
 def with_mark(description: str, mark: str) -> str:
@@ -73,16 +73,11 @@ def split_mark(description: str) -> tuple[str, str]:
     return _IN_DESCRIPTION.sub("", description), match[1] if match else ""
 
 
-def make_flags(owner: str, key: str, value: bytes) -> int:
-    """Return the flags that mark a key."""
-    names = crc32(f"{owner}:{key}".encode("utf-8", "surrogateescape"))
-    return _FLAGS_START | names << _VALUE_BITS | crc32(value) % (1 << _VALUE_BITS)
-
-
 def read_flags(flags: int, owners: Iterable[str], key: str, value: bytes) -> SetMark:
     """Compare flags with the key that has them. They are too short for a set's name, so only these sets are found."""
-    for owner in owners:
-        expected = make_flags(owner, key, value)
+    for owner in owners if flags else ():
+        names = crc32(f"{owner}:{key}".encode("utf-8", "surrogateescape"))
+        expected = _FLAGS_START | names << _VALUE_BITS | crc32(value) % (1 << _VALUE_BITS)
         if expected >> _VALUE_BITS == flags >> _VALUE_BITS:
             return SetMark(owner, is_edited=expected != flags)
     return SetMark()

@@ -7,7 +7,7 @@ from typing import Any
 
 from txconsul.cli.api_client import APIClient, ApiError
 from txconsul.cli.commands.sets.cluster import find_datacenters
-from txconsul.cli.commands.sets.last_run import DamagedRecord, LastRun, sets_with_record
+from txconsul.cli.commands.sets.last_run import all_records
 from txconsul.cli.commands.sets.marks import META_KEY, read_mark, split_mark
 from txconsul.cli.commands.sets.record_format import digest_of
 
@@ -41,8 +41,5 @@ def find_sets(client: APIClient, kind: str, objects: Iterable[Mapping[str, Any] 
         with suppress(ApiError):
             cluster = find_datacenters(copy(client))  # filtered records are no hidden results of the command
             datacenter = cluster.primary if is_shared else cluster.local
-            for owner in sets_with_record(datacenter, folder):
-                with suppress(DamagedRecord):
-                    if not digests.isdisjoint(LastRun.read(datacenter, owner, folder).versions):
-                        found.add(owner)
+            found = {one.owner for one in all_records(datacenter, folder)[0] if not digests.isdisjoint(one.versions)}
     return sorted(found)

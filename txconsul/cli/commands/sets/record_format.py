@@ -44,11 +44,16 @@ RECORDS = "txconsul/sets/"
 PENDING = 1 << 31
 #: Also added while a run creates or deletes it.
 MAY_BE_MISSING = 1 << 30
-#: The largest value of a key, unless servers are configured otherwise.
-RECORD_BYTES_MAX = 512 << 10
+#: The record of so many objects is below the 512 KiB that a key may have.
+OBJECTS_MAX = 45_000
 
 _FORMAT = 1
 _ROW = struct.Struct(">QI")
+
+
+def receipt_key(owner: str) -> str:
+    """Return the key that each transaction of a set also writes."""
+    return f"{RECORDS}{owner}/receipt"
 
 
 def digest_of(id: tuple[str, str]) -> int:
@@ -73,7 +78,7 @@ def decode_record(value: bytes) -> tuple[str, dict[int, int]] | None:
     try:
         fields = json.loads(value)
         count, key_prefix, stream = fields["Count"], fields["KeyPrefix"], zlib.decompressobj()
-        columns = stream.decompress(b64decode(fields["Objects"]), 16 * RECORD_BYTES_MAX)
+        columns = stream.decompress(b64decode(fields["Objects"]), 2 * OBJECTS_MAX * _ROW.size)
         is_whole = stream.eof and len(columns) == count * _ROW.size and isinstance(key_prefix, str)
         if fields["Format"] != _FORMAT or not is_whole:
             return None

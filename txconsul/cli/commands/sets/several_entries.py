@@ -6,8 +6,9 @@ from txconsul.cli.api_client import APIClient, ApiError
 from txconsul.cli.command_call import Call, Failed, failing
 from txconsul.cli.commands.entries.file import load_entry
 from txconsul.cli.commands.sets.cluster import find_datacenters
+from txconsul.cli.commands.sets.findings import Findings, ProblemKind
 from txconsul.cli.commands.sets.kinds.config_entries import ENTRIES
-from txconsul.cli.commands.sets.objects import Findings, ObjectID, SetChange, SetObject, SetScope
+from txconsul.cli.commands.sets.objects import ObjectID, SetChange, SetObject, SetScope
 from txconsul.cli.commands.sets.report import show_findings
 from txconsul.errors import TxconsulError
 from txconsul.records.config_entry.base import ConfigEntry
@@ -25,14 +26,14 @@ def entries_in_order(call: Call, client: APIClient) -> list[ConfigEntry]:
         try:
             entry = load_entry(file, call.stdin, call.print_error)
         except Failed as error:  # its message names the file
-            findings.problems.append(str(error))
+            findings.refuse(ProblemKind.INVALID, str(error))
             continue
         try:
             new = ENTRIES.from_record(entry, file)
             if (first := loaded.setdefault(new.id, (new, entry))[0]) is not new:
                 raise Failed(f"the {new} is also in {first.file}")
         except TxconsulError as error:
-            findings.problems.append(f"{file}: {error}")
+            findings.refuse(ProblemKind.INVALID, f"{file}: {error}")
     show_findings(call, findings)
     with failing("Error reading the config entries", ApiError):
         cluster = find_datacenters(client)

@@ -8,6 +8,7 @@ from typing import Any, ClassVar
 
 from txconsul.cli.command_call import Failed
 from txconsul.cli.commands.sets.cluster import ClusterClient, DatacenterClient, NeededPermission
+from txconsul.cli.commands.sets.findings import ProblemKind, RunStopped
 from txconsul.cli.commands.sets.marks import SetMark, make_mark, read_mark, split_mark, with_mark
 from txconsul.cli.commands.sets.objects import CHANGED_MEANWHILE, SetChange, SetKind, SetObject, Unreadable
 from txconsul.codec.apipath import api_path
@@ -66,11 +67,26 @@ class ACLKind(SetKind):
         for datacenter in dict.fromkeys([self.datacenter(cluster), cluster.local]):
             if tokens := datacenter.read("/v1/acl/tokens", **selection):
                 others = f" and {len(tokens) - 1} more" if len(tokens) > 1 else ""
-                raise Failed(f"it is in no file, but the token {tokens[0]['AccessorID']}{others} would lose it")
+                problem = f"it is in no file, but the token {tokens[0]['AccessorID']}{others} would lose it"
+                raise RunStopped(ProblemKind.DELETION, f"{problem}. {self._advice_for(tokens)}")
         if self.IS_SHARED and cluster.is_secondary:  # the comparison knows only the local datacenter's rules
             for rule in cluster.primary.read("/v1/acl/binding-rules") or ():
                 if (rule["BindType"], rule["BindName"].lower()) == target.id:
-                    raise Failed(f"it is in no file, but the primary datacenter's {rule['AuthMethod']} binds it")
+                    problem = f"it is in no file, but the primary datacenter's {rule['AuthMethod']} binds it"
+                    raise RunStopped(ProblemKind.DELETION, problem)
+
+    def _advice_for(self, tokens: list[dict[str, Any]]) -> str:
+        """Return the steps after which no token has an object any more."""
+        delete = f'"txconsul acl token delete -accessor-id={tokens[0]["AccessorID"]}"'
+        methods = sorted({token["AuthMethod"] for token in tokens if token.get("AuthMethod")})
+        if not methods:
+            return f'Take it from each with "txconsul acl token update", or delete them, as with {delete}'
+        ends = [token.get("ExpirationTime") for token in tokens]
+        wait = f"wait until the last has expired, at {max(map(str, ends))}, or " if all(ends) else ""
+        return (
+            f"Logins with the auth method {', '.join(methods)} have made such tokens. Keep the file for now, and apply"
+            f" only the removal of its binding rules. Then {wait}delete the tokens, as with {delete}"
+        )
 
     def is_as_read(self, datacenter: DatacenterClient, change: SetChange) -> bool:
         """Return whether an object is still as this run has read it. Servers refuse a second one with the same name."""
@@ -84,7 +100,7 @@ class ACLKind(SetKind):
         for change in changes:
             self.check(cluster, change)  # a token may have got the object meanwhile
             if not self.is_as_read(datacenter, change):  # ACL objects have no check-and-set
-                raise Failed(CHANGED_MEANWHILE)
+                raise RunStopped(ProblemKind.CONFLICT, CHANGED_MEANWHILE)
             if change.is_deletion:
                 datacenter.request("DELETE", self.path(change.old)).read()
             else:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from typing import Any
@@ -10,17 +11,17 @@ from urllib.parse import quote
 
 from msgspec.structs import replace
 
-from txconsul.cli.api_client import StatusError
+from txconsul.cli.api_client import ApiError, StatusError
 from txconsul.cli.command_call import Failed
 from txconsul.cli.commands.sets.cluster import ClusterClient, DatacenterClient, NeededPermission
 from txconsul.cli.commands.sets.entry_order import ENTRY_KINDS, order_entries, record_of
 from txconsul.cli.commands.sets.fields import content_of
+from txconsul.cli.commands.sets.findings import Findings, ProblemKind, RunStopped
 from txconsul.cli.commands.sets.kinds.text_files import json_file, parsed
 from txconsul.cli.commands.sets.marks import META_KEY, make_mark, read_mark
 from txconsul.cli.commands.sets.objects import (
     CHANGED_MEANWHILE,
     OF_THE_CLUSTER,
-    Findings,
     SetChange,
     SetFile,
     SetKind,
@@ -51,7 +52,6 @@ class ConfigEntryKind(SetKind):
     FOLDER = "config"
     PLURAL = "config entries"
     IS_SHARED = True
-    SECRET_FIELDS = ("PrivateKey",)
 
     def from_file(self, file: SetFile) -> SetObject:
         with parsed(file) as (_, fields):
@@ -120,12 +120,16 @@ class ConfigEntryKind(SetKind):
     def order(
         self, cluster: ClusterClient, changes: list[SetChange], stored: list[SetObject], findings: Findings
     ) -> list[SetChange]:
-        is_complete = not any(path.startswith("/v1/config/") for path in cluster.primary.filtered)
-        return order_entries(changes, stored, is_complete, findings)
+        return order_entries(changes, stored, _has_seen_all(cluster.primary), findings)
 
     def write(self, cluster: ClusterClient, owner: str, changes: list[SetChange]) -> Iterator[SetChange]:
         for change in changes:
-            self._write(cluster.primary, owner, change)
+            try:
+                self._write(cluster.primary, owner, change)
+            except StatusError as error:
+                if _has_seen_all(cluster.primary) or not re.search("subset|protocol", str(error)):
+                    raise
+                raise ApiError(f"{error}. The cause may be a router that the token may not read") from None
             yield change
 
     def _write(self, datacenter: DatacenterClient, owner: str, change: SetChange) -> None:
@@ -144,7 +148,7 @@ class ConfigEntryKind(SetKind):
             if not (old and current and current.has_content_of(old) and current.mark == old.mark):
                 break
             index = current.stored["ModifyIndex"]
-        raise Failed(CHANGED_MEANWHILE)
+        raise RunStopped(ProblemKind.CONFLICT, CHANGED_MEANWHILE)
 
 
 ENTRIES = ConfigEntryKind()
@@ -158,6 +162,11 @@ def _list(datacenter: DatacenterClient, kind: str) -> list[dict[str, Any]] | Non
         if KINDS[kind].IS_NEWER and "invalid config entry kind" in str(error):
             return None
         raise
+
+
+def _has_seen_all(datacenter: DatacenterClient) -> bool:
+    """Return whether the lists have had all entries."""
+    return not any(path.startswith("/v1/config/") for path in datacenter.filtered)
 
 
 def _decode(stored: Mapping[str, Any]) -> tuple[ConfigEntry, list[str]]:

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from base64 import b64encode
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
 from txconsul.acl.ignored_restrictions import ignored_restrictions
 from txconsul.acl.name_validation import check_policy_name
 from txconsul.acl.rule_parser import parse_simple_rules
-from txconsul.acl.rule_warnings import warnings_for_rules
+from txconsul.acl.rule_warnings import ineffective_parts
 from txconsul.acl.rules import read_rules
 from txconsul.cli.command_call import Failed
 from txconsul.cli.commands.sets.cluster import ClusterClient, DatacenterClient
@@ -19,6 +19,7 @@ from txconsul.cli.commands.sets.kinds.text_files import name_and_text
 from txconsul.cli.commands.sets.marks import make_mark, split_mark, with_mark
 from txconsul.cli.commands.sets.objects import OF_THE_CLUSTER, SetFile, SetObject, SetScope
 from txconsul.codec.apipath import api_path
+from txconsul.language.credentials import without_passwords
 from txconsul.records.acl.builtin_policies import BUILTIN_POLICIES
 from txconsul.records.acl.objects import ACLPolicy
 from txconsul.state.acl.hashes import policy_hash
@@ -34,6 +35,7 @@ class PolicyKind(ACLKind):
     TYPE = "policy"
     FOLDER = PLURAL = "policies"
     IS_SHARED = True
+    SHOWS_NEW_CONTENT = True
 
     def from_file(self, file: SetFile) -> SetObject:
         name, rules = name_and_text(file)
@@ -43,9 +45,7 @@ class PolicyKind(ACLKind):
         if not rules.strip():
             file.warn("the file is empty, so the policy has no rules")
         if parse_simple_rules(rules) is None:
-            policy = read_rules(rules)
-            if mistakes := warnings_for_rules(rules) or [*ignored_restrictions(rules, policy, default=True)]:
-                raise Failed("; ".join(mistakes))
+            _check_rules(rules, file.warn)
         return SetObject(self, self.TYPE, name, rules, file.path)
 
     def to_file(self, stored: SetObject, key_prefix: str) -> tuple[str, bytes]:
@@ -77,8 +77,21 @@ class PolicyKind(ACLKind):
         }
         datacenter.request("PUT", self.path(old), fields).read()
 
-    def differences(self, old: SetObject, new: SetObject) -> Iterable[str]:
-        return line_differences(old.content.splitlines(), new.content.splitlines())
+    def differences(self, old: SetObject | None, new: SetObject) -> Iterable[str]:
+        return map(
+            without_passwords, line_differences(old.content.splitlines() if old else [], new.content.splitlines())
+        )
+
+
+def _check_rules(rules: str, warn: Callable[[str], object]) -> None:
+    """Warn of the parts that are known only elsewhere. @raise TxconsulError: the rules do not do what they say."""
+    policy, parts = read_rules(rules), ineffective_parts(rules)
+    # Where requests are allowed by default, each unknown rule that says "read" would count as a restriction.
+    restrictions = ignored_restrictions(rules, policy, default=not parts)
+    if mistakes := [part.message for part in parts if part.is_mistake] or [*restrictions]:
+        raise Failed("; ".join(mistakes))
+    for part in parts:
+        warn(part.message)
 
 
 def _has_rules(stub: dict[str, Any], rules: str) -> bool:

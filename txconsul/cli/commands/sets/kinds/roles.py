@@ -26,6 +26,7 @@ class RoleKind(ACLKind):
     TYPE = "role"
     FOLDER = PLURAL = "roles"
     IS_SHARED = True
+    SHOWS_NEW_CONTENT = True
 
     def from_file(self, file: SetFile) -> SetObject:
         with parsed(file) as (name, fields):

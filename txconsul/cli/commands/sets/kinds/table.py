@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from txconsul.cli.commands.sets.kinds.auth_methods import AuthMethodKind
 from txconsul.cli.commands.sets.kinds.config_entries import ENTRIES
-from txconsul.cli.commands.sets.kinds.keys import KeyKind
+from txconsul.cli.commands.sets.kinds.keys import KEYS
 from txconsul.cli.commands.sets.kinds.policies import PolicyKind
 from txconsul.cli.commands.sets.kinds.roles import RoleKind
 from txconsul.cli.commands.sets.objects import SetKind
 
 #: In the order in which they are written.
-SET_KINDS: tuple[SetKind, ...] = (PolicyKind(), RoleKind(), AuthMethodKind(), ENTRIES, KeyKind())
+SET_KINDS: tuple[SetKind, ...] = (PolicyKind(), RoleKind(), AuthMethodKind(), ENTRIES, KEYS)
