@@ -7,6 +7,7 @@ import { Filters, List, byText, select } from "../../list.js";
 import { useLive } from "../../data/live.js";
 import { Empty, Heading, Loaded, Nothing, plural } from "../../parts.js";
 import { address, go, useRoute } from "../../router.js";
+import { withoutMark } from "../../sets/marks.js";
 import { loadStyles } from "../../styles.js";
 import { LoadedOrAdvice } from "./advice.js";
 
@@ -36,7 +37,7 @@ export function AccessList({ dc, title, noun, kind, search, choices, row, create
     <a class="row access" href=${address(dc, "acls", kind, idOf(item))}>${row(item)}</a></li>`;
   const list = (all) => {
     if (!all?.length) return html`<${Nothing} result=${result} title=${`No ${title.toLowerCase()}`}>${about}<//>`;
-    const matching = select(all, query, { search, choices, orders: ORDERS });
+    const matching = select(all.map(withoutMark), query, { search, choices, orders: ORDERS });
     return html`<${Filters} placeholder=${`Search ${title.toLowerCase()}`} choices=${choices} search=${search}
       count=${matching.length} />${
         matching.length

@@ -3,15 +3,24 @@ import { url, write } from "../../data/api.js";
 import { askToConfirm, messageOf, notify } from "../../dialog.js";
 import { plural } from "../../parts.js";
 import { go, keyAddress } from "../../router.js";
+import { warningForSet } from "../../sets/managed.js";
 import { parentOf } from "./key_parts.js";
 import { NotListed, OPERATIONS_MAX, deleteUnchanged, entriesBelow, groups } from "./key_requests.js";
+
+async function askToDelete(dc, folder, text) {
+  return askToConfirm(
+    `Delete ${folder}?`,
+    `${text} ${await warningForSet(dc, "folder", { Key: folder })}`,
+    "Delete all",
+  );
+}
 
 // Only the keys that the question has counted are deleted, and only if they have not changed since.
 async function deleteEach(dc, folder, entries) {
   const locked = entries.filter((entry) => entry.Session).length;
   const locks = locked ? ` ${plural(locked, "of them is", "of them are")} locked.` : "";
   const text = `${plural(entries.length, "key")} will be deleted.${locks}`;
-  if (!(await askToConfirm(`Delete ${folder}?`, text, "Delete all"))) return false;
+  if (!(await askToDelete(dc, folder, text))) return false;
   let deleted = 0;
   const progress = () => `Deleted ${deleted.toLocaleString("en")} of ${plural(entries.length, "key")}`;
   try {
@@ -31,7 +40,7 @@ async function deleteEach(dc, folder, entries) {
 async function deleteWhole(dc, folder, reason) {
   const text = `${reason} So it is deleted as a whole, also locked keys and those that are written until then.
     Where servers keep a history, a very large deletion erases the history of all keys.`;
-  if (!(await askToConfirm(`Delete ${folder}?`, text, "Delete all"))) return false;
+  if (!(await askToDelete(dc, folder, text))) return false;
   return write("DELETE", url`/v1/kv/${folder}?dc=${dc}&recurse`);
 }
 

@@ -7,6 +7,7 @@ import { useFields } from "../../draft.js";
 import { useLive } from "../../data/live.js";
 import { Heading, Loaded, Nothing, Tabs, size } from "../../parts.js";
 import { address, go, keyAddress, useRoute } from "../../router.js";
+import { Managed, warningForSet } from "../../sets/managed.js";
 import { CopyAndRename } from "./copy_keys.js";
 import { Editor } from "./key_editor.js";
 import { History } from "./key_history.js";
@@ -43,6 +44,7 @@ async function remove(dc, entry, draft) {
   const losses = [
     entry.Session && "A session holds its lock.",
     draft.fields.text !== undefined && "Your changes are lost.",
+    await warningForSet(dc, "key", entry),
   ];
   const text = ["It can be restored only where the servers keep a history.", ...losses].filter(Boolean).join(" ");
   if (!(await askToConfirm(`Delete ${entry.Key}?`, text, "Delete"))) return;
@@ -84,6 +86,7 @@ export function Key({ dc, name }) {
     : result.data === null && "does not exist";
   return html`<${Heading} title=${name.slice(parentOf(name).length)} trail=${trailOf(dc, name)} note=${note}>
       ${entry && html`<${Actions} dc=${dc} entry=${entry} draft=${draft} />`}<//>
+    <${Managed} dc=${dc} kind="key" object=${entry} />
     ${entry?.Session && html`<${Lock} dc=${dc} session=${entry.Session} />`}
     <${Tabs} tabs=${tabs} at=${tab} />
     <${Loaded} of=${result} what="The key">${content}<//>`;

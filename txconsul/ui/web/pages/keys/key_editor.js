@@ -11,6 +11,7 @@ import { languageOf, problemOf } from "../../text/languages.js";
 import { size } from "../../parts.js";
 import { Missing, usePermissions } from "../../data/permission_checks.js";
 import { go, keyAddress } from "../../router.js";
+import { warningForSet } from "../../sets/managed.js";
 import { Value, comparable, hexOf, parentOf, sizeOf } from "./key_parts.js";
 import { putKey, textOf } from "./key_requests.js";
 
@@ -71,9 +72,8 @@ export function Editor({ dc, entry, expires, draft }) {
     const question = entry
       ? { title: `Save ${from.Key}?`, text: keptOf(entry, expires), before: stored }
       : { title: `Create ${from.Key} again?`, text: "It will not expire, and has no lock.", before: "" };
-    const warning = await syntaxWarning(from.Key, text);
-    if (!(await reviewThenSave({ ...question, text: `${warning}${question.text}`, after, save: () => save(after) })))
-      return;
+    const notes = `${await syntaxWarning(from.Key, text)}${question.text} ${await warningForSet(dc, "key", from)}`;
+    if (!(await reviewThenSave({ ...question, text: notes.trim(), after, save: () => save(after) }))) return;
     draft.done();
     notify(`Saved ${from.Key}`);
     go(keyAddress(dc, parentOf(from.Key)));
