@@ -46,6 +46,7 @@ PAGES = {
     "dc1/config": "1 source",
     "dc1/config/create": "Valid",
     "dc1/config/service-intentions/db": "JSON or HCL",
+    "dc1/history?kind=service-intentions&name=db": "txconsul undo",
     "dc1/overview/server-status": "leader",
     "dc1/datacenters": "No other datacenter has joined",
     "dc1/members": "2 alive",
@@ -76,7 +77,7 @@ WITH_ACCESS_CONTROL = {
     "dc1/acls/auth-methods/unknown": "There is no such auth method",
 }
 #: What cannot be found. The browser notes such a failed request as an error, by itself.
-MISSING = ("/node/n9", "/auth-method/unknown", UNKNOWN)
+MISSING = ("/kv/txconsul%2Fsets", "/node/n9", "/auth-method/unknown", UNKNOWN)
 
 
 class PageTests(BrowserTestCase):

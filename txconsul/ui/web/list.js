@@ -15,7 +15,7 @@ function withChosen(options, chosen) {
   return [...options, [chosen, texts.join(" or ")]];
 }
 
-function Choice({ name, label, options, chosen }) {
+export function Choice({ name, label, options, chosen }) {
   const [[usual]] = options;
   return html`<label><span>${label}</span>
     <select value=${chosen || usual} class=${chosen ? "chosen" : ""}

@@ -9,6 +9,7 @@ const PAGES = [
   ["datacenters", "cluster/datacenters", "Datacenters"],
   ["members/:pool?", "cluster/members", "Members"],
   ["requests", "cluster/requests", "Requests"],
+  ["history", "history/history", "History"],
 
   ["services", "catalog/services", "Services"],
   ["services/:name/instances/:node/:id/:tab?", "catalog/instance", "Instance"],

@@ -25,6 +25,7 @@ export const MENU = [
   ["", "kv", "Key/Value"],
   ["", "intentions", "Intentions"],
   ["", "config", "Config entries"],
+  ["", "history", "History"],
   ["Access", "acls/tokens", "Tokens"],
   ["Access", "acls/policies", "Policies"],
   ["Access", "acls/roles", "Roles"],

@@ -4,6 +4,9 @@ import { url } from "../../data/api.js";
 import { useLive } from "../../data/live.js";
 import { Facts, Heading, Pairs } from "../../parts.js";
 import { address } from "../../router.js";
+import { Managed } from "../../sets/managed.js";
+import { withoutMark } from "../../sets/marks.js";
+import { HistoryLink } from "../history/links.js";
 import { exactDuration } from "../../time.js";
 import { BindingRules } from "./binding_rules.js";
 import { AccessList, Stored, Users, searchIn } from "./lists.js";
@@ -52,7 +55,9 @@ const Details = ({ dc, method, rules }) => html`
 export function AuthMethod({ dc, id }) {
   const method = useLive(url`/v1/acl/auth-method/${id}?dc=${dc}`);
   const rules = useLive(url`/v1/acl/binding-rules?dc=${dc}&authmethod=${id}`);
-  return html`<${Heading} title=${id} trail=${[["Auth methods", address(dc, "acls", "auth-methods")]]} />
+  return html`<${Heading} title=${id} trail=${[["Auth methods", address(dc, "acls", "auth-methods")]]}>
+      <${HistoryLink} dc=${dc} kind="auth-method" name=${id} /><//>
+    <${Managed} dc=${dc} kind="auth-method" object=${method.data} />
     <${Stored} dc=${dc} kind="auth-methods" what="auth method" of=${[method, rules]}>
-      ${(method, rules) => html`<${Details} dc=${dc} method=${method} rules=${rules} />`}<//>`;
+      ${(method, rules) => html`<${Details} dc=${dc} method=${withoutMark(method)} rules=${rules?.map(withoutMark)} />`}<//>`;
 }

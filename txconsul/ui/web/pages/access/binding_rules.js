@@ -3,6 +3,8 @@ import { html } from "../../vendor/preact-htm.js";
 import { url } from "../../data/api.js";
 import { Heading } from "../../parts.js";
 import { address, useRoute } from "../../router.js";
+import { Managed } from "../../sets/managed.js";
+import { HistoryLink } from "../history/links.js";
 import { Delete, Form, TextField, useEditor } from "./editor.js";
 import { Create, Stored, useStored } from "./lists.js";
 
@@ -62,7 +64,9 @@ export function BindingRule({ dc, id }) {
   const method = result.data?.AuthMethod;
   const trail = [["Auth methods", address(dc, "acls", "auth-methods")]];
   if (method) trail.push([method, addressOfMethod(dc, method)]);
-  return html`<${Heading} title=${id === "create" ? "New binding rule" : "Binding rule"} trail=${trail} />
+  return html`<${Heading} title=${id === "create" ? "New binding rule" : "Binding rule"} trail=${trail}>
+      <${HistoryLink} dc=${dc} kind="binding-rule" name=${id !== "create" && id} /><//>
+    <${Managed} dc=${dc} kind="binding-rule" object=${result.data} />
     <${Stored} dc=${dc} kind="auth-methods" what="binding rule" of=${result}>
       ${(live) => html`<${RuleForm} dc=${dc} live=${live} />`}<//>`;
 }

@@ -3,6 +3,8 @@ import { html } from "../../vendor/preact-htm.js";
 import { asTyped, withLineEnds } from "../../text/compare.js";
 import { Facts, Heading } from "../../parts.js";
 import { address } from "../../router.js";
+import { Managed } from "../../sets/managed.js";
+import { HistoryLink } from "../history/links.js";
 import { Delete, Form, NamesInput, TextField, useEditor } from "./editor.js";
 import { ExplainedRules } from "./explanation.js";
 import { AccessList, Stored, Users, searchIn, useStored } from "./lists.js";
@@ -45,7 +47,8 @@ function PolicyForm({ dc, live }) {
 export function Policy({ dc, id }) {
   const result = useStored(dc, "policy", id);
   return html`<${Heading} title=${id === "create" ? "New policy" : result.data?.Name || "Policy"}
-    trail=${[["Policies", address(dc, "acls", "policies")]]} />
+    trail=${[["Policies", address(dc, "acls", "policies")]]}><${HistoryLink} dc=${dc} kind="policy" name=${id !== "create" && id} /><//>
+    <${Managed} dc=${dc} kind="policy" object=${result.data?.ID && result.data} />
     <${Stored} dc=${dc} kind="policies" what="policy" of=${result}>
       ${(live) => html`<${PolicyForm} dc=${dc} live=${live} />`}<//>`;
 }

@@ -2,6 +2,8 @@
 import { html } from "../../vendor/preact-htm.js";
 import { Facts, Heading } from "../../parts.js";
 import { address } from "../../router.js";
+import { Managed } from "../../sets/managed.js";
+import { HistoryLink } from "../history/links.js";
 import { Delete, Form, TextField, useEditor } from "./editor.js";
 import { ExplainedGrants } from "./explanation.js";
 import { grantsOf } from "./fields.js";
@@ -37,7 +39,8 @@ function RoleForm({ dc, live }) {
 export function Role({ dc, id }) {
   const result = useStored(dc, "role", id);
   return html`<${Heading} title=${id === "create" ? "New role" : result.data?.Name || "Role"}
-    trail=${[["Roles", address(dc, "acls", "roles")]]} />
+    trail=${[["Roles", address(dc, "acls", "roles")]]}><${HistoryLink} dc=${dc} kind="role" name=${id !== "create" && id} /><//>
+    <${Managed} dc=${dc} kind="role" object=${result.data?.ID && result.data} />
     <${Stored} dc=${dc} kind="roles" what="role" of=${result}>
       ${(live) => html`<${RoleForm} dc=${dc} live=${live} />`}<//>`;
 }

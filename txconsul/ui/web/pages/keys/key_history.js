@@ -9,7 +9,10 @@ import { Filters, List } from "../../list.js";
 import { readEvenIfStale } from "../../data/live.js";
 import { Heading, Loaded, plural, size } from "../../parts.js";
 import { go, keyAddress, useRoute } from "../../router.js";
+import { warningForSet } from "../../sets/managed.js";
 import { Ago, dateAndTime } from "../../time.js";
+import { Author } from "../history/author.js";
+import { changesAddress } from "../history/links.js";
 import { keptOf } from "./key_editor.js";
 import { comparable, historyAddress, sizeOf, trailOf } from "./key_parts.js";
 import { putKey } from "./key_requests.js";
@@ -32,6 +35,20 @@ function useHistory(path, { version, wait }) {
     return Before > 0 && !Changes?.length && parts.length % EMPTY_PARTS_MAX > 0;
   };
   return useParts(`${path} ${version}`, readPart, { goesOn, wait });
+}
+
+// Earlier releases did not keep the time of a write. Theirs is early by each downtime of the server, or begins anew.
+const When = ({ change }) => html`<${Ago} time=${change.Time} />${!change.TimeIsExact && " (estimated)"}`;
+
+// A function from the index of one of a key's changes to its author, if that is known.
+function useAuthors({ dc, name }, changes) {
+  const [after, end] = [changes.at(-1).Index - 1, changes[0].Index + 1];
+  const path = url`/v1/txconsul/history?dc=${dc}&kind=key&name=${name}&limit=0&after=${after}`;
+  const readPart = (previous, signal) => readEvenIfStale(`${path}&before=${previous?.Next ?? end}`, { signal });
+  const { data = [] } = useParts(`${path} ${end}`, readPart, { goesOn: (parts) => parts.at(-1).Next > 0 });
+  const rows = data.flatMap((part) => part.Changes).filter((row) => row.Action !== "gap");
+  const authors = new Map(rows.map((row) => [row.Index, row.Author]));
+  return (index) => authors.get(index);
 }
 
 // How far back the history has been read, and whether there is more.
@@ -89,9 +106,10 @@ async function restore({ dc, name, entry, expires }, version) {
     if (!saved) notify("Not restored: the key was changed meanwhile.", "warning");
     return saved;
   };
+  const effect = entry ? keptOf(entry, expires) : "The key is created again. It will not expire, and has no lock.";
   const restored = await reviewThenSave({
     title: `Restore this version of ${name}?`,
-    text: (entry ? keptOf(entry, expires) : "The key is created again. It will not expire, and has no lock.") + flags,
+    text: `${effect}${flags} ${await warningForSet(dc, "key", { Key: name })}`.trim(),
     ...comparable(entry?.Value, version.Value),
     label: "Now → restored",
     action: "Restore",
@@ -123,7 +141,7 @@ function Details({ of, change, older }) {
         unavailable=${isPresent(version) && "The key has that value now."}>${verb}<//></div></div>`;
 }
 
-function Version({ of, change, older, isFirst }) {
+function Version({ of, change, older, author, isFirst }) {
   const [open, setOpen] = useState(isFirst);
   const facts = [
     change.Index && `index ${change.Index}`,
@@ -132,10 +150,22 @@ function Version({ of, change, older, isFirst }) {
   ];
   return html`<li><button class="row key-change" aria-expanded=${open} onClick=${() => setOpen(!open)}>
       <strong>${TYPES[change.Type] || "Earlier value"}</strong>
-      <span>${change.Time ? html`<${Ago} time=${change.Time} />` : "time not known"}
+      <span>${change.Time ? html`<${When} change=${change} />` : "time not known"}
+        ${author && html` · <${Author} author=${author} />`}
         ${isFirst && change.Index === of.entry?.ModifyIndex && html` <span class="tag yours">current</span>`}</span>
       <span class="soft">${facts.filter(Boolean).join(" · ")}</span></button>
     ${open && html`<${Details} of=${of} change=${change} older=${older} />`}</li>`;
+}
+
+function Versions({ of, changes, gaps }) {
+  const authorOf = useAuthors(of, changes);
+  const oldest = changes.at(-1);
+  const all = oldest.OldValue && !isDeletion(oldest) ? [...changes, { Value: oldest.OldValue }] : changes;
+  const olderThan = (i) => !gaps.some(({ Index }) => all[i + 1]?.Index < Index && Index < all[i].Index) && all[i + 1];
+  const rowOf = (change, i) => html`<${Version} key=${`${change.Index} ${i}`} of=${of} change=${change}
+    older=${olderThan(i)} author=${authorOf(change.Index)} isFirst=${i === 0} />`;
+  return html`<${List} items=${all} row=${rowOf} />
+    <p class="soft below"><a href=${changesAddress(of.dc, { kind: "key", name: of.name })}>Show it on the page History</a></p>`;
 }
 
 // of: {dc, name, entry, expires}; entry is null for a key that does not exist.
@@ -144,14 +174,7 @@ export function History(of) {
   const index = of.entry?.ModifyIndex || 0;
   const [readAt, setReadAt] = useState(index);
   const result = useHistory(url`/v1/txconsul/kv/history?dc=${of.dc}&key=${of.name}`, { version: readAt });
-  const versions = (changes, gaps) => {
-    const oldest = changes.at(-1);
-    const all = oldest.OldValue && !isDeletion(oldest) ? [...changes, { Value: oldest.OldValue }] : changes;
-    const olderThan = (i) => !gaps.some(({ Index }) => all[i + 1]?.Index < Index && Index < all[i].Index) && all[i + 1];
-    const rowOf = (change, i) =>
-      html`<${Version} key=${`${change.Index} ${i}`} of=${of} change=${change} older=${olderThan(i)} isFirst=${i === 0} />`;
-    return html`<${List} items=${all} row=${rowOf} />`;
-  };
+  const versions = (changes, gaps) => html`<${Versions} of=${of} changes=${changes} gaps=${gaps} />`;
   const newest = result.data?.[0].Changes?.[0];
   const hasPresent = newest && (of.entry ? newest.Index >= index : isDeletion(newest));
   return html`${
@@ -169,9 +192,9 @@ export function DeletedKeys({ dc, folder }) {
   const path = url`/v1/txconsul/kv/deletions?dc=${dc}&prefix=${folder + filter}`;
   const result = useHistory(path, { wait: filter ? WAIT_MS : 0 });
   const omitted = (result.data || []).reduce((sum, part) => sum + (part.Omitted || 0), 0);
-  const rowOf = ({ Key, Type, Time }) => html`<li key=${Key}><a class="row key" href=${historyAddress(dc, Key)}>
+  const rowOf = ({ Key, Type, ...change }) => html`<li key=${Key}><a class="row key" href=${historyAddress(dc, Key)}>
     <${Icon} name="key" /><strong>${Key.slice(folder.length) || Key}</strong>
-    <span class="soft">${TYPES[Type].toLowerCase()}</span><span class="soft key-size"><${Ago} time=${Time} /></span></a></li>`;
+    <span class="soft">${TYPES[Type].toLowerCase()}</span><span class="soft key-size"><${When} change=${change} /></span></a></li>`;
   const lastOfEach = (changes) => {
     const seen = new Set();
     return html`<${List} items=${changes.filter(({ Key }) => !seen.has(Key) && seen.add(Key))} row=${rowOf} />`;

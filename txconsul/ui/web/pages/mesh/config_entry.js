@@ -14,6 +14,9 @@ import { converted, hasLegacy } from "./intention_requests.js";
 import { Empty, Heading, Loaded } from "../../parts.js";
 import { Missing, useAnyWrite, usePermissions } from "../../data/permission_checks.js";
 import { address, go, setQuery, useRoute } from "../../router.js";
+import { Managed, warningForSet } from "../../sets/managed.js";
+import { entryWithMarkOf } from "../../sets/marks.js";
+import { HistoryLink } from "../history/links.js";
 import { loadStyles } from "../../styles.js";
 
 await loadStyles("mesh");
@@ -25,7 +28,8 @@ const CONVERTS =
 const CHAIN_KINDS = ["service-router", "service-splitter", "service-resolver"];
 
 const keyOf = (entry) => entry?.Kind === "inline-certificate" && entry.PrivateKey;
-function shownText(entry, words = HIDDEN) {
+function shownText(marked, words = HIDDEN) {
+  const entry = entryWithMarkOf(null, marked);
   if (hasLegacy(entry)) return textOf(converted(entry));
   return textOf(keyOf(entry) ? { ...entry, PrivateKey: words } : entry);
 }
@@ -46,7 +50,8 @@ async function reviewAndWrite(dc, text, seen) {
   let conflict = null;
   const change = (now) => {
     if (textOf(now) !== textOf(stored)) throw new Conflict(now);
-    return isJSON(text) ? text : textOf(entry);
+    const marked = entryWithMarkOf(stored, entry); // the form does not show the mark, and a copy gets none
+    return isJSON(text) && marked === entry ? text : textOf(marked);
   };
   const save = () =>
     changeEntry(primary, kind, name, change).catch((error) => {
@@ -57,6 +62,7 @@ async function reviewAndWrite(dc, text, seen) {
   const notes = [
     !isSame && seen.text && "The kind or the name differs: this is a new entry, and the one that you opened stays.",
     hasLegacy(stored) && CONVERTS,
+    stored && (await warningForSet(dc, kind, stored)),
     primary !== dc && `It is written in the primary datacenter, ${primary}, and copied to the others.`,
   ];
   const saved = await reviewThenSave({
@@ -77,7 +83,7 @@ async function deleteEntry(dc, entry, seenText) {
   const { primary } = await validateDeletion(dc, kind, entry.Name);
   const users = KINDS.get(kind)?.resource === "operator" ? "The servers" : "Proxies and gateways";
   const jwt = kind === "service-intentions" && seenText.includes('"JWT": {') ? "Its JWT requirements end too. " : "";
-  const text = `${jwt}${users} in all datacenters follow at once. This cannot be undone.`;
+  const text = `${jwt}${users} in all datacenters follow at once. ${await warningForSet(dc, kind, entry)}`;
   if (!(await askToConfirm(`Delete ${kind} ${name}?`, text, "Delete"))) return false;
   await changeEntry(primary, kind, name, (now) => {
     if (now && shownText(now) !== seenText) throw new Conflict(now);
@@ -199,7 +205,9 @@ function Existing({ dc, kind, name, trail }) {
   const result = useEntry(dc, kind, name);
   const routing = html`<a class="button" href=${address(dc, "routing-config", name)}>Show the routing</a>`;
   const form = (stored) => html`<${Form} dc=${dc} kind=${kind} name=${name} stored=${stored} />`;
-  return html`<${Heading} title=${name} note=${kind} trail=${trail}>${CHAIN_KINDS.includes(kind) && routing}<//>
+  return html`<${Heading} title=${name} note=${kind} trail=${trail}>${CHAIN_KINDS.includes(kind) && routing}
+      <${HistoryLink} dc=${dc} kind=${kind} name=${kind !== "bound-api-gateway" && name} /><//>
+    <${Managed} dc=${dc} kind=${kind} object=${result.data} />
     <p class="soft graph-note">${KINDS.get(kind)?.about}</p>
     <${Loaded} of=${result} what="The entry">${form}<//>`;
 }

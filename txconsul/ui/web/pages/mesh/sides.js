@@ -110,7 +110,7 @@ export function useUpstreams({ dc, name, filter, decided }, called, limit) {
         health: itsHealth,
         edge: edgeOf(withDecision(failover), itsHealth),
         routed: routed.length ? routed : [service],
-        note: `failover of ${nameAndPlace(service, dc)}`,
+        note: `failover of ${service.ServiceSubset ? `subset ${service.ServiceSubset}` : nameAndPlace(service, dc)}`,
       },
     ];
   };
