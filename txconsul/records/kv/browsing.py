@@ -117,10 +117,11 @@ class KeyHistoryRequest(ReadRequest, frozen=True):
 
 
 class KeyChange(KVEvent, frozen=True):
-    """An event with its index, and its time by the leader's clock."""
+    """An event with its index, and its time by the leader's clock. That is not exact if an earlier release kept it."""
 
     index: Uint = 0
     time: Time = b""
+    time_is_exact: bool = False
 
 
 class HistoryGap(Record, frozen=True):
