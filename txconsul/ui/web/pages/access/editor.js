@@ -12,6 +12,8 @@ import { Restored, useFields } from "../../draft.js";
 import { clearCache, tryNow } from "../../data/live.js";
 import { Missing, usePermissions } from "../../data/permission_checks.js";
 import { go } from "../../router.js";
+import { warningForSet } from "../../sets/managed.js";
+import { withMarkOf, withoutMark } from "../../sets/marks.js";
 import { dateOf } from "../../time.js";
 import { throwWithAdvice } from "./advice.js";
 import { warningForRules } from "./explanation.js";
@@ -51,7 +53,8 @@ export function useEditor(target, live) {
   const draft = useFields(`${dc} ${what} ${id || deleted?.id || owner}`, { changes: {}, base: {} });
   const { changes, base } = draft.fields;
   const [newer, setNewer] = useState(null); // what saving has found, until the live object follows
-  const stored = newer && newer.since === live.ModifyIndex ? newer.object : live;
+  const marked = newer && newer.since === live.ModifyIndex ? newer.object : live;
+  const stored = withoutMark(marked);
   const conflictsWith = (other) =>
     Object.keys(changes).filter((field) => !agree(base, other, field) && !agree(changes, other, field));
 
@@ -66,11 +69,11 @@ export function useEditor(target, live) {
   // Resolves to the written object, or to null after a conflict.
   async function update() {
     const current = await readCurrent(target);
-    if (conflictsWith(current).length) {
+    if (conflictsWith(withoutMark(current)).length) {
       setNewer({ since: live.ModifyIndex, object: current });
       return null;
     }
-    return write("PUT", url`/v1/acl/${what}/${id}?dc=${dc}`, { ...current, ...changes });
+    return write("PUT", url`/v1/acl/${what}/${id}?dc=${dc}`, withMarkOf(current, { ...current, ...changes }));
   }
 
   const fields = { ...stored, ...changes };
@@ -79,6 +82,7 @@ export function useEditor(target, live) {
     ...target,
     deleted,
     draft,
+    marked,
     stored,
     fields,
     set,
@@ -139,12 +143,16 @@ export function Form({ editor, name, back, after, readOnly, actions, children })
       throw error;
     };
     const ofRules = await warningForRules(dc, fields.Rules);
-    if (!id && ofRules && !(await askToConfirm(`Save ${name}?`, ofRules, "Save anyway"))) return;
+    // The file of a policy has only its name and rules.
+    const changesFile = editor.what !== "policy" || ["Name", "Rules"].some((field) => !agree(stored, fields, field));
+    const ofSet = changesFile ? await warningForSet(dc, editor.what, id ? editor.marked : fields) : "";
+    const warnings = `${ofRules} ${ofSet}`.trim();
+    if (!id && warnings && !(await askToConfirm(`Save ${name}?`, warnings, "Save anyway"))) return;
     let saved = null;
     if (id) {
       const question = {
         title: `Save ${name}?`,
-        text: `${ofRules} ${await warningForOwnToken(editor, fields)}`.trim(),
+        text: `${warnings} ${await warningForOwnToken(editor, fields)}`.trim(),
         label: "Stored → yours",
         before: textOf(stored),
         after: textOf(fields),
@@ -181,7 +189,8 @@ export function Form({ editor, name, back, after, readOnly, actions, children })
 export function Delete({ editor, name, back, text, unavailable }) {
   const { dc, what, id, draft } = editor;
   const run = async () => {
-    if (!(await askToConfirm(`Delete ${name}?`, `${text} ${await warningForOwnToken(editor, {})}`, "Delete"))) return;
+    const warnings = `${await warningForOwnToken(editor, {})} ${await warningForSet(dc, what, editor.marked)}`;
+    if (!(await askToConfirm(`Delete ${name}?`, `${text} ${warnings}`, "Delete"))) return;
     const response = await send(url`/v1/acl/${what}/${id}?dc=${dc}`, { method: "DELETE" });
     const warning = response.headers.get("X-Consul-Warning");
     draft.done();

@@ -3,20 +3,23 @@ import { html, useMemo, useRef, useState } from "../../vendor/preact-htm.js";
 import { Action } from "../../action.js";
 import { url } from "../../data/api.js";
 import { ConflictNote } from "../../conflict.js";
-import { attempt, notify } from "../../dialog.js";
+import { askToConfirm, attempt, notify } from "../../dialog.js";
 import { reviewThenSave } from "../../text/diff.js";
 import { Restored, useFields } from "../../draft.js";
 import { useLive } from "../../data/live.js";
 import { Conditions } from "./conditions.js";
-import { Conflict } from "./entry_requests.js";
+import { Conflict, readEntry } from "./entry_requests.js";
 import { changeIntention, extrasOf, ruleOf, sameRule } from "./intention_requests.js";
 import { formatExactly } from "./exact_json.js";
 import { Empty, Heading, Loaded } from "../../parts.js";
 import { Missing, useAnyWrite, usePermissions } from "../../data/permission_checks.js";
 import { address, go, useRoute } from "../../router.js";
+import { Managed, warningForSet } from "../../sets/managed.js";
+import { HistoryLink } from "../history/links.js";
 import { Access, PermissionList, accessOf, endsOf, nameOf, sourceOf } from "./intentions.js";
 import { Permissions } from "./permissions.js";
 
+const KIND = "service-intentions";
 const NEW = { Action: "allow", Permissions: [], Description: "" };
 const ACCESSES = [
   ["allow", "Allow", "The source may connect to the destination."],
@@ -28,11 +31,15 @@ const Absent = () => html`<${Empty} title="There is no such intention">It may ha
 
 const countJWTs = (rule) => rule?.Permissions.filter((permission) => permission.JWT?.Providers?.length).length || 0;
 
+// All intentions of a destination belong to the set of its entry.
+const warningForSetOf = async (dc, Name) =>
+  warningForSet(dc, KIND, (await readEntry(dc, KIND, Name, { stale: true }).catch(() => null)) || { Name });
+
 // Show how a stored rule would change. Resolves to true if the user agrees.
-const review = (name, before, after) =>
+const review = (name, before, after, warning) =>
   reviewThenSave({
     title: `Save ${name}?`,
-    text: countJWTs(after) < countJWTs(before) && "A JWT requirement is removed with its permission.",
+    text: (countJWTs(after) < countJWTs(before) ? "A JWT requirement is removed with its permission. " : "") + warning,
     label: "Stored → yours",
     before: `${formatExactly(before)}\n`,
     after: `${formatExactly(after)}\n`,
@@ -126,7 +133,10 @@ function Form({ dc, stored, ends }) {
     event.preventDefault();
     if (!fields.Action && !fields.Permissions.length) return notify("Add at least one permission.", "critical");
     const rule = { ...ruleOf(fields), ...(fields.Action && { Permissions: [] }) };
-    if (seen && !(await review(`${sourceOf(source, peer)} → ${nameOf(destination)}`, seen, rule))) return undefined;
+    const name = `${sourceOf(source, peer)} → ${nameOf(destination)}`;
+    const warning = await warningForSetOf(dc, destination);
+    if (seen && !(await review(name, seen, rule, warning))) return undefined;
+    if (!seen && warning && !(await askToConfirm(`Save ${name}?`, warning, "Save anyway"))) return undefined;
     return attempt(() => change(rule, "The intention is saved."));
   };
   const rename = (names) => {
@@ -143,18 +153,20 @@ function Form({ dc, stored, ends }) {
     : seen
       ? "Somebody has changed this intention"
       : "This intention exists already";
-  const question = [
-    "Delete this intention?",
+  const consequence =
     `Connections from ${sourceOf(source, peer)} to ${nameOf(destination)} are then decided` +
-      ` by the next intention that fits, or by the default policy.` +
-      (countJWTs(seen) ? " The JWT requirements of its permissions are deleted with it." : ""),
-    "Delete",
-  ];
+    ` by the next intention that fits, or by the default policy.` +
+    (countJWTs(seen) ? " The JWT requirements of its permissions are deleted with it." : "");
+  const askAndDelete = async () =>
+    (await askToConfirm(
+      "Delete this intention?",
+      `${consequence} ${await warningForSetOf(dc, destination)}`,
+      "Delete",
+    )) && change(null, "The intention is deleted.");
   const conflict = html`<${ConflictNote} title=${title} keep=${!seen && "Replace it when I save"}
     onKeep=${() => draft.set({ ...(!theirs && ruleOf(fields)), seen: theirs, extras })} onDiscard=${discard}>
     ${theirs && html`<${Theirs} rule=${theirs} />`}<//>`;
-  const remove = html`<${Action} dc=${dc} needs=${needs} kind="quiet danger" question=${question}
-    run=${() => change(null, "The intention is deleted.")}>Delete<//>`;
+  const remove = html`<${Action} dc=${dc} needs=${needs} kind="quiet danger" run=${askAndDelete}>Delete<//>`;
   return html`<form class="card" onSubmit=${save}>${conflicts ? conflict : html`<${Restored} draft=${draft} />`}
     ${!ends && html`<${Ends} dc=${dc} fields=${fields} onChange=${rename} />`}
     <${Rule} fields=${fields} onChange=${(more) => draft.set({ ...more, seen, extras })} />
@@ -172,6 +184,7 @@ export function Intention({ dc, id }) {
   if (!ends && id !== "create") return html`<${Heading} title="Intention" trail=${trail} /><${Absent} />`;
   const title = ends ? `${sourceOf(ends.source, ends.peer)} → ${nameOf(ends.destination)}` : "New intention";
   const form = (stored) => html`<${Form} key=${id} dc=${dc} stored=${stored} ends=${ends} />`;
-  return html`<${Heading} title=${title} trail=${trail} />
+  return html`<${Heading} title=${title} trail=${trail}><${HistoryLink} dc=${dc} kind=${KIND} name=${ends?.destination} /><//>
+    <${Managed} dc=${dc} kind=${KIND} object=${result.data && { ...result.data, Name: ends.destination }} />
     ${ends ? html`<${Loaded} of=${result} what="The intention">${form}<//>` : form(null)}`;
 }
