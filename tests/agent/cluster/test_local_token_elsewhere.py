@@ -1,8 +1,11 @@
 """A local token is anonymous in other datacenters. Its caller learns whether that hides something."""
 
+from pathlib import Path
+
 from tests import slow
 from tests.agent.cluster.federated import FederationTestCase
 from tests.agent.cluster.secured import ask
+from tests.cli.commands.sets.set_case import FilesTestCase
 from tests.cli.invoking import invoke
 from tests.cli.test_effects import Terminal
 from txconsul.records.acl.builtin_policies import ANONYMOUS
@@ -137,3 +140,41 @@ class WithoutReplicationTests(CommandTests):
     """The secondary datacenter asks the primary about every token, also about the primary's local ones."""
 
     replicates_tokens = False
+
+
+@slow
+class SetTests(_LocalTokenTestCase, FilesTestCase):
+    """The commands C{export} and C{apply}."""
+
+    def export(self, prefix):
+        self.target = Path(self.mktemp())
+        return self.run_command("export", "-datacenter=dc2", "-set=shop", f"-key-prefix={prefix}", str(self.target))
+
+    def test_exportFails(self):
+        """C{export} writes nothing if keys are hidden."""
+        outcome = self.export("secret/")
+        self.assertEqual((outcome.status, outcome.err.count(CAUSE), self.target.exists()), (1, 1, False))
+
+    def test_completeExport(self):
+        """C{export} works if nothing is hidden."""
+        self.assertEqual(self.export("public/").status, 0)
+
+    def test_applyNamesCause(self):
+        """C{apply} names the cause if it cannot read its keys."""
+        self.write(self.agent, "PUT", "kv/shop/a?dc=dc2", b"1")
+        outcome = self.run_command("apply", "-dry-run", "-datacenter=dc2", self.folder({"keys/a": "1"}))
+        self.assertEqual((outcome.status, CAUSE in outcome.err), (1, True), outcome)
+
+    def test_keysInSecondary(self):
+        """Entries that the primary hides stop only a run with C{-prune}, which would have to find those of its set."""
+        far = self.agents_of("dc2")[-1]
+        body = {"Local": True, "Policies": [{"Name": "global-management"}]}
+        token = self.write(far, "PUT", "acl/token", body)["SecretID"]
+        self.write(self.agent, "PUT", "config", {"Kind": "service-defaults", "Name": "web"})
+        self.write(self.agent, "PUT", f"acl/token/{ANONYMOUS}", {})
+        plain, pruning = (
+            self.run_command("apply", *flags, self.folder({"keys/a": "1"}), token=token, agent=far)
+            for flags in ((), ("-prune",))
+        )
+        self.assertEqual((plain.status, pruning.status), (0, 1), (plain, pruning))
+        self.assertIn("local to dc2, so results of dc1 are hidden", pruning.err)

@@ -62,6 +62,7 @@ def run(call: Call) -> None:
             raise Failed(f"{root} is not empty")
         with failing("Error reading the cluster", ApiError):
             stored, unlisted = read_stored(find_datacenters(client), SetScope((name,), key_prefix, None), progress)
+            client.fail_if_hidden_by_local_token()
             # The copy keeps a filtered list of records from counting as objects that were left out.
             records, reason = all_records(DatacenterClient(copy(client)), KEYS.FOLDER) if key_prefix else ([], None)
         if reason:
