@@ -277,7 +277,7 @@ class SecuredTests(ChangedServers, SecuredFaultTestCase):
 
     @follows(invitations.join_or_stop_servers)
     def test_emptyFounderFounds(self):
-        """It founds a new cluster once the old servers are stopped."""
+        """A founder that has lost its disk founds a new cluster once the old servers are stopped."""
         founder, _, text = self.refusal_of_empty_founder()
         self.assertIn("stop the old servers", text)
         for server in self.cluster.servers:

@@ -27,7 +27,7 @@ class FirstServerTests(InvitedTestCase):
         self.patch(Discovery, "find", lambda discovery, entry: Deferred())
 
     def test_running(self):
-        """It exits with the address of a running server, whichever port the entry has."""
+        """The server exits with the address of a running server, whichever port the entry has."""
         for entry in ("server1", f"{self.server.address}:8301"):
             self.assertIn(f"server at {self.server.address}:8300.", self.refusal(self.founder, retry_join=[entry]))
 
@@ -37,7 +37,7 @@ class FirstServerTests(InvitedTestCase):
         self.assertNotIn(SECURED_AGENT_FILE, self.founder.files)
 
     def test_noServers(self):
-        """Its own address, a client agent and an unknown name do not delay the founding."""
+        """The server's own address, a client agent and an unknown name do not delay the founding."""
         self.assertFounds(0, self.founder.address, "client1", "unknown")
 
     def test_silent(self):

@@ -45,6 +45,7 @@ class Circumstances(NamedTuple):
     @ivar copies_global: the global tokens of both sides are copies from the primary, where the notes are.
     @ivar caller: the accessor ID of the token that has asked for the restore.
     @ivar now: the time of day, in ns since 1970.
+    @ivar is_own: returns whether a token belongs to an agent or to the cluster. A restore always keeps those.
     """
 
     is_same_cluster: bool
@@ -52,6 +53,7 @@ class Circumstances(NamedTuple):
     copies_global: bool = False
     caller: str = ""
     now: int = 0
+    is_own: Callable[[ACLToken], bool] = lambda token: False
 
 
 class ManagementTokens(NamedTuple):
@@ -94,9 +96,7 @@ class _Choice:
         revived = [] if _has_lasting([*restored, *kept]) else [token for token in deleted if not expires(token)]
         kept, left_out = _without(kept, revived), _without(deleted, revived)
         notices = [*_notice(REVIVED, revived), *_notice(LEFT_OUT, left_out)]
-        notices += self._describe(kept, restored, KEPT, KEPT_RIGHTS)
-        dropped = [token for token in _without(present, kept) if not self._is_copy(token)]  # copies come back
-        notices += self._describe(dropped, restored, DROPPED, DROPPED_RIGHTS)
+        notices += yield from self._describe_present(present, kept, restored)
         if self._has_forgotten_deletions():
             notices.append(FORGOTTEN)
         return ManagementTokens(kept, left_out, _without(not_noted, revived), notices)
@@ -162,14 +162,26 @@ class _Choice:
         # Replication would bring the copies back anyway, but the primary may be down.
         return caller + [token for token in _without(candidates, caller) if self._is_copy(token)]
 
-    def _describe(
-        self, tokens: list[ACLToken], restored: list[ACLToken], if_missing: str, if_ordinary: str
-    ) -> Iterator[str]:
-        """Yield the notices of the tokens that the snapshot lacks, and of those that it has without their rights."""
-        secrets, unchanged = self._saved.by_secret, {token.secret_id for token in restored}
-        changed = [token for token in tokens if token.secret_id not in unchanged]
-        yield from _notice(if_missing, [token for token in changed if token.secret_id not in secrets])
-        yield from _notice(if_ordinary, [token for token in changed if token.secret_id in secrets])
+    def _describe_present(
+        self, present: list[ACLToken], kept: list[ACLToken], restored: list[ACLToken]
+    ) -> Steps[list[str]]:
+        """Return the notices of the present tokens that are no management tokens in the snapshot."""
+        unchanged, kept_secrets = {token.secret_id for token in restored}, {token.secret_id for token in kept}
+        tokens_by_text: dict[str, list[ACLToken]] = {text: [] for text in (KEPT, KEPT_RIGHTS, DROPPED, DROPPED_RIGHTS)}
+        for token in present:
+            yield
+            is_saved = token.secret_id in self._saved.by_secret
+            if token.secret_id in unchanged:
+                continue
+            if token.secret_id in kept_secrets or self._stays_as_own(token):
+                tokens_by_text[KEPT_RIGHTS if is_saved else KEPT].append(token)
+            elif not self._is_copy(token):  # replication brings a copy back
+                tokens_by_text[DROPPED_RIGHTS if is_saved else DROPPED].append(token)
+        return [notice for text, tokens in tokens_by_text.items() for notice in _notice(text, tokens)]
+
+    def _stays_as_own(self, token: ACLToken) -> bool:
+        """Return whether a token keeps its management rights because it is one of the cluster's own."""
+        return self._circumstances.is_own(token) and self._saved.gives_management(token)
 
     # ---- the tokens of both ----
 
