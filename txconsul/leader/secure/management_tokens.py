@@ -7,7 +7,7 @@ rights that a script or a leaked token has given. So present tokens stay only wh
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from typing import NamedTuple
 
 from txconsul.language.go.time import unpack_time
@@ -45,7 +45,7 @@ class Circumstances(NamedTuple):
     @ivar copies_global: the global tokens of both sides are copies from the primary, where the notes are.
     @ivar caller: the accessor ID of the token that has asked for the restore.
     @ivar now: the time of day, in ns since 1970.
-    @ivar is_own: returns whether a token belongs to an agent or to the cluster. A restore always keeps those.
+    @ivar own_accessors: those of the tokens of the agents and of the cluster itself, which a restore always keeps.
     """
 
     is_same_cluster: bool
@@ -53,7 +53,7 @@ class Circumstances(NamedTuple):
     copies_global: bool = False
     caller: str = ""
     now: int = 0
-    is_own: Callable[[ACLToken], bool] = lambda token: False
+    own_accessors: Collection[str] = ()
 
 
 class ManagementTokens(NamedTuple):
@@ -181,7 +181,7 @@ class _Choice:
 
     def _stays_as_own(self, token: ACLToken) -> bool:
         """Return whether a token keeps its management rights because it is one of the cluster's own."""
-        return self._circumstances.is_own(token) and self._saved.gives_management(token)
+        return token.accessor_id in self._circumstances.own_accessors and self._saved.gives_management(token)
 
     # ---- the tokens of both ----
 
