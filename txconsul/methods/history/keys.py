@@ -32,6 +32,9 @@ class KeyChangeReader:
         self._index = self._start = min(page.request.before or end, end)
         self._time = now
         self._searched_bytes = 0
+        # Without a name, a token that may not list all keys gets those that it may list. "undo" asks so.
+        may_list = not page.authorizer.key_lists or page.request.name or page.authorizer.may("list", "key", b"")
+        self._access = "read" if may_list else "list"
 
     async def read(self, slices: TimeSlicer) -> None:
         """Read in the history's thread, and look at the entries in slices of the reactor's time."""
@@ -93,7 +96,7 @@ class KeyChangeReader:
         request = self._request
         if not (key.startswith(request.name) if request.is_prefix else key == request.name):
             return False
-        is_readable = self._page.authorizer.may("read", "key", key)
+        is_readable = self._page.authorizer.may(self._access, "key", key)
         self._page.is_filtered |= not is_readable
         return is_readable
 

@@ -34,9 +34,11 @@ def _require_permissions(request: HistoryRequest, authorizer: Authorizer) -> Non
     """Refuse a request for what the token may not read. An empty list would look as if nothing had changed."""
     if request.kind in ID_FIELDS or not authorizer.accessor.lower().startswith(request.by):
         authorizer.require("read", "acl")
+    if not request.name:
+        return
     if request.kind == KEY and request.is_prefix:
         authorizer.require_key_list(request.name)
     elif request.kind == KEY:
         authorizer.require("read", "key", request.name)
-    elif request.kind in KINDS and request.name:
+    elif request.kind in KINDS:
         require_read(KINDS[request.kind], request.name.decode("utf-8", "surrogateescape"), authorizer)

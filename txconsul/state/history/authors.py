@@ -5,8 +5,6 @@ The leader adds it to the encoded command. It is no field of a record, because r
 records, so a caller could name any author. It is the map's first field, so no value of a caller can pass for it.
 """
 
-from functools import lru_cache
-
 import msgspec
 
 from txconsul.codec.gomsgpack import BadMessage, pack, unpack, unpack_first
@@ -25,7 +23,6 @@ NAME_CHARACTERS_MAX = 120
 _FIELD = pack("TxconsulAuthor")
 #: An author is within so many bytes from the start of the map.
 _FIELD_BYTES_MAX = 2048
-_CACHED_AUTHORS = 256
 
 
 class ChangeAuthor(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -52,11 +49,10 @@ SESSION = ChangeAuthor("session")
 UNKNOWN = ChangeAuthor("unknown")
 
 
-@lru_cache(_CACHED_AUTHORS)
 def token_author(accessor: str, name: str, auth_method: str) -> ChangeAuthor:
     """Return the author that stands for a token."""
-    text = without_passwords(name)[:NAME_CHARACTERS_MAX].encode("utf-8", "replace").decode()
-    return ChangeAuthor("token", accessor, text, auth_method)
+    text = (without_passwords(name) if "@" in name else name)[:NAME_CHARACTERS_MAX]
+    return ChangeAuthor("token", accessor, text.encode("utf-8", "replace").decode(), auth_method)
 
 
 def with_author(data: bytes, author: ChangeAuthor) -> bytes:
@@ -73,16 +69,11 @@ def author_of(data: bytes) -> ChangeAuthor:
         fields = unpack_first(unpack(data[1:]))[1] if data[0] & ~IGNORABLE == Command.CONFIG_ENTRY else data[1:]
         if not fields.startswith(_FIELD, 1):
             return UNKNOWN
-        return _decode(unpack_first(fields[1 + len(_FIELD) : _FIELD_BYTES_MAX])[0])
-    except BadMessage, msgspec.DecodeError, TypeError:  # applying an entry must not fail
+        text, _ = unpack_first(fields[1 + len(_FIELD) : _FIELD_BYTES_MAX])
+        return msgspec.json.decode(text, type=ChangeAuthor) if type(text) is bytes else UNKNOWN
+    except BadMessage, msgspec.DecodeError, UnicodeDecodeError:  # applying an entry must not fail
         return UNKNOWN
 
 
-@lru_cache(_CACHED_AUTHORS)
 def _encode(author: ChangeAuthor) -> bytes:
     return _FIELD + pack(msgspec.json.encode(author))
-
-
-@lru_cache(_CACHED_AUTHORS)
-def _decode(text: bytes) -> ChangeAuthor:
-    return msgspec.json.decode(text, type=ChangeAuthor)

@@ -21,7 +21,7 @@ from txconsul.state.acl.links import refresh_links
 from txconsul.state.db.table import Change
 from txconsul.state.db.uuid_keys import digits
 from txconsul.state.history.authors import NAME_CHARACTERS_MAX, ChangeAuthor
-from txconsul.state.history.rows import CONTENT_BYTES_MAX, RecordedChange
+from txconsul.state.history.rows import RecordedChange
 from txconsul.state.schema.tables import Tables
 from txconsul.steps import Steps
 
@@ -46,6 +46,11 @@ class ChangedObject(msgspec.Struct, frozen=True):
     before: Any
     after: Any
     deleted_links: dict[str, list[ACLLink]]
+
+    @property
+    def weight(self) -> int:
+        """About how many tokens need as much memory. A config entry's size is not known, so it counts as large."""
+        return 1 + len(getattr(self.before, "rules", "")) // 1000 if self.kind in ID_FIELDS else 100
 
 
 def changed_objects(
@@ -110,11 +115,12 @@ def row_of(changed: ChangedObject) -> Steps[RecordedChange | None]:
     if old and changed.deleted_links:
         old |= msgspec.json.decode(json.encode(changed.deleted_links))
     old, new = yield from _without_credentials(kind, old, new)
+    # Not isal, whose output depends on the processor: the length decides which rows a server keeps.
     content = zlib.compress(msgspec.json.encode([old, new]), 1)
     names = [
         _name_of(kind, record, fields) for record, fields in ((changed.before, old), (changed.after, new)) if fields
     ]
-    return RecordedChange(
+    row = RecordedChange(
         changed.index,
         changed.time,
         kind,
@@ -123,9 +129,9 @@ def row_of(changed: ChangedObject) -> Steps[RecordedChange | None]:
         names[-1],
         changed.author,
         names[0] if names[0] != names[-1] else "",
-        content if len(content) <= CONTENT_BYTES_MAX else b"",
-        len(content),
+        content_bytes=len(content),
     )
+    return row if row.is_too_large else replace(row, content=content)
 
 
 def _content(kind: str, record: Any) -> Steps[Content | None]:

@@ -7,7 +7,7 @@ chunking state, which Consul and earlier releases skip. Their verification of a 
 
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from itertools import batched, islice
+from itertools import batched
 
 import msgpack
 import msgspec
@@ -24,10 +24,8 @@ from txconsul.state.schema.tables import Tables
 from txconsul.state.snapshot import HISTORY_FIELD
 from txconsul.steps import Steps, yielding
 
-#: A command makes so many steps of its rows at once, which is enough for a few small objects. The others come later.
-_STEPS_AT_ONCE = 20
-#: With more objects that have no row yet, it makes as many steps as it must.
-WAITING_MAX = 5000
+#: The most weight of the objects that wait for their rows. A command that exceeds it makes rows at once.
+WAITING_MAX = 10_000
 #: Rows that are loaded in one step, and about the bytes that are saved in one.
 _STEP_ROWS = 200
 _PIECE_BYTES = 64 << 10
@@ -50,6 +48,7 @@ class ChangeHistory:
         self._time_of = time_of
         self._on_error = on_error
         self._waiting = deque[ChangedObject]()
+        self._waiting_weight = 0
         #: The work on the first waiting object.
         self._begun: Steps[RecordedChange | None] | None = None
 
@@ -59,19 +58,20 @@ class ChangeHistory:
         self, tables: Tables, journal: Sequence[Change], command: int, index: int, author: ChangeAuthor
     ) -> Steps[None] | None:
         """
-        Add what a command has changed.
+        Note what a command has changed. The rows are made in later steps, since there may be many, or large ones.
 
         @param journal: its part of the journal.
-        @return: the remaining work, unless there is none, or it was returned for an earlier command.
+        @return: those steps, unless there are none, or they were returned for an earlier command.
         """
         had_work, time = bool(self._waiting), self._time_of(index)[0]
         try:
-            self._waiting += changed_objects(tables, journal, command, index, time, author)
+            objects = [*changed_objects(tables, journal, command, index, time, author)]
         except Exception:
-            self._waiting.append(ChangedObject(index, time, author, CLUSTER, None, None, {}))
+            objects = [ChangedObject(index, time, author, CLUSTER, None, None, {})]
             self._on_error()
-        deque(islice(self.catch_up(), _STEPS_AT_ONCE), maxlen=0)
-        while len(self._waiting) > WAITING_MAX:
+        self._waiting += objects
+        self._waiting_weight += sum(changed.weight for changed in objects)
+        while self._waiting_weight > WAITING_MAX:
             next(self.catch_up())
         return self.catch_up() if self._waiting and not had_work else None
 
@@ -83,7 +83,7 @@ class ChangeHistory:
                 next(self._begun)
             except StopIteration as end:
                 self._begun = None
-                self._waiting.popleft()
+                self._waiting_weight -= self._waiting.popleft().weight
                 if end.value is not None:
                     self.rows.add(end.value)
             yield
