@@ -48,6 +48,7 @@ _ENTRY_REQUESTS = (
 PERMISSION_NOTES = {
     "PUT txn": "each operation needs that of its own route",
     "GET txconsul/kv/replication": "`key:read` for each replicated prefix",
+    "GET txconsul/history": "each change needs that for reading its object, and its contents that for writing it",
     "PUT catalog/register": "`node:write` only if the node or its own checks change",
     "PUT catalog/deregister": "for a service or its check, `service:write` is enough",
     "GET agent/checks": "`node:read` for a check of the node",

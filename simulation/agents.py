@@ -13,7 +13,7 @@ from random import Random
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.python.failure import Failure
 
-from simulation.agents_clients import TIMEOUT_SECONDS, Lost, NoEffect, WorkloadClient
+from simulation.agents_clients import DATACENTER, TIMEOUT_SECONDS, Lost, NoEffect, WorkloadClient
 from simulation.agents_faults import AgentsFaults
 from simulation.agents_kv_events import Following, events_are_complete, events_in
 from simulation.agents_kv_expiry import ExpiringKeysClient
@@ -22,6 +22,7 @@ from simulation.agents_tls import tls_configuration
 from simulation.agents_workloads import SHORT_SESSIONS, WORKLOADS, RenewingClient, Running, StaleReading
 from simulation.doctor.rules import DoctorRules
 from simulation.failure_report import Transcript, as_violation, logged_failures
+from simulation.history.changing_client import ChangingClient
 from simulation.invariants import InvariantViolated
 from simulation.members import datacenter_of, missing_members
 from simulation.reads.read_check import check_reads
@@ -49,6 +50,8 @@ CONFIGURATION: dict[str, object] = {"performance": {"raft_multiplier": 1}}
 EXPIRING_SHARE = 0.4
 #: The share of simulations with sessions that expire.
 RENEWING_SHARE = 0.4
+#: The share of simulations in which config entries and ACL objects change, and their history is checked.
+CHANGING_SHARE = 0.3
 #: The share of simulations with ACLs. Requests without a token use the agent's default token there.
 ACL_SHARE = 0.3
 #: The share of simulations whose servers keep the events of keys, which clients then follow.
@@ -147,6 +150,9 @@ class AgentsWorld:
             self.clients.append(ExpiringKeysClient(self, 0, Random(f"expiring {seed}"), self.cluster))
         if "session_ttl_min" in configuration:
             self.clients.append(RenewingClient(self, 0, Random(f"renewing {seed}")))
+        if Random(f"changes {seed}").random() < CHANGING_SHARE:
+            changing = Random(f"changing {seed}")
+            self.clients.append(ChangingClient(self, 0, changing, self._first_servers, "acl" in configuration))
         if is_wide:
             self.clients.append(Replicated(self, 0, Random(f"replicated {seed}")))
         for client in self.clients:
@@ -185,6 +191,9 @@ class AgentsWorld:
     def any_agent(self, rng: Random) -> MemoryAgent:
         """Any agent, running or not."""
         return rng.choice(list(self.cluster.agents.values()))
+
+    def _first_servers(self) -> list[MemoryAgent]:
+        return [server for server in self.cluster.servers if datacenter_of(server) == DATACENTER]
 
     def new_address(self) -> str:
         """An address that was never used."""

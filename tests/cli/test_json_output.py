@@ -20,7 +20,7 @@ CHANGING = {
     *("confirm-primary", "copy", "create", "cut", "delete", "deregister", "establish", "event", "export-for-consul"),
     *("expose", "force-leave", "forget", "heal", "import", "join", "kill", "leave", "login", "logout", "put"),
     *("recover", "redirect-traffic", "register", "reload", "remove-agent", "remove-peer", "restore", "start"),
-    *("rotate-authority", "rotate-gossip-key", "set-agent-token", "set-config", "transfer-leader", "write"),
+    *("rotate-authority", "rotate-gossip-key", "set-agent-token", "set-config", "transfer-leader", "undo", "write"),
 }
 #: The other commands without the flag, by reason.
 EXCEPTIONS = {
@@ -61,6 +61,7 @@ EMPTY = [
     "catalog nodes|-service=none",
     "catalog services|-node=none",
     "config list|-kind=service-router",
+    "history|service-router",
     "intention match|none",
     "kv get|-keys none",
     "kv get|-recurse none",

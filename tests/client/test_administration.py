@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import json
+from datetime import timedelta
 
 from tests.client.administration import ACL, AdministrationMixin
 from tests.client.simulated import ClientTestCase, Program
 from txconsul.client import Client, ClientError
+from txconsul.methods.history import page
 from txconsul.net.http.response import Response
 from txconsul.testing import MemoryCluster
 
@@ -32,6 +34,27 @@ class AdministrationTests(AdministrationMixin, ClientTestCase):
 
         self.patch(self.client._connection, "request", request)
         return sent
+
+    def test_history(self) -> None:
+        """The history lists an object's changes since a time, with their author and contents."""
+        for protocol in ("tcp", "http", "grpc"):
+            self.result(self.client.config.put("service-defaults", "db", {"Protocol": protocol}))
+        second = self.result(self.client.history.get_all(limit=2))[1]
+        changes = self.result(
+            self.client.history.get_all(
+                "service-defaults", "db", since=second.time - timedelta(microseconds=1), content=True
+            )
+        )
+        self.assertEqual(
+            [(one.before["Protocol"], one.after["Protocol"]) for one in changes], [("http", "grpc"), ("tcp", "http")]
+        )
+        self.assertEqual(second.author.name, "Initial Management Token")
+
+    def test_historyPages(self) -> None:
+        """Without a limit, the history lists the changes of all pages."""
+        whole = self.result(self.client.history.get_all())
+        self.patch(page, "ROWS_MAX", 1)
+        self.assertEqual(self.result(self.client.history.get_all(limit=None)), whole)
 
     def test_newerFields(self) -> None:
         """Unknown fields are written back, also empty and nested ones."""

@@ -20,6 +20,7 @@ from txconsul.door.server_context import Term
 from txconsul.leader.kv.session_ttl import SessionTTL
 from txconsul.raft.core import RaftCore
 from txconsul.records.txn import TxnRequest
+from txconsul.state.history.recorder import ChangeHistory
 from txconsul.state.kv_events import publisher as kv_event_publisher
 from txconsul.state.kv_events.changes import events_of
 from txconsul.storage.memory import MemoryLogStore
@@ -45,6 +46,15 @@ class AgentsTests(SynchronousTestCase):
         """Simulated clusters of whole agents violate no invariant under random faults."""
         for seed in new_seeds(10):
             report = simulate(seed, kind="agents")
+            if report is not None:
+                self.fail("\n" + report)
+
+    def test_history(self) -> None:
+        """Under random faults, each acknowledged change has one row without a secret, equal at all servers."""
+        self.patch(agents, "CHANGING_SHARE", 1.0)
+        self.patch(agents, "ACL_SHARE", 1.0)
+        for seed in new_seeds(4):
+            report = simulate(seed, 3, kind="agents")
             if report is not None:
                 self.fail("\n" + report)
 
@@ -134,6 +144,16 @@ class MistakeTests(PlantedErrorCase):
 
         with patch.object(agents, "FOLLOWED_SHARE", 1.0), patch.object(kv_event_publisher, "events_of", some):
             self.assertIn("events_are_complete", self.found(range(40)))
+
+    @planted_error
+    def test_lostHistory(self) -> None:
+        """The simulation reports a violation of C{changes_have_one_row} if a snapshot's rows are not loaded."""
+        merged_with = ChangeHistory.merged_with
+        with (
+            patch.object(agents, "CHANGING_SHARE", 1.0),
+            patch.object(ChangeHistory, "merged_with", lambda history, fields, index: merged_with(history, (), index)),
+        ):
+            self.assertIn("changes_have_one_row", self.found(range(40)))
 
     @planted_error
     def test_forwardedExpiry(self) -> None:

@@ -17,6 +17,7 @@ lazy from txconsul.client.administration.acl import (
     TokenInfo,
 )
 lazy from txconsul.client.administration.config_entries import ConfigAPI, ConfigEntryInfo
+lazy from txconsul.client.administration.history import HistoryAPI, HistoryAuthor, HistoryEntry
 lazy from txconsul.client.administration.intentions import IntentionAPI, IntentionInfo
 lazy from txconsul.client.administration.snapshots import SnapshotAPI
 lazy from txconsul.client.client import BlockingClient, Client
@@ -70,6 +71,9 @@ __all__ = [
     "Events",
     "EventsLost",
     "FailedOperation",
+    "HistoryAPI",
+    "HistoryAuthor",
+    "HistoryEntry",
     "IMeshTransport",
     "Instance",
     "IntentionAPI",

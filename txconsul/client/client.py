@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Self
 
 from txconsul.client.administration.acl import AccessControlAPI
 from txconsul.client.administration.config_entries import ConfigAPI
+from txconsul.client.administration.history import HistoryAPI
 from txconsul.client.administration.intentions import IntentionAPI
 from txconsul.client.administration.snapshots import SnapshotAPI
 from txconsul.client.arguments import checked
@@ -56,6 +57,7 @@ class BaseClient[Mode = Asynchronous](Part[Mode]):
     @ivar acl: tokens, policies, roles and logins.
     @ivar config: config entries.
     @ivar intentions: of the service mesh.
+    @ivar history: lists who has changed what.
     @ivar snapshot: saves and restores the state of the servers.
     """
 
@@ -113,6 +115,7 @@ class BaseClient[Mode = Asynchronous](Part[Mode]):
         self.acl: AccessControlAPI[Mode] = AccessControlAPI(self._connection)
         self.config: ConfigAPI[Mode] = ConfigAPI(self._connection)
         self.intentions: IntentionAPI[Mode] = IntentionAPI(self._connection)
+        self.history: HistoryAPI[Mode] = HistoryAPI(self._connection)
         self.snapshot: SnapshotAPI[Mode] = SnapshotAPI(self._connection)
 
     @operation

@@ -15,6 +15,7 @@ from twisted.internet.testing import AccumulatingProtocol
 from twisted.logger import capturedLogs, formatEvent
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.agent.grpc_services.messages import AUTH_METHOD, BINDING_RULE, bearer_token
 from txconsul.agent.lifecycle.reloading import prepare_all
 from txconsul.agent.logs.file import CannotLog
 from txconsul.agent.monitoring import audit_sinks
@@ -180,6 +181,17 @@ class AuditTests(SynchronousTestCase):
         self.assertIn('"description":"shop"', text)
         self.assertNotIn(OTHER, text)
         self.assertNotIn(ROOT, text)
+
+    def test_nameAndAuthMethod(self) -> None:
+        """The events of a login's token have its name and auth method."""
+        cluster = self.start()
+        server, root = cluster["server1"], {"X-Consul-Token": ROOT}
+        server.ask("PUT", "/v1/acl/auth-method", AUTH_METHOD | {"TokenNameFormat": "${value.name}"}, root)
+        server.ask("PUT", "/v1/acl/binding-rule", BINDING_RULE, root)
+        token = server.ask("POST", "/v1/acl/login", {"AuthMethod": "pods", "BearerToken": bearer_token("web")}).json()
+        server.ask("GET", "/v1/kv/a", b"", {"X-Consul-Token": token["SecretID"]})
+        auth = self.events(cluster)[-1]["auth"]
+        self.assertEqual((auth["name"].partition("-")[0], auth["auth_method"]), ("web", "pods"))
 
     def test_secretAsAccessor(self) -> None:
         """A secret in place of an accessor ID is neither in the audit log nor in the agents' own logs."""

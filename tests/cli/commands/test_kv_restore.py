@@ -10,7 +10,7 @@ from types import SimpleNamespace
 from tests.cli.invoking import answer
 from tests.cli.snapshot_files import SnapshotCommandTestCase, archive_of, state_of
 from txconsul.cli.commands import progress
-from txconsul.cli.commands.kv import restore
+from txconsul.cli.commands.kv import restorer
 from txconsul.cli.dispatch import dispatch
 from txconsul.cli.kv_requests import OPERATIONS_MAX
 from txconsul.client.keys.semaphore_layout import SEMAPHORE_FLAGS
@@ -33,7 +33,7 @@ class KVRestoreTestCase(SnapshotCommandTestCase):
 
     def setUp(self):
         self.start(**self.settings)
-        self.patch(restore, "time", SimpleNamespace(time_ns=lambda: NOW_MS * 10**6))
+        self.patch(restorer, "time", SimpleNamespace(time_ns=lambda: NOW_MS * 10**6))
 
     def restore(self, *keys, flags=(), prefix=""):
         """Restore a snapshot with these keys. Return the exit status, and the output without the counts."""

@@ -85,6 +85,7 @@ _OURS = frozenset(
         "Health.NotRun",
         "Health.ReportStatus",
         "Health.ShareChecks",
+        "History.List",
         "Invitation.Create",
         "Invitation.Delete",
         "Invitation.List",

@@ -1,0 +1,1 @@
+"""The check of the history of changes, for the world of whole agents."""

@@ -1,0 +1,85 @@
+"""C{txconsul history}, and C{kv restore} from the history."""
+
+import json
+from datetime import UTC, datetime
+
+from tests.agent.cluster.histories import EVENTS, HistoryTestCase, defaults, intentions
+from tests.cli.invoking import FakeAgent, answer, invoke
+from txconsul.testing.memory_agent import BEGAN_UTC
+
+
+class ListingTests(HistoryTestCase):
+    def setUp(self):
+        self.start(1, 0, kv_events=EVENTS)
+
+    def test_differences(self):
+        """The list of one object has the author and the differences of each change."""
+        deploy, accessor = self.admin("deploy")
+        self.write("config", intentions("db", web="deny", api="allow"))
+        self.write("config", intentions("db", web="allow", api="allow"), deploy)
+        header, row, *lines = self.command(0, "history", "-limit=1", "intention", "db").splitlines()
+        self.assertEqual(header.split(), ["Index", "Time", "Author", "Action", "Name"])
+        self.assertEqual(row.split()[2:], ["deploy", f"({accessor[:8]})", "update", "db"])
+        self.assertEqual(
+            lines, ["    - web: deny", "    + web: allow", "There are more than 1 changes. -limit=0 shows all."]
+        )
+
+    def test_shortAccessor(self):
+        """C{-by} takes the part of an accessor ID that the table shows."""
+        deploy, accessor = self.admin("deploy")
+        self.write("config", defaults("web"), deploy)
+        rows = json.loads(self.command(0, "history", "-format=json", f"-by={accessor[:8]}"))
+        self.assertEqual([row["Name"] for row in rows], ["web"])
+
+    def test_controlCharacters(self):
+        """Control characters in names and values do not reach the terminal, and begin no line."""
+        token, _ = self.admin("a\x1b[2J\n7 forged")
+        self.write("kv/a", b"\x1b[2J\r", token)
+        text = self.command(0, "history", "key", "a")
+        self.assertEqual((text.count("\x1b"), text.count("\r"), len(text.splitlines())), (0, 0, 3))
+
+    def test_olderAgent(self):
+        """An agent without the route is named as the cause."""
+        agent = FakeAgent({"GET /v1/txconsul/history?limit=101": answer(status=404)})
+        self.assertIn("runs Consul or an earlier txconsul", invoke("history", agent=agent).err)
+
+
+class KeyRestoreTests(HistoryTestCase):
+    def setUp(self):
+        self.start(1, 0, kv_events=EVENTS)
+        self.write("kv/shop/a?flags=7", b"old")
+        self.cluster.advance(5)
+        self.at = f"-at={datetime.fromtimestamp(BEGAN_UTC + self.cluster.clock.now, UTC).isoformat()}"
+        self.cluster.advance(5)
+
+    def keys(self):
+        return {one["Key"]: (one["Value"], one["Flags"]) for one in self.read("kv/?recurse") or ()}
+
+    def test_at(self):
+        """A key comes back as it was at the time, and one that was created later stays."""
+        self.write("kv/shop/a", b"wrong")
+        self.delete("kv/shop/a")
+        self.write("kv/shop/later", b"")
+        self.command(0, "kv", "restore", self.at, "shop/")
+        self.assertEqual(self.keys(), {"shop/a": ("b2xk", 7), "shop/later": (None, 0)})
+
+    def test_before(self):
+        """C{-before} takes the state before an index, and replaces a value only with C{-overwrite}."""
+        self.write("kv/shop/a", b"wrong")
+        before = f"-before={self.last('kind=key')}"
+        self.command(2, "kv", "restore", before, "shop/")
+        self.command(0, "kv", "restore", "-overwrite", before, "shop/")
+        self.assertEqual(self.keys(), {"shop/a": ("b2xk", 7)})
+
+    def test_gap(self):
+        """Nothing is written if the history begins after the time."""
+        self.write("snapshot", self.ask("GET", "snapshot").body)
+        self.delete("kv/shop/a")
+        self.assertIn("lacks changes", self.command(1, "kv", "restore", self.at, "shop/"))
+        self.assertEqual(self.keys(), {})
+
+    def test_arguments(self):
+        """Both flags, neither with a value, a snapshot beside one, and a wrong time are refused."""
+        self.delete("kv/shop/a")
+        for words in ([self.at, "-before=5"], ["-before=0"], [self.at, "file"], ["-at=yesterday"]):
+            self.assertIn("xpected", self.command(1, "kv", "restore", *words, "shop/"))

@@ -1,0 +1,164 @@
+"""Recording changes, and the history in snapshots."""
+
+import zlib
+from collections import deque
+from io import BytesIO
+from uuid import UUID
+
+import msgspec
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.counting import at_most_lines
+from txconsul.codec.config_entry import entry_from
+from txconsul.records.acl.objects import ACLPolicy, ACLPolicyBatchSetRequest
+from txconsul.records.command import Command
+from txconsul.records.config_entry.requests import ConfigEntryRequest
+from txconsul.state.commands import encode_command
+from txconsul.state.history import recorder, rows
+from txconsul.state.history.authors import LEADER, with_author
+from txconsul.state.history.recorder import ChangeHistory
+from txconsul.state.machine import StateMachine
+from txconsul.steps import finish
+
+
+class Recording:
+    """A state machine with a history, whose log has one entry for each nanosecond. Its later work waits."""
+
+    def __init__(self):
+        self.errors, self.later, self.index = [], [], 0
+        self.history = ChangeHistory(lambda index: (index, False), lambda: self.errors.append(None))
+        self.machine = StateMachine(history=self.history)
+        self.machine.later = lambda steps, seconds: self.later.append(steps)
+
+    def apply(self, type_, record):
+        self.index += 1
+        self.machine.apply(self.index, with_author(encode_command(type_, record), LEADER), None)
+        self.machine.applied(self.index)
+
+    def write_policies(self, numbers):
+        policies = [ACLPolicy(id=str(UUID(int=100 + number)), name=f"p{number}") for number in numbers]
+        self.apply(Command.ACL_POLICY_SET, ACLPolicyBatchSetRequest(policies=tuple(policies)))
+
+    def write_entry(self, fields):
+        self.apply(Command.CONFIG_ENTRY, ConfigEntryRequest(op="upsert-unchecked", entry=entry_from(fields)))
+
+    def snapshot(self):
+        return BytesIO(b"".join(self.machine.freeze()))
+
+    def restore(self, snapshot):
+        deque(self.machine.restore(snapshot), maxlen=0)
+
+    def rows(self):
+        finish(self.history.catch_up())
+        return [*self.history.rows.gaps.values(), *self.history.rows]
+
+
+def intentions(count, **last):
+    sources = [{"Name": f"source{number}", "Action": "allow"} for number in range(count)]
+    return {"Kind": "service-intentions", "Name": "db", "Sources": [*sources, {"Name": "last", **last}]}
+
+
+def each_step(steps, lines):
+    """Run some work, and fail if a step takes more lines."""
+    for _ in iter(int, 1):
+        with at_most_lines(lines):
+            if next(steps, steps) is steps:
+                return
+
+
+class RecordingTests(SynchronousTestCase):
+    def setUp(self):
+        self.server = Recording()
+
+    def test_batch(self):
+        """The rows of a command are made in later steps."""
+        self.server.write_policies(range(200))
+        self.assertEqual([*self.server.history.rows], [])
+        finish(self.server.later[0])
+        self.assertEqual(len([*self.server.history.rows]), 200)
+
+    def test_waitingIsBounded(self):
+        """Objects beyond the limit of waiting ones get their rows at once."""
+        self.patch(recorder, "WAITING_MAX", 50)
+        self.server.write_policies(range(200))
+        self.assertEqual(len([*self.server.history.rows]), 150)
+
+    def test_longEntry(self):
+        """The credential in one of many intentions is hidden, and the other intentions are kept."""
+        header = {"Name": "Authorization", "Exact": "hunter2"}
+        self.server.write_entry(intentions(450, Permissions=[{"Action": "allow", "HTTP": {"Header": [header]}}]))
+        *others, last = msgspec.json.decode(zlib.decompress(self.server.rows()[0].content))[1]["Sources"]
+        self.assertEqual([one["Name"] for one in others], [f"source{number}" for number in range(450)])
+        self.assertEqual(last["Permissions"][0]["HTTP"]["Header"][0]["Exact"], "<hidden, new>")
+
+    def test_tooLarge(self):
+        """A change whose content is too large keeps its row."""
+        self.patch(rows, "CONTENT_BYTES_MAX", 100)
+        self.server.write_entry(intentions(50))
+        (row,) = self.server.rows()
+        self.assertEqual((row.action, row.content, row.is_too_large), ("create", b"", True))
+
+    def test_error(self):
+        """An error while a change is recorded is reported and leaves a gap. The write is applied."""
+        for name in ("row_of", "changed_objects"):
+            server, patch = Recording(), self.patch(recorder, name, lambda *_: 1 / 0)
+            server.write_policies([1])
+            self.assertEqual(([row.action for row in server.rows()], len(server.errors)), (["gap"], 1))
+            self.assertEqual(len(server.machine.store.tables.acl.policies.rows), 1)
+            patch.restore()
+
+
+class SnapshotTests(SynchronousTestCase):
+    def setUp(self):
+        self.server, self.other = Recording(), Recording()
+
+    def test_waiting(self):
+        """A snapshot has the rows of objects that were still waiting, and none of later changes."""
+        self.server.write_policies(range(50))
+        pieces = self.server.machine.freeze()
+        self.server.write_policies([50])
+        self.other.restore(BytesIO(b"".join(pieces)))
+        self.assertEqual(self.other.rows(), self.server.rows()[:50])
+
+    def test_droppedStayDropped(self):
+        """A follower that installs a snapshot has the leader's rows, also if it had some that the leader dropped."""
+        self.patch(rows, "BYTES_MAX", 40_000)
+        for server in (self.server, self.other):
+            server.write_policies([0])
+        for number in range(1, 200):
+            self.server.write_policies([number])
+        self.server.write_entry({"Kind": "mesh"})
+        saved = self.server.snapshot()
+        self.patch(rows, "BYTES_MAX", 45_000)  # room for the follower's own row
+        self.other.restore(saved)
+        self.assertEqual(self.other.rows(), self.server.rows())
+
+    def test_withoutHistory(self):
+        """A snapshot of a server without a history adds a gap to the present rows."""
+        self.server.write_policies([1])
+        self.server.restore(BytesIO(b"".join(StateMachine().freeze())))
+        self.assertEqual([row.action for row in self.server.rows()], ["gap", "create"])
+
+    def test_restoredWithoutHistory(self):
+        """An old snapshot that a leader without a history has restored adds a gap."""
+        self.server.write_policies([1])
+        old = self.server.snapshot()
+        self.server.write_policies([2])
+        self.server.restore(old)
+        self.assertEqual([(row.index, row.action) for row in self.server.rows() if row.kind == "cluster"], [(2, "gap")])
+
+    def test_damaged(self):
+        """A snapshot whose history cannot be decoded is loaded with a gap."""
+        self.server.write_policies([1])
+        self.other.restore(
+            BytesIO(self.server.snapshot().read().replace(b"\xa6create", b"\x96\x01\x01\x01\x01\x01\x01"))
+        )
+        self.assertEqual([row.action for row in self.other.rows()], ["gap"])
+
+    def test_steps(self):
+        """No step of saving or loading a history handles more than a few hundred rows."""
+        for index in range(1, 4000):
+            self.server.history.rows.add(rows.RecordedChange(index, index, "mesh", "update", content=b"c" * 100))
+        each_step(self.server.machine.freeze(), 5000)
+        each_step(self.other.machine.restore(self.server.snapshot()), 15_000)
+        self.assertEqual(len(self.other.rows()), 3999)

@@ -1,0 +1,1 @@
+"""The commands C{history} and C{undo}."""

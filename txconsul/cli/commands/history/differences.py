@@ -1,0 +1,41 @@
+"""Shows how an object differs before and after a change."""
+
+from base64 import b64decode
+from collections.abc import Iterator
+
+from txconsul.cli.commands.sets.fields import as_json, field_differences, line_differences
+from txconsul.cli.control_characters import escaped_line
+from txconsul.records.history import DELETED_LINKS, INTENTIONS, KEY, Content
+
+#: For some kinds, the field that is compared line by line.
+_TEXT_FIELDS = {"policy": "Rules", KEY: "Value", INTENTIONS: "Sources"}
+_NOT_SHOWN = ("Kind", "ID", "AccessorID", *DELETED_LINKS.values())
+
+
+def difference_lines(kind: str, old: Content | None, new: Content | None) -> Iterator[str]:
+    """
+    Yield the indented lines for a change.
+
+    >>> [*difference_lines(INTENTIONS, *({"Sources": [{"Name": "web", "Action": one}]} for one in ("deny", "allow")))]
+    ['    - web: deny', '    + web: allow']
+    """
+    field = _TEXT_FIELDS.get(kind, "")
+    others = [
+        {name: value for name, value in (one or {}).items() if value and name not in (field, *_NOT_SHOWN)}
+        for one in (old, new)
+    ]
+    texts = [_lines_of(kind, one[field]) if one and one.get(field) else [] for one in (old, new)]
+    for line in (*field_differences(others[0], others[1]), *line_differences(texts[0], texts[1])):
+        yield f"    {escaped_line(line.expandtabs(4))}"
+
+
+def _lines_of(kind: str, value: str | list[Content]) -> list[str]:
+    if isinstance(value, list):
+        return sorted(map(_intention_line, value))
+    return (b64decode(value).decode("utf-8", "backslashreplace") if kind == KEY else value).split("\n")
+
+
+def _intention_line(source: Content) -> str:
+    name = source["Name"] + (f" (peer {source['Peer']})" if source.get("Peer") else "")
+    others = {key: value for key, value in source.items() if key not in ("Name", "Peer", "Action", "Type", "LegacyID")}
+    return " ".join(filter(None, [f"{name}:", source.get("Action"), as_json(others) if others else ""]))

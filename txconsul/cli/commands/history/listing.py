@@ -1,0 +1,94 @@
+"""C{txconsul history}: list who has changed what."""
+
+from itertools import islice
+
+from txconsul.cli.api_client import ApiError
+from txconsul.cli.command_call import FORMAT_FLAG, Call, command, failing
+from txconsul.cli.commands.history.differences import difference_lines
+from txconsul.cli.commands.history_requests import OMISSIONS, Row, read_changes, short_time, time_flag
+from txconsul.cli.http_flags import HTTP_FLAGS
+from txconsul.cli.kv_requests import strip_slash
+from txconsul.cli.tables import table
+from txconsul.language.go.flags import STRING, UINT, Flag
+from txconsul.records.history import KEY
+
+
+@command(
+    Flag("by", STRING, "Only the changes by the token with this `accessor` ID, or its first 8 characters."),
+    Flag("limit", UINT, "The most changes; 0 for all.", default=100),
+    Flag("since", STRING, "Only the changes since this `time`: a duration ago, such as 90m, or RFC 3339."),
+    FORMAT_FLAG,
+    *HTTP_FLAGS,
+    arguments=2,
+)
+def run(call: Call) -> None:
+    """
+    Usage: txconsul history [options] [KIND [NAME]]
+
+      Lists who has changed config entries and ACL objects, the newest first. With
+      a NAME or ID, it also shows the differences.
+
+          $ txconsul history -since=1h
+          $ txconsul history intention db
+          $ txconsul history -by=ACCESSOR token
+
+      KIND is that of a config entry, or intention, policy, role, token,
+      auth-method, binding-rule or key. Keys need kv_events, and are listed only by
+      that KIND. A NAME that ends with "/" is a prefix of keys.
+    """
+    kind, name = [*call.rest, "", ""][:2]
+    if kind.lower() != KEY:
+        selection = {"name": name}
+    else:
+        selection = {"prefix" if name.endswith("/") else "name": strip_slash(name)}
+    limit, wants_json, client = call.flags["limit"], call.wants_json(), call.client()
+    changes = read_changes(
+        client,
+        kind=kind,
+        by=call.flags["by"],
+        since=time_flag(call, "since"),
+        content="true" if selection.get("name") else "",
+        limit=str(limit and limit + 1),
+        **selection,
+    )
+    with failing("Error reading the history", ApiError):
+        rows = [*islice(changes, limit or None)]
+        has_more = next(changes, None) is not None
+    if wants_json:
+        call.print_json(rows)
+    elif rows:
+        _print_table(call, rows, shows_kinds=not kind)
+    else:
+        call.print_error("No such changes are recorded.")
+    if has_more:
+        call.print_error(f"There are more than {limit} changes. -limit=0 shows all.")
+    if client.has_hidden_results:
+        call.print_error("Warning: changes of objects that the token may not read are left out.")
+    if any(row["Author"]["Type"] == "replication" for row in rows):
+        call.print_error("The authors of replicated changes are in the history of their source: add -datacenter.")
+
+
+def _print_table(call: Call, rows: list[Row], shows_kinds: bool) -> None:
+    cells = [["Index", "Time", "Author", "Action", "Kind", "Name"]]
+    cells += [[str(r["Index"]), short_time(r), _author(r), r["Action"], r["Kind"], _name(r)] for r in rows]
+    header, *lines = table(cells if shows_kinds else [[*one[:4], one[5]] for one in cells]).split("\n")
+    call.print(header)
+    for row, line in zip(rows, lines, strict=True):
+        call.print(line)
+        if omitted := row.get("Omitted"):
+            call.print(f"    ({OMISSIONS.get(omitted, omitted)})")
+        call.print_lines(difference_lines(row["Kind"], row.get("Before"), row.get("After")))
+
+
+def _author(row: Row) -> str:
+    author = row["Author"]
+    if not author["AccessorID"]:
+        return "" if row["Action"] == "gap" else f"({author['Type']})"
+    method = author["AuthMethod"] and f", via {author['AuthMethod']}"
+    return f"{author['Name']} ({author['AccessorID'][:8]}{method})"
+
+
+def _name(row: Row) -> str:
+    if row["Action"] == "gap":
+        return f"(changes up to here may be missing: {row['Name']})"
+    return f"{row['ID']} {row['Name']}" if row["Kind"] in ("token", "binding-rule") else str(row["Name"])

@@ -1,0 +1,74 @@
+"""Takes back a write of keys: all of it, or nothing if any key has changed since."""
+
+from txconsul.cli.api_client import APIClient, StatusError
+from txconsul.cli.command_call import Call, Failed
+from txconsul.cli.commands.history.undo_outcomes import ChangedSince, cannot_undo, warn_of_sets
+from txconsul.cli.commands.history_requests import Row
+from txconsul.cli.commands.kv.former_keys import entry_of
+from txconsul.cli.commands.kv.restorer import KeyRestorer, KeyResult, PresentKey, list_present, name_of, read_present
+from txconsul.cli.commands.sets.cluster import DatacenterClient, NeededPermission
+from txconsul.cli.go_error_messages import go_quoted
+from txconsul.cli.kv_requests import OPERATIONS_MAX
+from txconsul.language.prefixes import common_prefix
+from txconsul.records.history import KEY
+
+
+def undo_keys(call: Call, client: APIClient, rows: list[Row]) -> bool:
+    """
+    Write keys as they were before a change. Return False if they are so already.
+
+    @raise ChangedSince: a key has changed since.
+    @raise ApiError: a request has failed.
+    """
+    by_name = {name_of(entry_of(row, {})): row for row in rows}
+    present = _present_keys(call, client, set(by_name))
+    pending = {name: row for name, row in by_name.items() if not _is_as(present[name], row, "Before")}
+    if not pending:
+        return False
+    for name, row in pending.items():
+        if not _is_as(present[name], row, "After"):
+            raise ChangedSince(
+                f"The key {go_quoted(name)} has changed since. Nothing was written.\n"
+                f"To get other keys back, use: txconsul kv restore -before={row['Index']} PREFIX"
+            )
+    _require_permissions(client, set(pending))
+    warn_of_sets(call, client, KEY, [{"Key": name} for name in pending])
+    restorer = KeyRestorer(call, client, present, overwrites=True)
+    former = [entry_of(row, row["Before"]) for row in pending.values() if row["Before"]]
+    created = [entry_of(row, {}) for row in pending.values() if not row["Before"]]
+    counts = restorer.run(former, len(pending), "Keys to take back", created)
+    if counts[KeyResult.REFUSED] or counts[KeyResult.LOCKED] or counts[KeyResult.EXPIRED] == len(pending):
+        raise Failed("Error! The keys that are named as refused, locked or expired stay as they are.")
+    if counts[KeyResult.DIFFERS]:
+        raise ChangedSince("The keys that differ have changed just now, and stay as they are.")
+    return True
+
+
+def _present_keys(call: Call, client: APIClient, names: set[str]) -> dict[str, PresentKey]:
+    """Read a few keys one by one, since their common prefix may be that of all keys."""
+    # A list has U+FFFD for bytes that are not UTF-8.
+    listed = {name for name in names if name.isprintable() and "\ufffd" not in name}
+    if len(listed) <= OPERATIONS_MAX:
+        listed.clear()
+    found = list_present(call, client, common_prefix(listed)) if listed else {}
+    return {name: found.get(name, PresentKey()) if name in listed else read_present(client, name) for name in names}
+
+
+def _is_as(present: PresentKey, row: Row, side: str) -> bool:
+    """Return whether a key is as before or after its change."""
+    if not row[side]:
+        return not present.digest
+    former = PresentKey.of(entry_of(row, row[side]))
+    return (present.digest, present.is_locked) == (former.digest, former.is_locked)
+
+
+def _require_permissions(client: APIClient, names: set[str]) -> None:
+    """Refuse before the first write, so that the change is not undone in part."""
+    try:
+        denied = DatacenterClient(client).denied(NeededPermission("write", "key", name) for name in names)
+    except StatusError as error:
+        if error.status != 401:  # ACLs are disabled
+            raise
+    else:
+        if denied:
+            raise cannot_undo(f"the token lacks the permission {min(denied)}")

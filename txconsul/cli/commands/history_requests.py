@@ -1,0 +1,59 @@
+"""Reads the history, for all commands that use it."""
+
+import time
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Any
+
+from txconsul.cli.api_client import APIClient
+from txconsul.cli.command_call import Call, Failed
+from txconsul.errors import TxconsulError
+from txconsul.language.duration import parse_duration
+from txconsul.language.go.time import format_time, pack_time, parse_time
+from txconsul.records.history import CONTENT_DAYS
+
+#: A change, as the API's JSON.
+type Row = dict[str, Any]
+
+#: Why a change has no C{Before} and C{After}, by its field C{Omitted}.
+OMISSIONS = {
+    "denied": "only a token that may write the object gets its contents",
+    "expired": f"its contents were dropped after {CONTENT_DAYS} days",
+    "too-large": "its contents were too large to keep",
+}
+
+
+def read_changes(client: APIClient, **params: str) -> Iterator[Row]:
+    """
+    Yield the changes of all pages, the newest first. Empty parameters are left out.
+
+    @raise ApiError: a page cannot be read.
+    """
+    params = {"limit": "0"} | {name: value for name, value in params.items() if value}
+    while True:
+        page = client.call("GET", "/v1/txconsul/history", params, allowed=(200, 404))
+        if page.status == 404:
+            page.read()
+            raise Failed("Error! The agent or a server runs Consul or an earlier txconsul, which has no history")
+        fields = page.fields()
+        client.has_hidden_results |= fields["Filtered"]
+        yield from fields["Changes"]
+        if not fields["Next"]:
+            return
+        params["before"] = str(fields["Next"])
+
+
+def time_flag(call: Call, flag: str) -> str:
+    """Return a flag's time in RFC 3339; empty if it is not given. A duration means so long ago."""
+    if not (text := call.flags[flag]):
+        return ""
+    with suppress(TxconsulError, ValueError):
+        return format_time(parse_time(text))
+    with suppress(TxconsulError, ValueError):
+        return format_time(pack_time(time.time_ns() - abs(parse_duration(text))))
+    raise Failed(f"Error! -{flag}: expected a duration such as 90m or 48h, or a time such as 2027-01-08T14:00:00Z")
+
+
+def short_time(row: Row) -> str:
+    """Return the time of a change without parts of a second."""
+    return f"{row['Time'][: len('2027-01-08T14:00:00')]}Z"

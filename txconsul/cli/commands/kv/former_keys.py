@@ -1,0 +1,42 @@
+"""Finds in the history what keys were at an earlier time."""
+
+from base64 import b64decode
+from urllib.parse import unquote_to_bytes
+
+from txconsul.cli.api_client import APIClient
+from txconsul.cli.command_call import Call, Failed
+from txconsul.cli.commands.history_requests import Row, read_changes, short_time
+from txconsul.cli.commands.progress import ProgressLines
+from txconsul.records.history import KEY, Content
+from txconsul.records.kv.keys import DirEntry
+
+
+def read_former_keys(call: Call, client: APIClient, prefix: str, since: str, after: int) -> list[DirEntry]:
+    """
+    Return the keys with a prefix that have changed since a time or after an index, as they were then.
+
+    @raise Failed: the history lacks changes since then.
+    @raise ApiError: it cannot be read.
+    """
+    former: dict[str, DirEntry | None] = {}
+    show_progress = ProgressLines(call).print
+    for row in read_changes(client, kind=KEY, prefix=prefix, since=since, after=str(after), content="true"):
+        if row["Action"] == "gap":
+            raise Failed(
+                f"Error! The history lacks changes of keys up to index {row['Index']}, at {short_time(row)}:"
+                f" {row['Name']}. Choose a later time, or use a snapshot. Nothing was written."
+            )
+        former[row["ID"]] = entry_of(row, row["Before"]) if row["Before"] else None  # the oldest change comes last
+        show_progress(f"Reading the history: {len(former)} keys")
+    return sorted(filter(None, former.values()), key=lambda entry: entry.key)
+
+
+def entry_of(row: Row, content: Content) -> DirEntry:
+    """Return the key of a change with one of its contents."""
+    return DirEntry(
+        key=unquote_to_bytes(row["ID"]),
+        value=b64decode(content.get("Value") or "") or None,
+        flags=content.get("Flags", 0),
+        session=content.get("Session", ""),
+        expires_at=content.get("ExpiresAt", 0),
+    )
