@@ -45,6 +45,7 @@ nav:
       - docs/acl.md
       - docs/apply.md
       - docs/operating.md
+      - docs/history.md
       - docs/backups.md
       - docs/datacenters.md
       - docs/mesh/index.md

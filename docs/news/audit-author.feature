@@ -1,0 +1,1 @@
+The audit log names a token's `Name` and auth method.
