@@ -1,12 +1,12 @@
 """The limit of the names that a TCP service denies while it allows all others."""
 
-from tests.agent.cluster.test_inherited_faults import EXACT, HTTP, ClusterTestCase
+from tests.agent.cluster.one_server import EXACT, HTTP, OneServerTestCase
 from txconsul.methods.mesh import denied_names
 
 DENIED = [{"Name": name, "Action": "deny"} for name in ("aaaaa", "bbbbb", "ccccc")]
 
 
-class LimitTests(ClusterTestCase):
+class LimitTests(OneServerTestCase):
     def setUp(self):
         self.patch(denied_names, "DENIED_LENGTH_MAX", 10)
 
@@ -18,6 +18,11 @@ class LimitTests(ClusterTestCase):
         self.start()
         self.assertIn('Deny the source "*" instead', self.write(*DENIED, status=400).text)
         self.write(*DENIED, {"Name": "*", "Action": "deny"}, {"Name": "web", "Action": "allow"})
+
+    def test_clientAgent(self):
+        """The refusal keeps its status through a client agent."""
+        self.start(clients=1)
+        self.write(*DENIED, status=400)
 
     def test_singleIntention(self):
         """The limit also applies to writes of one intention, by name and by ID."""

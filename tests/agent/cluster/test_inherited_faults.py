@@ -2,38 +2,16 @@
 
 from __future__ import annotations
 
-import json
-
-from twisted.trial.unittest import SynchronousTestCase
-
 from tests import slow
-from tests.agent.cluster.connected import Connected
+from tests.agent.cluster.one_server import EXACT, HTTP, OneServerTestCase
 from tests.agent.doctor.faults import ACL, ROOT
-from tests.cli.invoking import invoke
 from txconsul.testing import MemoryCluster
 
-EXACT = "/v1/connect/intentions/exact?source={}&destination=db"
-HTTP = {"Kind": "proxy-defaults", "Name": "global", "Config": {"protocol": "http"}}
 ROUTER = {"Kind": "service-router", "Name": "shop", "Routes": [{"Destination": {"Service": "billing"}}]}
 ONE_PATH = {"Action": "allow", "HTTP": {"PathExact": "/status"}}
 
 
-class ClusterTestCase(SynchronousTestCase):
-    def start(self, clients=0, **configuration):
-        self.cluster = self.enterContext(MemoryCluster(1, clients, configuration=configuration))
-        self.agent = self.cluster["client1" if clients else "server1"]
-
-    def ask(self, method, path, body=None, status=200):
-        data = b"" if body is None else json.dumps(body)
-        response = self.agent.ask(method, path, data, {"X-Consul-Token": ROOT})
-        self.assertEqual(response.status, status, response.text)
-        return response
-
-    def command(self, *words, stdin=b""):
-        return invoke(*words, agent=Connected(self.agent), stdin=stdin)
-
-
-class IntentionTests(ClusterTestCase):
+class IntentionTests(OneServerTestCase):
     def setUp(self):
         self.start()
         for source in ("web", "shop"):
@@ -83,7 +61,7 @@ class IntentionTests(ClusterTestCase):
         self.assertIn("one service-intentions entry", response.text)
 
 
-class FirstWriteTests(ClusterTestCase):
+class FirstWriteTests(OneServerTestCase):
     def test_firstIntention(self):
         """An intention that is sent before there is a leader waits for the leader's set-up."""
         cluster = MemoryCluster(1)
@@ -104,7 +82,7 @@ class FirstWriteTests(ClusterTestCase):
             self.ask("GET", f"/v1/config/{path}")
 
 
-class WarningTests(ClusterTestCase):
+class WarningTests(OneServerTestCase):
     def test_missingProtocol(self):
         """The error names the entry without a protocol, and what needs HTTP."""
         self.start()
@@ -127,7 +105,7 @@ class WarningTests(ClusterTestCase):
 
 
 @slow
-class TagTests(ClusterTestCase):
+class TagTests(OneServerTestCase):
     def setUp(self):
         self.start(clients=1)
         self.server = self.cluster["server1"]

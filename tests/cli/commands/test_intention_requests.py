@@ -2,7 +2,7 @@
 
 import json
 
-from tests.agent.cluster.test_inherited_faults import HTTP, ClusterTestCase
+from tests.agent.cluster.one_server import HTTP, OneServerTestCase
 from tests.agent.doctor.faults import ACL
 
 PERMISSIONS = [
@@ -13,7 +13,7 @@ PERMISSIONS = [
 JWT = {"Providers": [{"Name": "login"}]}
 
 
-class EntryTestCase(ClusterTestCase):
+class EntryTestCase(OneServerTestCase):
     def begin(self, permissions=PERMISSIONS, configuration=None, **fields):
         self.start(**configuration or {})
         self.ask("PUT", "/v1/config", HTTP)
