@@ -208,7 +208,8 @@ class TokenAuthorizer(Authorizer):
             raise self.refusal(verb, resource, name)
 
     def require_new_name(self, resource: str, name: str) -> None:
-        if resource in self.decision.uneven_types and (rule := self.decision.rule_in_other_case(resource, name)):
+        may_differ = self.decision.has_capitals or name != name.lower()
+        if may_differ and (rule := self.decision.rule_in_other_case(resource, name)):
             refusal = str(self.refusal("write", resource, name)).removesuffix(".")
             raise PermissionDenied(
                 f"{refusal}. Lookups ignore letter case, so the rule {rule} also applies to this new name."

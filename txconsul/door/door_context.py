@@ -105,7 +105,7 @@ class DoorContext:
     @ivar token_resolver: finds the permissions of a token; None while ACLs are disabled.
     @ivar keep_token_current: renews a cached token until the returned function is called. Only C{async-cache} needs
         that, since it would give a request that has waited the permissions from its start.
-    @ivar former_tokens: the tokens that a client agent's registrations have lost. C{on_former_token} is called when a
+    @ivar former_tokens: tokens that a client agent's registrations have lost. C{on_former_token} is called when a
         request presents one of them.
     @ivar token_uses: when this server last saw each token; None in a client agent, and while ACLs are disabled.
     @ivar acl_default_allow: whether C{acl.default_policy} is C{allow}. For intentions it counts also while ACLs are

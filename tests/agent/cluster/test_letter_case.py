@@ -127,6 +127,11 @@ class WriteTests(_TeamTestCase):
         for request in writes("DB"):
             self.assertRefused(*request)
 
+    def test_ruleWithCapitals(self):
+        """A rule with capitals withholds the name in lower case."""
+        self.restrict('service "DB" { policy = "deny" }')
+        self.assertIn('the rule service "DB"', ask(self.client, *writes("db")[0], self.team).text)
+
     def test_renamed(self):
         """An instance, a destination or a query cannot be renamed to it."""
         self.restrict()

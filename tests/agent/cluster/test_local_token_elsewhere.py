@@ -3,11 +3,11 @@
 from pathlib import Path
 
 from tests import slow
+from tests.agent.cluster.connected import Connected
 from tests.agent.cluster.federated import FederationTestCase
 from tests.agent.cluster.secured import ask
 from tests.cli.commands.sets.set_case import FilesTestCase
 from tests.cli.invoking import invoke
-from tests.cli.test_effects import Terminal
 from txconsul.records.acl.builtin_policies import ANONYMOUS
 
 PUBLIC = """
@@ -63,7 +63,7 @@ class _LocalTokenTestCase(FederationTestCase):
 
     def run_command(self, *words, token="", agent=None):
         environment = {"CONSUL_HTTP_TOKEN": token or self.local}
-        return invoke(*words, agent=Terminal(agent or self.agent), environment=environment)
+        return invoke(*words, agent=Connected(agent or self.agent), environment=environment)
 
 
 @slow

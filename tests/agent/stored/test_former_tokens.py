@@ -117,6 +117,16 @@ class FormerTokenTests(_TokensTestCase):
         self.cluster.advance(300)
         self.assertFalse(self.is_stored(self.old))
 
+    def test_usedAfterProxy(self):
+        """A former token that was dropped after a proxy had kept it is stored again by its next use."""
+        self.register(self.old, Port=80, Connect={"SidecarService": {}})
+        self.connect_proxy(self.old)
+        self.register(self.new, Port=80, Connect={"SidecarService": {}})
+        for secret in (self.old, self.new):
+            self.connect_proxy(secret)
+        self.cluster.advance(300)
+        self.assertEqual((self.is_stored(self.old), self.leaf(self.old), self.is_stored(self.old)), (False, 200, True))
+
     def test_unusedSidecar(self):
         """A sidecar that was registered with the former token does not keep it."""
         for secret in (self.old, self.new):

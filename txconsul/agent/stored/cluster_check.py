@@ -58,7 +58,7 @@ class ClusterCheck(Service):
         self._met_at: float | None = None
         #: When the next regular check is due. Other checks do not postpone it.
         self._due_at = 0.0
-        stored.check_soon = self._check_soon
+        stored.ask_server = self._check_soon
 
     def on_event(self, pool: GossipPool, event: Event) -> None:
         """

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import typing
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping
 
 from twisted.application.service import Service
 from twisted.internet.defer import CancelledError, Deferred
@@ -71,8 +71,10 @@ class ItemOwners(Service):
         self._linked: dict[str, set[str]] = {}
         #: By the ID of a service: the token of its registration, as L{add_service} has last seen it.
         self._registered: dict[str, str] = {}
-        #: The tokens that registrations have lost, with the IDs of these services. The one that was lost last is last.
+        #: The tokens that registrations have lost, with the IDs of these services. The oldest is first.
         self.former_tokens: dict[str, set[str]] = {}
+        #: Those of them whose next use in a request is to be noticed.
+        self.watched_tokens: set[str] = set()
         self._index: dict[tuple[str, str], set[str]] | None = None
         self._listeners: list[Callable[[], Steps[None]]] = []
         self._slices = TimeSlicer(clock)
@@ -115,8 +117,9 @@ class ItemOwners(Service):
         self._used = {id: tokens for id, tokens in self._used.items() if self.is_registered(id)}
         self._linked = {id: names for id, names in self._linked.items() if self.is_registered(id)}
         self._registered = {id: token for id, token in self._registered.items() if id in self._local.services}
-        for token in [*self.former_tokens][: -TOKENS_MAX * len(self._registered) or None]:
-            del self.former_tokens[token]
+        while len(self.former_tokens) > TOKENS_MAX * len(self._registered):
+            del self.former_tokens[next(iter(self.former_tokens))]
+        self.watched_tokens.intersection_update(self.former_tokens)
         self._index = None  # it may have former names and tokens
 
     def _run_listeners(self) -> Steps[None]:
@@ -134,6 +137,7 @@ class ItemOwners(Service):
         token = self._local.services[service_id].token
         if (former := self._registered.get(service_id)) and former != token:
             self.former_tokens[former] = self.former_tokens.pop(former, set()) | {service_id}
+            self.watched_tokens.add(former)
         self._registered[service_id] = token
         if self._index is not None:
             for key in self._keys_of(service_id):
@@ -154,11 +158,10 @@ class ItemOwners(Service):
                 del tokens[next(iter(tokens))]
             self.add_service(service_id)
 
-    def remove_token(self, token: str) -> None:
-        """Forget that a token was used to act for services."""
-        for used in self._used.values():
-            used.pop(token, None)
-        self._used = {id: used for id, used in self._used.items() if used}
+    def remove_tokens(self, tokens: Container[str]) -> None:
+        """Forget that some tokens were used to act for services."""
+        kept = {id: {token: None for token in used if token not in tokens} for id, used in self._used.items()}
+        self._used = {id: used for id, used in kept.items() if used}
         self._index = None
 
     def add_link(self, gateway_id: str, name: str) -> None:

@@ -61,6 +61,7 @@ class FormerTokens:
     def note_use(self, secret: str) -> None:
         """Keep a former token, or store it again, since an application goes on using it."""
         owners, key = self._owners, secret_hash(secret)
+        owners.watched_tokens.discard(secret)
         item = self._stored.get(TOKEN_KIND, key)
         if item is None and key not in self._deleted and secret not in owners.former_tokens:
             return
@@ -77,12 +78,12 @@ class FormerTokens:
         """Have the cluster checked soon, if a stored token has lost a registration since the last call."""
         lost = {(item.key, id) for item in self._stored.items(TOKEN_KIND) for id in self._former_services(item)}
         if lost - self._requested:
-            self._stored.check_soon()
+            self._stored.ask_server()
         self._requested = lost
 
     def delete_unneeded(self) -> None:
         """Delete the former tokens that no other service, no proxy and not the agent uses."""
-        owners = self._owners
+        owners, deleted = self._owners, dict[str, set[str]]()
         secrets = {secret_hash(secret): secret for secret in (*owners.agent_tokens, *owners.service_tokens())}
         for item in self._stored.items(TOKEN_KIND):
             lost, secret = self._former_services(item), secrets.get(item.key)
@@ -92,7 +93,11 @@ class FormerTokens:
             if not any(map(owners.is_registered, item.owners - owners.of_same_names(lost))):
                 self._delete(item.key, lost)
                 if secret is not None:
-                    owners.remove_token(secret)
+                    deleted[secret] = lost
+        if deleted:
+            owners.remove_tokens(deleted)
+            owners.former_tokens |= deleted
+            owners.watched_tokens.update(deleted)
 
     def was_deleted(self, secret: str) -> bool:
         """Return whether L{delete_unneeded} has deleted a token. Its certificates and responses may still be stored."""

@@ -155,10 +155,10 @@ def _entry_to_store(
     yield from validate_entry(entry)
     entry = replace(entry, hash=(yield from hash_in_steps(entry)))
     # after the last step, since the stored entry may change between steps
-    permissions = WritePermissions(store, leader.pending, authorizer)
-    permissions.require_config_entry(type(entry), entry.entry_name)
-    permissions.require_new_entry_name(type(entry), entry.entry_name)
-    existing = store.config_entries.get(entry.KIND, entry.entry_name)
+    permissions, name = WritePermissions(store, leader.pending, authorizer), entry.entry_name
+    permissions.require_config_entry(type(entry), name)
+    permissions.require_new_entry_name(type(entry), name)
+    existing = store.config_entries.get(entry.KIND, name)
     if existing is None:
         refuse_new_capitals(entry.entry_name)
     customizations = of_entry(entry)
