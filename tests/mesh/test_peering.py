@@ -99,6 +99,29 @@ class PeeringTests(MeshTestCase):
         intend(east, "*", west, "deny")
         self.assertEventually(results, (7, 403, b""))
 
+    def test_withdrawal(self) -> None:
+        """A gateway keeps its route to the peer of a deleted peering, until that peer has lost its imports."""
+        west, east = self.cluster, self.peer
+        outbound, inbound = [cluster.gateway("mesh-gateway") for cluster in (west, east)]
+        for cluster in (west, east):
+            cluster.write(Kind="mesh", Peering={"PeerThroughMeshGateways": True})
+        inbound.envoy.wait_for_config("mesh_gateway_local_peering_server")
+        east.peer_with(west)
+        west.service("db", envoy=False)
+        export(west, east, "db")
+
+        def imports_and_routes() -> tuple[int, bool]:
+            imports = east.agent.call("GET", "/v1/health/service/db?peer=dc1")
+            return len(imports), "mesh_gateway_remote_peering_servers" in str(outbound.envoy.config())
+
+        self.assertEventually(imports_and_routes, (1, True))
+        inbound.envoy.process.kill()
+        west.agent.call("DELETE", "/v1/peering/dc3")
+        self.assertEventuallyIn("Peer dc3 (deleted) through the mesh gateway", lambda: west.server.log)
+        self.assertEqual(imports_and_routes(), (1, True))
+        inbound.start_envoy()
+        self.assertEventually(imports_and_routes, (0, False))
+
     def test_permissions(self) -> None:
         """
         A mesh gateway whose token lacks C{mesh:write} and C{peering:read} is configured for an exported TCP service but

@@ -15,7 +15,7 @@ from twisted.internet.defer import Deferred
 from txconsul.caching.entry import CachedType
 from txconsul.connect.peering_token import check_peer_name, read_token
 from txconsul.door.authorizer import Authorizer
-from txconsul.door.method_registry import NoCommit, RowReply, Rows, Rule, read, server, write
+from txconsul.door.method_registry import RowReply, Rows, Rule, read, server
 from txconsul.door.read_responses import ReadResponse
 from txconsul.errors import InvalidRequest, invalid_as
 from txconsul.language.go.time import pack_time
@@ -23,6 +23,7 @@ from txconsul.methods.acl import filters as acl_filters
 from txconsul.records.catalog.metadata_validation import check_service_metadata
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.command import Command
+from txconsul.records.operator.autopilot import WITHDRAWALS_KEY
 from txconsul.records.peer_stream import ExchangeSecretRequest
 from txconsul.records.peering import (
     DELETING,
@@ -35,12 +36,11 @@ from txconsul.records.peering import (
     TrustBundleListByServiceRequest,
 )
 from txconsul.records.query import ITSELF, Context
-from txconsul.state.db.watches import Key, table
+from txconsul.state.db.watches import Key, metadata, table
 from txconsul.state.mesh.exported_services import EXPORTED
 from txconsul.state.schema.names import BUNDLES
 
 if TYPE_CHECKING:
-    from txconsul.door.leader_context import LeaderContext
     from txconsul.door.server_context import ServerContext
     from txconsul.state.store import Store
 
@@ -87,36 +87,40 @@ async def exchange_secret(server: ServerContext, request: ExchangeSecretRequest,
     return await server.peering.exchange_secret(request)
 
 
-@write("Peering.Delete", PeeringQuery, Command.PEERING_WRITE, reply=NoneType)
-def delete(
-    store: Store, request: PeeringQuery, authorizer: Authorizer, leader: LeaderContext
-) -> PeeringWriteRequest | NoCommit:
+@server("Peering.Delete", PeeringQuery, Rule.WRITE, reply=NoneType)
+async def delete(server: ServerContext, request: PeeringQuery, authorizer: Authorizer) -> None:
     """Mark a peering as deleted. The leader then removes its imported data."""
     authorizer.require("write", "peering")
-    existing = store.peerings.by_name(request.name)
+    existing = server.store.peerings.by_name(request.name)
     if existing is None or existing.state == DELETING:
-        return NoCommit(None)
+        return
+    if existing.dials:
+        await server.peering.prepare_withdrawal(existing)  # first, since the deletion erases the secret
     deleted = Peering(
         id=existing.id,
         name=request.name,
         state=DELETING,
         manual_server_addresses=existing.manual_server_addresses,
         peer_server_addresses=existing.peer_server_addresses,
-        deleted_at=pack_time(leader.wall()),
+        deleted_at=pack_time(server.leader.wall()),
     )
-    return PeeringWriteRequest(peering=deleted)
+    await server.propose(Command.PEERING_WRITE, PeeringWriteRequest(peering=deleted))
 
 
 @read(
     "Peering.Stored",
     PeeringQuery,
-    lambda request: (table("peering"),),
+    lambda request: (table("peering"), metadata(WITHDRAWALS_KEY)) if request.with_withdrawals else (table("peering"),),
     absent=lambda peerings: not peerings,
     rule=Rule.AGENT,
 )
 def stored_peerings(store: Store, request: PeeringQuery, authorizer: Authorizer) -> tuple[int, list[Peering]]:
     """One peering or all, from the state and without the status of their streams; L{list_} adds that."""
     authorizer.require("read", "peering")
+    if request.with_withdrawals:
+        index, withdrawals = store.peerings.withdrawals()
+        deleted = [replace(withdrawal.peering, state=DELETING) for withdrawal in withdrawals]
+        return max(index, store.peerings.index), [*deleted, *store.peerings.all()]
     if not request.name:
         return store.peerings.index, store.peerings.all()
     existing = store.peerings.by_name(request.name)

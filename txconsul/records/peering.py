@@ -12,7 +12,7 @@ from typing import Annotated, Literal
 
 import msgspec
 
-from txconsul.records.base import OMIT_JSON, TIME, Record, Uint
+from txconsul.records.base import OMIT_JSON, OMIT_WIRE, TIME, Record, Uint
 from txconsul.records.catalog.services import Locality
 from txconsul.records.query import ReadRequest, WriteRequest
 
@@ -183,6 +183,20 @@ class SecretsWriteRequest(Record, frozen=True):
     establish: EstablishSecret | None = msgspec.field(name="establish", default=None)
 
 
+class Withdrawal(Record, frozen=True):
+    """
+    What is needed to call the peer of a deleted peering.
+
+    @ivar peering: as it was before the deletion.
+    @ivar secret: that of its stream.
+    @ivar until: when the calls end, in seconds since 1970.
+    """
+
+    peering: Peering = Peering()
+    secret: str = ""
+    until: int = 0
+
+
 # ---- requests of operators ----
 
 
@@ -235,9 +249,14 @@ class PeeringEstablishRequest(WriteRequest, frozen=True):
 
 
 class PeeringQuery(ReadRequest, frozen=True):
-    """Read a peering, or all if the name is empty."""
+    """
+    Read a peering, or all if the name is empty.
+
+    @ivar with_withdrawals: also list the deleted ones whose peers are still called. Consul and 0.15.0 ignore it.
+    """
 
     name: str = ""
+    with_withdrawals: Annotated[bool, OMIT_WIRE] = False
 
 
 class TrustBundleListByServiceRequest(ReadRequest, frozen=True):

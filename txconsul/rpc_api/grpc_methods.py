@@ -41,7 +41,7 @@ from txconsul.records.query import FromAddress, QueryOptions
 MESSAGES = declare_messages(
     "asked",
     """
-PeeringQuery: 1 Name
+PeeringQuery: 1 Name, 1000 WithWithdrawals bool
 PeeringGenerateTokenRequest: 1 PeerName, 2 Partition, 5 Meta map, 6 ServerExternalAddresses *
 PeeringEstablishRequest: 1 PeerName, 2 PeeringToken, 3 Partition, 4 Meta map
 TrustBundleListByServiceRequest: 1 ServiceName, 4 Kind

@@ -11,10 +11,12 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+import msgspec
 from msgspec.structs import replace
 
 from txconsul.errors import InvalidRequest, invalid_as
 from txconsul.language.go.quote import quote
+from txconsul.records.operator.autopilot import WITHDRAWALS_KEY
 from txconsul.records.peering import (
     DELETING,
     PENDING,
@@ -27,6 +29,7 @@ from txconsul.records.peering import (
     PeeringTrustBundle,
     SecretsWriteRequest,
     StreamSecrets,
+    Withdrawal,
 )
 from txconsul.records.secrets import same_secret
 from txconsul.state.db.uuid_keys import digits
@@ -77,6 +80,16 @@ class Peerings:
     def trust_bundle(self, name: str) -> PeeringTrustBundle | None:
         """The trust bundle of a peer: the CA certificates of its services."""
         return self._tables.trust_bundles.rows.get(name.lower())
+
+    def withdrawals(self) -> tuple[int, list[Withdrawal]]:
+        """Return the index of the last change of the withdrawals, and all of them, the oldest first."""
+        row = self._tables.metadata.rows.get(WITHDRAWALS_KEY)
+        if row is None:
+            return 0, []
+        try:
+            return row.modify_index, msgspec.json.decode(row.value, type=list[Withdrawal])
+        except msgspec.MsgspecError, UnicodeError:  # the next deletion replaces the row
+            return row.modify_index, []
 
     # ---- peerings ----
 

@@ -468,7 +468,7 @@ _WITHOUT_WORDS = (
     "Health.ReportStatus",
     "Health.ShareChecks",
     "ACL.",
-    "Agent.MeshSubscribe",
+    *("Agent.MeshSubscribe", "Peering.Delete"),
     *("Agent.ConnectAuthorize", "Agent.D", "Agent.E", "Agent.F", "Agent.H", "Agent.J", "Agent.L", "Agent.Ma"),
     *("Agent.AuthorizeLarge", "Invitation.", "Operator.ForgetDatacenter", "Peering.Establish", "Peering.GenerateToken"),
     *("Agent.Metrics", "Agent.Mo", "Agent.P", "Agent.R", "Agent.Self", "Agent.T", "Agent.U", "Catalog.GatewayServices"),

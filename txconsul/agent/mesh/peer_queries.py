@@ -19,6 +19,7 @@ from txconsul.methods.catalog import reads
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.requests import ServiceSpecificRequest
 from txconsul.records.peering import (
+    DELETING,
     Peering,
     PeeringQuery,
     PeeringTrustBundle,
@@ -44,8 +45,8 @@ def peer_trust(queries: Queries, peer: str) -> PeerTrust:
 
 
 def dialed_peers(queries: Queries) -> Sequence[tuple[str, tuple[str, ...]]]:
-    """The server names and addresses of the peers that this cluster calls."""
-    request = PeeringQuery(datacenter=queries.datacenter)
+    """The server names and addresses of the peers that this cluster calls, also to withdraw its exports."""
+    request = PeeringQuery(datacenter=queries.datacenter, with_withdrawals=True)
     return _read(queries, "the addresses of the peers", peering.list_, request, _addresses)
 
 
@@ -77,8 +78,8 @@ def _readable_roots(bundle: PeeringTrustBundle) -> tuple[str, ...]:
 
 
 def _addresses(peerings: list[Peering]) -> list[tuple[str, tuple[str, ...]]]:
-    """The oldest first. One that is being deleted has no server name any more."""
-    by_age = sorted(peerings, key=lambda one: one.modify_index)
+    """The deleted ones first, then the oldest. One that is being deleted has no server name any more."""
+    by_age = sorted(peerings, key=lambda one: (one.state != DELETING, one.modify_index))
     return [(one.peer_server_name, one.addresses) for one in by_age if one.dials]
 
 

@@ -11,7 +11,7 @@ from enum import Enum, auto
 from math import inf
 from typing import Any
 
-from twisted.internet.defer import CancelledError, Deferred
+from twisted.internet.defer import CancelledError, Deferred, succeed
 from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import deferLater
 from twisted.logger import Logger
@@ -71,9 +71,9 @@ class PeerDialer:
         name: str,
         link: PeerStatus,
         stream: Callable[[str], Awaitable[None]],
-        probe: Callable[[str], Awaitable[None]],
-        remove_imports: Callable[[], Awaitable[None]],
         clock: IReactorTime,
+        probe: Callable[[str], Awaitable[None]] = lambda address: succeed(None),
+        remove_imports: Callable[[], Awaitable[None]] = lambda: succeed(None),
     ) -> None:
         """
         @param stream: calls an address, and exchanges resources until the stream ends.

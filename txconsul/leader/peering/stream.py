@@ -358,10 +358,11 @@ class PeerStream:
         self._terminate_stream()
         try:
             await self._apply(Command.PEERING_TERMINATE_BY_ID, PeeringTerminateByIDRequest(id=self._peering.id))
-        except TxconsulError as error:  # the peer repeats the message on the next call
+        except TxconsulError as error:  # after a failed stream, one side calls again
             self._log.warn(
                 "Cannot mark the peering {name} as terminated: {error}", name=self._peering.name, error=error
             )
+            self._transport.fail(error)
 
     async def _store_resource(self, response: ReplicationResponse) -> None:
         """Store a received resource, and report success or failure to the peer."""

@@ -83,6 +83,7 @@ class PeeringTokens:
         #: By the peer's name, while in use. Concurrent requests could create two peerings with one name.
         self._locks: WeakValueDictionary[str, DeferredLock] = WeakValueDictionary()
         self.with_stream_status = peers.with_stream_status
+        self.prepare_withdrawal = peers.withdrawals.prepare
 
     async def _own_identity(self) -> tuple[str, tuple[str, ...]]:
         """The server name of this cluster's certificates, and the CA certificates."""

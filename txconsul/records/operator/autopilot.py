@@ -72,8 +72,10 @@ class AutopilotSetConfigRequest(WriteRequest, frozen=True):
 SECURE_KEYS = "txconsul/secure/"
 #: The entry with the key that encrypts the states of logins with OIDC.
 OIDC_KEY = "txconsul/oidc/key"
+#: The entry with the deleted peerings whose peers are still called, and their secrets.
+WITHDRAWALS_KEY = "txconsul/peering-withdrawals"
 #: The prefixes of entries whose values are not shown.
-SECRET_KEYS = (SECURE_KEYS, OIDC_KEY)
+SECRET_KEYS = (SECURE_KEYS, OIDC_KEY, WITHDRAWALS_KEY)
 
 
 class SystemMetadataEntry(Record, frozen=True):
