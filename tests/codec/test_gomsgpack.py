@@ -9,7 +9,8 @@ from typing import Any
 from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.codec.gomsgpack import BadMessage, Name, decode, encode, pack, stream, unpack, unpack_first
+from txconsul.codec.gomsgpack import BadMessage, Name, decode, encode, pack, unpack, unpack_first
+from txconsul.codec.msgpack_scanner import stream
 from txconsul.records.base import Record
 from txconsul.records.catalog.nodes import RegisterRequest
 from txconsul.records.catalog.services import NodeService, ServicePort
@@ -45,10 +46,10 @@ class HostileTests(SynchronousTestCase):
         self.assertLess(tracemalloc.get_traced_memory()[1], 8 << 20)
 
     def test_depth(self) -> None:
-        """Deep nesting is refused: in a value without a type, and in a record that contains its own class."""
+        """Deep nesting is refused: beyond the library's limit, and in a record that contains its own class."""
         deep = Loose(any_=nested(200))
         self.assertEqual(decode(Loose, encode(deep)), deep)
-        self.assertRaises(BadMessage, decode, Loose, encode(Loose(any_=nested(201))))
+        self.assertRaises(BadMessage, decode, Loose, b"\x81\xa3Any" + b"\x91" * 2000 + b"\x90")
         service: dict[str, Any] = {}
         for _ in range(250):
             service = {"Connect": {"SidecarService": service}}

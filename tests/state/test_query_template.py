@@ -68,6 +68,13 @@ class TemplateEntryTests(SynchronousTestCase):
         service = restored.store.prepared_queries.resolve(name, "").service
         self.assertEqual((service.service, service.tags), ("1", ("a,,",)))
 
+    def test_committedByConsul(self) -> None:
+        """A template with more parentheses, groups and instructions than a request may have is applied and resolved."""
+        text = "${" + "(" * 100 + "match(100)" + ")" * 100 + "}"
+        regexp = "(" * 100 + "q" + ")" * 100 + "|" + "b{1000}" * 5
+        self.assertIsNone(self.apply(template(text, regexp, "q")))
+        self.assertEqual(self.driven.store.prepared_queries.resolve("q", "").service.service, "q")
+
     def test_highPattern(self) -> None:
         """
         A template whose regular expression is nested 1,000 levels deep is accepted, and one with 1,001 levels is

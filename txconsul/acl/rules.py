@@ -37,7 +37,7 @@ def read_stored(text: str) -> Policy:
 def stored_items(text: str) -> list[Item]:
     """Parse a stored policy to its tree. @raise HCLError: it is malformed."""
     try:
-        return read(text)
+        return read(text, len(text))
     except HCLError:
         if text.lstrip()[:1] != "{":
             raise
@@ -51,7 +51,7 @@ def read_rules(text: str, *, is_new: bool = True) -> Policy:
     @param is_new: False for L{read_stored}.
     @raise InvalidRequest: the text is malformed, or has an invalid permission.
     """
-    plain = parse_simple_rules(text) if len(text) <= TEXT_CHARACTERS_MAX else None
+    plain = parse_simple_rules(text) if len(text) <= TEXT_CHARACTERS_MAX or not is_new else None
     return _parse_policy(text, is_new) if plain is None else plain
 
 

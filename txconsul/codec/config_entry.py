@@ -68,7 +68,7 @@ def read_entry(kind: object, value: object) -> ConfigEntry:
     except InvalidRequest as error:
         raise BadMessage(f"{error!s:.80}") from None
     if record.KIND == PACKED_TWICE and type(value) is bytes:
-        value = unpack(value)
+        value = unpack(value, any_depth=True)
     try:
         entry: ConfigEntry = from_wire(record)(value)
         return entry
@@ -90,7 +90,7 @@ def read_request(content: object) -> ConfigEntryRequest:
     @raise BadMessage: it is invalid.
     """
     kind, rest = _split_kind(content)
-    fields = unpack(rest)
+    fields = unpack(rest, any_depth=True)
     if type(fields) is not dict:
         raise BadMessage("expected the change of a configuration entry")
     strings = [fields.get(name) or b"" for name in (b"Datacenter", b"Op", b"Token")]

@@ -13,10 +13,12 @@ from __future__ import annotations
 import struct
 from collections.abc import Iterable
 from functools import cache, lru_cache
+from hashlib import blake2b
 from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
+from txconsul.codec.deep_msgpack import DeepPart
 from txconsul.records.base import Record
 from txconsul.records.config_entry.intentions import SourceIntention
 from txconsul.records.field_declarations import Field, Kind, Shape, fields_of
@@ -230,6 +232,8 @@ def value_hash(value: Any, narrow: bool = False) -> int:
         return value.digest
     if isinstance(value, GoStruct):
         return _hash_str(value.name) ^ value_hash(value.fields)
+    if isinstance(value, DeepPart):  # Go's hash differs, but this one also changes with the content
+        return int.from_bytes(blake2b(value.data, digest_size=8).digest())
     return _hash_list([value_hash(item) for item in value])
 
 

@@ -19,13 +19,14 @@ Source: docs/internals/wire/rpc.md, section 3.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 from functools import cache
 from typing import Any, NoReturn
 
 import msgpack
 
-from txconsul.codec.limits import VALUES_MAX
+from txconsul.codec import deep_msgpack
+from txconsul.codec.deep_msgpack import DEEP_PART, DeepPart
 from txconsul.errors import Corrupt, error_text
 from txconsul.records.base import Record
 from txconsul.records.field_declarations import Field, Kind, Shape, fields_of
@@ -33,7 +34,8 @@ from txconsul.records.field_declarations import Field, Kind, Shape, fields_of
 #: The largest message. Consul's own limit for a Raft entry is far below it. It limits the memory that a wrong length
 #: can request.
 MESSAGE_BYTES_MAX = 512 * 1024 * 1024
-#: The deepest nesting in a value without a declared type; far below what Python's stack allows.
+#: The deepest nesting in a value without a declared type that is decoded; far below what Python's stack allows. Deeper
+#: levels become a L{DeepPart}. A request must have none, since servers of earlier releases could not apply it.
 DEPTH_MAX = 200
 
 
@@ -58,8 +60,11 @@ def pack(value: object) -> bytes:
     try:
         # The strict packer takes half the time, but refuses text that is not valid UTF-8, and unusual iterables.
         packed = _strict_packer.pack(value)
-    except UnicodeEncodeError, TypeError:
-        packed = _packer.pack(value)
+    except TypeError, ValueError:
+        try:
+            packed = _packer.pack(value)
+        except TypeError, ValueError:  # it has a DeepPart, or too many levels for the library
+            packed = deep_msgpack.pack(value, _packer)
     return packed
 
 
@@ -88,19 +93,30 @@ class Name(dict[str, str]):
         return hash(self["Name"])
 
 
-def unpack(data: bytes | memoryview, make_map: Callable[[Pairs], dict[object, object]] | None = None) -> Any:
+def unpack(
+    data: bytes | memoryview,
+    make_map: Callable[[Pairs], dict[object, object]] | None = None,
+    *,
+    any_depth: bool = False,
+) -> Any:
     """
     Decode one complete message; text and bytes are both returned as bytes.
 
     @param make_map: builds a dict from the pairs of a map. Without it, a message with keys that Python cannot hash is
         decoded a second time, with each such key replaced by its C{Name}.
+    @param any_depth: for what is committed or comes from a server. Otherwise more than 1,024 levels are refused.
     @raise BadMessage: it is truncated, malformed, or followed by other data.
     """
     try:
-        return msgpack.unpackb(data, raw=True, strict_map_key=False, object_pairs_hook=make_map)
+        try:
+            return msgpack.unpackb(data, raw=True, strict_map_key=False, object_pairs_hook=make_map)
+        except msgpack.StackError:
+            if not any_depth:
+                raise
+        return deep_msgpack.unpack(data, make_map or dict)
     except (ValueError, msgpack.UnpackException, TypeError, RecursionError, OverflowError) as error:
         if type(error) is TypeError and make_map is None:
-            return unpack(data, _dict_by_name)
+            return unpack(data, _dict_by_name, any_depth=any_depth)
         raise BadMessage(f"malformed msgpack: {error_text(error)}") from None
 
 
@@ -126,49 +142,6 @@ def unpack_first(data: bytes, make_map: Callable[[Pairs], dict[object, object]] 
     return value, data[unpacker.tell() :]
 
 
-class _Source:
-    """A file object for C{Unpacker} that counts the bytes."""
-
-    def __init__(self, read: Callable[[int], bytes]) -> None:
-        self._read = read
-        self.bytes_read = 0
-
-    def read(self, size: int) -> bytes:
-        data = self._read(size)
-        self.bytes_read += len(data)
-        return data
-
-
-def stream(read: Callable[[int], bytes]) -> Iterator[Any]:
-    """
-    Yield the msgpack messages that follow each other in a stream of bytes. Text and bytes are both returned as bytes.
-
-    @param read: called with a size, like a file's C{read}. It returns no bytes at the end of the stream.
-    @raise BadMessage: the stream is malformed or truncated.
-    """
-    source = _Source(read)
-    unpacker = msgpack.Unpacker(
-        source,
-        raw=True,
-        strict_map_key=False,
-        read_size=1 << 18,
-        max_buffer_size=MESSAGE_BYTES_MAX,
-        max_array_len=VALUES_MAX,  # the unpacker allocates memory for the length that an array announces
-    )
-    while True:
-        start = unpacker.tell()
-        try:
-            value = unpacker.unpack()
-        except msgpack.OutOfData:
-            # The data has ended. That is an error only if bytes after the last complete message were read.
-            if start != source.bytes_read:
-                raise BadMessage("the stream ends within a message") from None
-            return
-        except (ValueError, msgpack.UnpackException, TypeError, RecursionError, OverflowError) as error:
-            raise BadMessage(f"malformed msgpack: {error_text(error)}") from None
-        yield value
-
-
 def encode(record: Record) -> bytes:
     """Encode a record."""
     return pack(to_wire(type(record))(record))
@@ -183,14 +156,15 @@ def encode_new_spec(record: Record) -> bytes:
     return packed
 
 
-def decode[R: Record](record: type[R], data: bytes | memoryview) -> R:
+def decode[R: Record](record: type[R], data: bytes | memoryview, *, any_depth: bool = False) -> R:
     """
     Decode a message, and return it as an instance of the class C{record}.
 
+    @param any_depth: see L{unpack}.
     @raise BadMessage: the data is malformed, or a value has the wrong type.
     """
     try:
-        decoded: R = from_wire(record)(unpack(data))
+        decoded: R = from_wire(record)(unpack(data, any_depth=any_depth))
     except RecursionError:  # records that contain their own class can nest without limit
         raise BadMessage("malformed msgpack: nested too deeply") from None
     return decoded
@@ -480,7 +454,7 @@ def _decode_untyped(value: object, room: int = DEPTH_MAX) -> object:
     Convert a decoded msgpack value that has no declared type. Bytes become text if they are valid UTF-8, because the
     old msgpack does not distinguish the two. A value of one of msgpack's extension types raises L{BadMessage}.
 
-    @param room: how many more levels of nesting are allowed.
+    @param room: how many more levels of nesting are decoded. The rest becomes a L{DeepPart}.
     """
     if type(value) is bytes:
         try:
@@ -488,12 +462,14 @@ def _decode_untyped(value: object, room: int = DEPTH_MAX) -> object:
         except UnicodeDecodeError:
             return value
     if type(value) in (list, dict) and not room:
-        raise BadMessage("malformed msgpack: nested too deeply")
+        return DeepPart(DEEP_PART, deep_msgpack.pack(value, _packer))
     if type(value) is list:
         return [_decode_untyped(item, room - 1) for item in value]
     if type(value) is dict:
         return {_read_string(key): _decode_untyped(item, room - 1) for key, item in value.items()}
     if value is not None and type(value) not in (bool, int, float):
+        if not room and isinstance(value, msgpack.ExtType) and value.code == DEEP_PART:  # from a typed reply
+            return DeepPart(DEEP_PART, deep_msgpack.pack(unpack(value.data, any_depth=True), _packer))
         _raise_wrong_type("value that is not an extension", value)
     return value
 

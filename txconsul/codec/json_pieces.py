@@ -13,6 +13,7 @@ from typing import Any
 
 import msgspec
 
+from txconsul.codec.deep_msgpack import DeepPart
 from txconsul.codec.json import PlainMap, encode, indent, to_fields
 from txconsul.records.base import Record
 from txconsul.records.field_declarations import Field, Kind, Shape, fields_of
@@ -224,6 +225,7 @@ _weighers = _Weighers(
         tuple: _weigh_list,
         dict: _weigh_map,
         PlainMap: lambda value: _ITEM_BYTES * len(value),
+        DeepPart: lambda value: len(value.data),
         msgspec.Raw: lambda value: len(memoryview(value)),
     }
 )

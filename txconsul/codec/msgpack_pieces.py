@@ -13,6 +13,7 @@ from typing import Any
 import msgpack
 from msgspec.structs import replace
 
+from txconsul.codec import deep_msgpack
 from txconsul.codec.gomsgpack import BadMessage, decoder, encode, encoder, from_wire, pack, to_wire, unpack
 from txconsul.codec.json_pieces import PIECE_BYTES, Members, groups, weigh
 from txconsul.errors import error_text
@@ -45,7 +46,7 @@ def _encode_as_consul(shape: Shape, value: object) -> bytes:
 
 
 def _consul_decoder(shape: Shape) -> Callable[[bytes | memoryview], Any]:
-    return lambda data: decoder(shape)(unpack(data))
+    return lambda data: decoder(shape)(unpack(data, any_depth=True))
 
 
 # ---- encoding ----
@@ -135,7 +136,7 @@ class StepReader:
         while True:
             count, data = self._take(1, 1, size)
             if count:
-                return unpack(data)
+                return unpack(data, any_depth=True)
             if self._at + size >= len(self._data):
                 raise BadMessage("malformed msgpack: incomplete input")
             size *= 4
@@ -227,11 +228,16 @@ class StepReader:
         skip, tell = unpacker.skip, unpacker.tell
         count = byte_count = 0
         try:
-            while count < most:
-                skip()
-                if values == 2:
+            try:
+                while count < most:
                     skip()
-                count, byte_count = count + 1, tell()
+                    if values == 2:
+                        skip()
+                    count, byte_count = count + 1, tell()
+            except msgpack.StackError:  # a deep item is taken alone
+                if not count:
+                    end, missing = deep_msgpack.skip(self._data[self._at : self._at + size], 0, values)
+                    count, byte_count = (0, 0) if missing else (1, end)
         except msgpack.OutOfData:
             pass
         except (ValueError, msgpack.UnpackException) as error:

@@ -9,6 +9,7 @@ Source: the protobuf documentation, "Encoding".
 
 from __future__ import annotations
 
+import struct
 from collections.abc import Callable
 from operator import attrgetter
 from typing import Any
@@ -16,8 +17,11 @@ from typing import Any
 from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
 
+from txconsul.codec import deep_msgpack
+from txconsul.codec.deep_msgpack import DeepPart
 from txconsul.codec.protobuf import build_message, field_writer
 from txconsul.codec.varint import VARINTS, varint
+from txconsul.language.recursion import Recursive, run_recursive
 from txconsul.records.base import Record
 from txconsul.records.field_declarations import Field, Kind, fields_of
 
@@ -103,6 +107,8 @@ def _field_encoder(message: type[Message], field: Any, declared: Field, key: byt
             return _map_encoder(key, str.encode)
         if shape.of.kind is Kind.RECORD:
             return _map_encoder(key, encoder(GetMessageClass(inner.fields_by_name["value"].message_type), shape.of.of))
+    if inner is not None and inner.name == "Struct":
+        return lambda values: with_length(key, run_recursive(_encode_struct(values)))
     convert = field_writer(field, declared) or (lambda value: value)
 
     def by_library(value: object) -> bytes:
@@ -126,6 +132,38 @@ def _map_encoder(key: bytes, encode_value: Encoder) -> Encoder:
         )
 
     return encode
+
+
+def _encode_struct(values: dict[str, object]) -> Recursive[bytes]:
+    """Encode Google's C{Struct}, in the order of L{_map_encoder}. The library cannot do that at any depth."""
+    entries = []
+    for name in sorted(values, key=lambda name: name.encode() + b"\xff"):
+        value = yield _encode_value(values[name])
+        entries.append(with_length(b"\x0a", with_length(b"\x0a", name.encode()) + with_length(b"\x12", value)))
+    return b"".join(entries)
+
+
+def _encode_value(value: object) -> Recursive[bytes]:
+    """Encode Google's C{Value}."""
+    if isinstance(value, DeepPart):
+        value = deep_msgpack.unpack(value.data, raw=False)
+    match value:
+        case None:
+            return b"\x08\x00"
+        case bool():
+            return b"\x20" + varint(value)
+        case int() | float():
+            return b"\x11" + struct.pack("<d", value)
+        case str():
+            return with_length(b"\x1a", value.encode())
+        case dict():
+            return with_length(b"\x2a", (yield _encode_struct(value)))
+        case list() | tuple():
+            items = []
+            for item in value:
+                items.append(with_length(b"\x0a", (yield _encode_value(item))))
+            return with_length(b"\x32", b"".join(items))
+    raise ValueError(f"protobuf has no value of the type {type(value).__name__}")
 
 
 def _encode_indexes(created: int, modified: int) -> bytes:

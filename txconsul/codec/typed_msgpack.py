@@ -15,6 +15,7 @@ from typing import Any
 import msgspec
 
 from txconsul.codec import gomsgpack
+from txconsul.codec.deep_msgpack import nests_deeper
 from txconsul.records.field_declarations import Field, Kind, Shape, fields_of
 
 
@@ -44,12 +45,34 @@ def decoder(shape: Shape) -> Callable[[bytes | memoryview | msgspec.Raw], Any]:
         try:
             try:
                 return decode_strictly(data)
-            except msgspec.DecodeError, UnicodeDecodeError:
-                return gomsgpack.decoder(shape)(gomsgpack.unpack(memoryview(data)))
+            except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
+                return gomsgpack.decoder(shape)(gomsgpack.unpack(memoryview(data), any_depth=True))
         except RecursionError:  # a record may contain one of its own class
             raise gomsgpack.BadMessage("malformed msgpack: nested too deeply") from None
 
     return decode
+
+
+@cache
+def decoder_of_both(shape: Shape) -> Callable[[bytes | memoryview], Any]:
+    """As L{decoder}, for data that may be in Consul's format. There, a value without a type may have any depth."""
+    decode = decoder(shape)
+
+    def decode_with_deep_parts(data: bytes | memoryview) -> object:
+        if nests_deeper(data, gomsgpack.DEPTH_MAX):
+            return gomsgpack.decoder(shape)(gomsgpack.unpack(data, any_depth=True))
+        return decode(data)
+
+    return decode_with_deep_parts if has_untyped_values(shape) else decode
+
+
+def has_untyped_values(shape: Shape) -> bool:
+    """Return whether a record that a value of this type may contain has a field without a declared type."""
+    return any(_is_untyped(field.shape) for field in nested_fields(shape))
+
+
+def _is_untyped(shape: Shape) -> bool:
+    return _is_untyped(shape.of) if shape.kind in (Kind.LIST, Kind.MAP) else shape.kind is Kind.ANY
 
 
 def nested_fields(shape: Shape) -> Iterator[Field]:

@@ -74,8 +74,9 @@ class CompiledTemplate:
     @raise BadQueryTemplate: the text has a syntax error.
     """
 
-    def __init__(self, text: str) -> None:
-        self._tree = parse(text)
+    def __init__(self, text: str, *, is_stored: bool = False) -> None:
+        """@param is_stored: the text is committed, so it may have any depth."""
+        self._tree = parse(text, len(text)) if is_stored else parse(text)
         self._program: list[_Instruction] = []
         #: A template without expressions always gives its own text.
         self._fixed = str(self._tree.value) if isinstance(self._tree, Literal) else None

@@ -4,7 +4,7 @@ Parse templates of prepared queries: text with C{${...}} in it.
 The language is HashiCorp's HIL: names, function calls, numbers, quoted strings (which may contain C{${...}} again),
 arithmetic, comparisons, C{&&}, C{||}, C{!} and C{a ? b : c}. C{$$} is a dollar sign, so C{$${} starts no expression.
 
-Departure: expressions may nest C{DEPTH_MAX} times. HIL has no limit.
+Departure: new expressions may nest C{DEPTH_MAX} times. HIL has no limit.
 
 Source: the documentation of HIL's syntax; Consul's documentation of prepared query templates.
 """
@@ -96,7 +96,7 @@ class JoinedParts(NamedTuple):
 Node = Literal | Variable | Subscript | FunctionCall | BinaryOperation | Choice | JoinedParts
 
 
-def parse(text: str) -> Node:
+def parse(text: str, depth_max: int = DEPTH_MAX) -> Node:
     """
     Parse a template.
 
@@ -104,7 +104,7 @@ def parse(text: str) -> Node:
     """
     if "$" not in text:
         return Literal(text, TextPosition(1, 1))
-    return _Parser(text).parse_template()
+    return _Parser(text, depth_max).parse_template()
 
 
 # ---- tokens ----
@@ -247,7 +247,8 @@ _DOLLARS_OR_BACKSLASH = re.compile(r"\$\$|\\(.?)", re.DOTALL)
 
 
 class _Parser:
-    def __init__(self, text: str) -> None:
+    def __init__(self, text: str, depth_max: int) -> None:
+        self._depth_max = depth_max
         self._scanner = _Scanner(text)
         self._ahead = self._scanner.next()
         self._depth = 0
@@ -264,7 +265,7 @@ class _Parser:
 
     def _increase_depth(self, position: TextPosition) -> None:
         self._depth += 1
-        if self._depth > DEPTH_MAX:
+        if self._depth > self._depth_max:
             raise self._error_at(position, "expression nests too deeply")
 
     def _unexpected_token(self, what: str, token: _Token) -> BadQueryTemplate:

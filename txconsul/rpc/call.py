@@ -78,8 +78,8 @@ class _Reader:
 
     __slots__ = ("_header", "_scanner")
 
-    def __init__(self, bytes_max: int) -> None:
-        self._scanner = MessageScanner(bytes_max, copies=False)
+    def __init__(self, bytes_max: int, *, any_depth: bool = False) -> None:
+        self._scanner = MessageScanner(bytes_max, copies=False, any_depth=any_depth)
         self._header: dict[bytes, object] | None = None
 
     @property
@@ -149,7 +149,7 @@ class ReplyReader(_Reader):
     __slots__ = ()
 
     def __init__(self, bytes_max: int = MESSAGE_BYTES_MAX) -> None:
-        super().__init__(bytes_max)
+        super().__init__(bytes_max, any_depth=True)
 
     def next(self) -> Reply | None:
         """

@@ -30,7 +30,18 @@ from typing import Any, runtime_checkable
 import msgspec
 
 from txconsul.codec import typed_msgpack
-from txconsul.codec.gomsgpack import BadMessage, compile_map_encoder, decoder, encoder, from_wire, pack, unpack
+from txconsul.codec.deep_msgpack import has_deep_part, nests_deeper
+from txconsul.codec.gomsgpack import (
+    DEPTH_MAX,
+    BadMessage,
+    compile_map_encoder,
+    decoder,
+    encoder,
+    from_wire,
+    pack,
+    to_wire,
+    unpack,
+)
 from txconsul.codec.json_pieces import PIECE_BYTES, weigh
 from txconsul.codec.msgpack_pieces import StepReader, encode_record, pieces
 from txconsul.door.read_responses import ReadResponse
@@ -84,8 +95,12 @@ class RequestForm:
         if self._to_wire is not None and self._typed_shape.of is self.record:
             return False
         fields = typed_msgpack.nested_fields(self._typed_shape)
-        is_declared = not any(field.hide_wire or _is_undeclared(field.shape) for field in fields)
+        is_declared = not (self._has_untyped_values or any(field.hide_wire for field in fields))
         return is_declared and (self.has_options or self._has_token)
+
+    @cached_property
+    def _has_untyped_values(self) -> bool:
+        return typed_msgpack.has_untyped_values(self._typed_shape)
 
     @cached_property
     def _has_token(self) -> bool:
@@ -140,10 +155,12 @@ class RequestForm:
     def decode(self, body: bytes) -> tuple[Record, str]:
         """
         @return: the request, and its token.
-        @raise BadMessage: the body is not a map, or a value does not have the declared type.
+        @raise BadMessage: the body is not a map, or a value does not have the declared type, or is nested too deeply.
         """
         fields = _require_map(unpack(body))
         request = self._decoder(fields)
+        if self._has_untyped_values and nests_deeper(body, DEPTH_MAX):
+            refuse_deep_parts(request)
         if self.has_options:
             options = _read_options(fields)
             if options != DEFAULT:
@@ -185,8 +202,10 @@ class RequestForm:
         return secret, validator, typed_msgpack.decoder(self._typed_shape)(record)
 
 
-def _is_undeclared(shape: Shape) -> bool:
-    return _is_undeclared(shape.of) if shape.kind in (Kind.LIST, Kind.MAP) else shape.kind is Kind.ANY
+def refuse_deep_parts(request: Record) -> None:
+    """Raise L{BadMessage} if a value without a declared type has more than L{DEPTH_MAX} levels."""
+    if has_deep_part(to_wire(type(request))(request)):
+        raise BadMessage(f"malformed msgpack: a value is nested more than {DEPTH_MAX} levels deep")
 
 
 _read_options = from_wire(QueryOptions)
@@ -261,7 +280,7 @@ class ValueReply:
 
     def decode(self, body: bytes, request: Record) -> object:
         """Decode the value. A read gets the index 1, since the body has none."""
-        value = self._from_wire(unpack(body), request)
+        value = self._from_wire(unpack(body, any_depth=True), request)
         return ReadResponse(1, value) if self._is_read else value
 
 
@@ -294,13 +313,8 @@ class RecordReply(UnmarkedReply):
         return any(field.attribute == "results_filtered_by_acls" for field in fields_of(self._record))
 
     @cached_property
-    def _decoder(self) -> Callable[[object], Record]:
-        return from_wire(self._record)
-
-    @cached_property
-    def _strict_decoder(self) -> Callable[[bytes], Record]:
-        """Reads both formats in C. It refuses Consul's bytes, text that is not UTF-8, and nil for other values."""
-        return msgspec.msgpack.Decoder(self._record).decode
+    def _decode(self) -> Callable[[bytes], Record]:
+        return typed_msgpack.decoder_of_both(self._shape)
 
     def encode(self, response: Record | ReadResponse[Record], request: Record) -> Body:
         """Encode the record. The metadata of a read is copied to its fields, if it has such fields."""
@@ -327,11 +341,7 @@ class RecordReply(UnmarkedReply):
 
     def decode(self, body: bytes, request: Record) -> Any:
         """Decode the record, as a L{ReadResponse} if it has metadata."""
-        try:
-            value = self._strict_decoder(body)
-        except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
-            value = self._decoder(unpack(body))
-        return self._with_metadata(value)
+        return self._with_metadata(self._decode(body))
 
     def decode_in_steps(self, body: bytes) -> Steps[Any]:
         reader = StepReader(body)
@@ -469,7 +479,7 @@ class IndexedReply:
         """Decode the response with its metadata."""
         if body[:1] == TYPED_MARK:
             return _typed_response(body, self.from_wire(self.typed_decoder(body[_TYPED_HEADER.size :])))
-        fields = _require_map(unpack(body))
+        fields = _require_map(unpack(body, any_depth=True))
         return self._read_response(self.from_wire(self._decoder(fields.get(self._field))), fields)
 
     def decode_in_steps(self, body: bytes) -> Steps[Any]:

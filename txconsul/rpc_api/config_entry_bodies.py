@@ -12,7 +12,6 @@ from functools import cache, partial
 from itertools import chain, islice
 from typing import Any
 
-import msgpack
 from msgspec.structs import replace
 
 from txconsul.codec import typed_msgpack
@@ -27,8 +26,8 @@ from txconsul.codec.config_entry import (
 )
 from txconsul.codec.gomsgpack import BadMessage, pack, unpack
 from txconsul.codec.msgpack_pieces import StepReader, list_header, map_header
+from txconsul.codec.msgpack_scanner import split
 from txconsul.door.read_responses import ReadResponse
-from txconsul.errors import error_text
 from txconsul.language.duration import SECOND
 from txconsul.records.base import Record
 from txconsul.records.config_entry.base import ConfigEntry
@@ -36,7 +35,7 @@ from txconsul.records.config_entry.requests import ConfigEntryRequest
 from txconsul.records.field_declarations import Kind
 from txconsul.records.mesh.service_config import ServiceConfigResponse
 from txconsul.rpc.call import Body
-from txconsul.rpc_api.bodies import RecordReply, RequestForm, UnmarkedReply
+from txconsul.rpc_api.bodies import RecordReply, RequestForm, UnmarkedReply, refuse_deep_parts
 from txconsul.steps import Steps, finish
 
 #: Entries that are encoded in one step.
@@ -56,6 +55,7 @@ class _Change(RequestForm):
 
     def decode(self, body: bytes) -> tuple[ConfigEntryRequest, str]:
         request = read_request(unpack(body))
+        refuse_deep_parts(request.entry)
         return request, request.token
 
 
@@ -95,15 +95,8 @@ def _values(body: bytes) -> Iterator[bytes]:
 
     @raise BadMessage: a value is malformed, or more are requested than there are.
     """
-    content, start = _content(body), 0
-    unpacker = msgpack.Unpacker(read_size=len(content) + 1, max_buffer_size=len(content) + 1)
-    unpacker.feed(content)
-    while True:
-        try:
-            unpacker.skip()
-        except (ValueError, msgpack.UnpackException) as error:
-            raise BadMessage(f"malformed msgpack: {error_text(error)}") from None
-        yield content[start : (start := unpacker.tell())]
+    yield from split([_content(body)])
+    raise BadMessage("malformed msgpack: a value is missing")
 
 
 def _pack_with_kind(entry: ConfigEntry, typed: bool) -> bytes:
@@ -117,8 +110,8 @@ def _entry_decoder(packed_kind: bytes) -> Callable[[bytes], ConfigEntry]:
     kind = unpack(packed_kind)
     shape = TYPED_ENTRIES.get(kind.decode("latin-1")) if type(kind) is bytes else None
     if shape is None:
-        return lambda data: read_entry(kind, unpack(data))
-    decode = typed_msgpack.decoder(shape)
+        return lambda data: read_entry(kind, unpack(data, any_depth=True))
+    decode = typed_msgpack.decoder_of_both(shape)
     return lambda data: decode(data) or read_entry(kind, None)  # which refuses nil
 
 
@@ -208,7 +201,7 @@ class _Entries(UnmarkedReply):
         return response
 
     def decode_in_steps(self, body: bytes) -> Steps[Any]:
-        reader = StepReader(_content(body), typed_msgpack.decoder)
+        reader = StepReader(_content(body), typed_msgpack.decoder_of_both)
         _, kind = reader.plain(), reader.plain()
         shape = typed_list(kind.decode("latin-1")) if type(kind) is bytes else None
 

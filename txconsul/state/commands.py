@@ -308,6 +308,22 @@ def _write_coordinates(batch: CoordinateBatch) -> bytes:
     return pack([to_wire(Coordinate)(update) for update in batch.updates])
 
 
+def _read_transaction(body: bytes) -> TxnRequest:
+    """
+    Decode a transaction. If sidecars are nested too deeply for that, those inside a sidecar are left out: every leader
+    refuses them in a service that is written, but Consul's commits them in one that is only read.
+    """
+    fields = unpack(body, any_depth=True)
+    try:
+        return from_wire(TxnRequest)(fields)
+    except RecursionError:
+        for part in fields[b"Ops"]:
+            for name in (b"Service", b"Service", b"Connect", b"SidecarService"):
+                part = (part or {}).get(name)
+            (part or {}).pop(b"Connect", None)
+        return from_wire(TxnRequest)(fields)
+
+
 #: Every supported command.
 COMMANDS: dict[int, LogCommand] = {
     Command.REGISTER: LogCommand(RegisterRequest, lambda s, i, r: s.of_peer(r.peer_name).registrations.register(i, r)),
@@ -320,7 +336,7 @@ COMMANDS: dict[int, LogCommand] = {
         CoordinateBatch, lambda s, i, r: s.coordinates.update(i, r.updates), _read_coordinates, _write_coordinates
     ),
     Command.PREPARED_QUERY: LogCommand(PreparedQueryRequest, _apply_prepared_query),
-    Command.TXN: LogCommand(TxnRequest, lambda s, i, r: transact(s, i, r.ops or ())),
+    Command.TXN: LogCommand(TxnRequest, lambda s, i, r: transact(s, i, r.ops or ()), _read_transaction),
     Command.AUTOPILOT: LogCommand(AutopilotSetConfigRequest, _apply_autopilot),
     Command.SYSTEM_METADATA: LogCommand(SystemMetadataRequest, _apply_system_metadata),
     Command.INTENTION: LogCommand(IntentionRequest, _apply_intention),
@@ -398,7 +414,7 @@ def decode_command(data: bytes) -> tuple[int, Record | None]:
     if command is not None:
         if command.read is not None:  # the type has a decoder of its own; all others are a record in msgpack
             return type_, command.read(data[1:])
-        return type_, decode(command.record, data[1:])
+        return type_, decode(command.record, data[1:], any_depth=True)
     if data[0] & IGNORABLE:
         return type_, None
     raise UnknownCommand(f"cannot apply a command of type {_command_name(type_)}: this program does not know it")

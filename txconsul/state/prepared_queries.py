@@ -96,7 +96,7 @@ class PreparedQueries:
     def _template(self, key: str, query: PreparedQuery) -> QueryTemplate:
         cached = self._compiled.get(key)
         if cached is None or cached[0] is not query:
-            cached = self._compiled[key] = (query, QueryTemplate(query))
+            cached = self._compiled[key] = (query, QueryTemplate(query, is_stored=True))
         return cached[1]
 
     # ---- writing ----

@@ -37,7 +37,9 @@ class QueryTemplate:
         rendering fails.
     """
 
-    def __init__(self, query: PreparedQuery) -> None:
+    def __init__(self, query: PreparedQuery, *, is_stored: bool = False) -> None:
+        """@param is_stored: the query is committed, perhaps by Consul, so the limits for requests do not apply."""
+        self._is_stored = is_stored
         options = query.template
         if options.type != NAME_PREFIX_MATCH:
             raise InvalidRequest(f"Bad Template.Type '{options.type}'")
@@ -47,7 +49,7 @@ class QueryTemplate:
         self._pattern: GroupPattern | None = None
         if options.regexp:
             try:
-                self._pattern = GroupPattern(options.regexp)
+                self._pattern = GroupPattern(options.regexp, is_stored=is_stored)
             except BadRegexp as error:
                 raise InvalidRequest(f"Bad Regexp: {error}") from None
         self._render(query.name, "")
@@ -61,7 +63,7 @@ class QueryTemplate:
 
     def _parse(self, path: str, text: str) -> str:
         try:
-            self._templates[path] = CompiledTemplate(text)
+            self._templates[path] = CompiledTemplate(text, is_stored=self._is_stored)
         except BadQueryTemplate as error:
             raise InvalidRequest(f"Bad format '{text}' in Service{path}: {error}") from None
         return text

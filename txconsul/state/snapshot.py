@@ -22,7 +22,7 @@ from typing import Any, NamedTuple
 import msgpack
 
 from txconsul.codec.config_entry import request_content
-from txconsul.codec.gomsgpack import to_wire
+from txconsul.codec.gomsgpack import pack, to_wire
 from txconsul.codec.peering import coder
 from txconsul.errors import Corrupt, InvalidRequest
 from txconsul.records.acl.objects import ACLAuthMethod, ACLBindingRule, ACLPolicy, ACLRole, ACLToken
@@ -179,24 +179,26 @@ Values = Iterator[tuple[object, int]]
 
 
 def _encode_pieces(index: int, kinds: Iterable[tuple[int, Values]]) -> Iterator[bytes]:
-    packer = msgpack.Packer(use_bin_type=False, autoreset=False, unicode_errors="surrogateescape")
-    pack = packer.pack
-    pack({"LastIndex": index})
+    pack_quickly = msgpack.Packer(use_bin_type=False).pack
+    piece = bytearray(pack({"LastIndex": index}))
     piece_records = piece_bytes = 0
     for type_, values in kinds:
+        packed_type = pack(type_)
         for value, value_bytes in values:
             if value_bytes == PAUSE:
                 yield b""
                 continue
-            pack(type_)
-            pack(value)
+            piece += packed_type
+            try:
+                piece += pack_quickly(value)
+            except TypeError, ValueError:  # text that is not UTF-8, or a value that is very deep
+                piece += pack(value)
             piece_records += 1
             piece_bytes += value_bytes
             if piece_records >= PIECE_RECORDS or piece_bytes >= PIECE_BYTES:
-                yield packer.bytes()
-                packer.reset()
+                yield piece.take_bytes()
                 piece_records = piece_bytes = 0
-    yield packer.bytes()
+    yield piece.take_bytes()
 
 
 #: The assumed size of a record that is not a key, in bytes.

@@ -9,10 +9,8 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator
 from typing import BinaryIO, NamedTuple
 
-import msgpack
-
-from txconsul.codec.gomsgpack import MESSAGE_BYTES_MAX, BadMessage
-from txconsul.errors import error_text
+from txconsul.codec.gomsgpack import BadMessage, pack, unpack
+from txconsul.codec.msgpack_scanner import pieces_of, split
 from txconsul.steps import Steps
 
 #: Records that are read or written in one step.
@@ -41,25 +39,21 @@ def find_records(source: BinaryIO, types: Collection[int]) -> Iterator[FoundReco
     @return: the records of these types, and None after each step's worth of others.
     @raise BadMessage: the stream is malformed or truncated.
     """
-    size = source.seek(0, 2)
     source.seek(0)
-    unpacker = msgpack.Unpacker(
-        source, raw=True, strict_map_key=False, read_size=_PIECE_BYTES, max_buffer_size=MESSAGE_BYTES_MAX
-    )
-    skipped = 0
-    try:
-        unpacker.skip()  # the header
-        while (start := unpacker.tell()) < size:
-            type_ = unpacker.unpack()
-            if type(type_) is int and type_ in types:
-                yield FoundRecord(type_, unpacker.unpack(), (start, unpacker.tell()))
-                continue
-            unpacker.skip()
-            skipped += 1
-            if not skipped % _STEP_RECORDS:
-                yield None
-    except (ValueError, msgpack.UnpackException, TypeError, RecursionError, OverflowError) as error:
-        raise BadMessage(f"malformed msgpack: {error_text(error)}") from None
+    messages = split(pieces_of(source.read))
+    end, skipped = len(next(messages, b"")), 0  # the header
+    if not end:
+        raise BadMessage("the stream has no header")
+    for packed_type in messages:
+        if (value := next(messages, None)) is None:
+            raise BadMessage("the stream ends after a record's type")
+        start, end, type_ = end, end + len(packed_type) + len(value), unpack(packed_type)
+        if type(type_) is int and type_ in types:
+            yield FoundRecord(type_, unpack(value, any_depth=True), (start, end))
+            continue
+        skipped += 1
+        if not skipped % _STEP_RECORDS:
+            yield None
 
 
 def copy_edited(
@@ -80,9 +74,8 @@ def copy_edited(
             target.write(source.read(min(_PIECE_BYTES, start - offset)))
             yield
         position = end
-    packer = msgpack.Packer(use_bin_type=False, unicode_errors="surrogateescape")
     for count, (type_, value) in enumerate(added, 1):
-        target.write(packer.pack(int(type_)) + packer.pack(value))
+        target.write(pack(int(type_)) + pack(value))
         if not count % _STEP_RECORDS:
             yield
     return target.tell()

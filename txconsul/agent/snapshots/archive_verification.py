@@ -17,13 +17,14 @@ import tempfile
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import suppress
+from itertools import islice
 from threading import Event, Lock
 from typing import BinaryIO, NamedTuple
 
-import msgpack
 import msgspec
 
-from txconsul.codec.gomsgpack import MESSAGE_BYTES_MAX
+from txconsul.codec.gomsgpack import unpack
+from txconsul.codec.msgpack_scanner import split
 from txconsul.errors import Corrupt, TxconsulError
 from txconsul.process.child_processes import signal_group, start_program
 from txconsul.records.command import Command
@@ -115,20 +116,8 @@ def restore(archive: BinaryIO, scratch: str | None) -> Restored:
 
 def _count_records(pieces: Iterator[bytes]) -> tuple[int, Counter[int]]:
     """Return the last index of a state, and its record counts by type. A state is a header, then types and values."""
-    unpacker = msgpack.Unpacker(raw=True, strict_map_key=False, max_buffer_size=MESSAGE_BYTES_MAX)
-    index, type_, counts = -1, -1, Counter[int]()
-    for piece in pieces:
-        unpacker.feed(piece)
-        with suppress(msgpack.OutOfData):
-            if index < 0:
-                index = unpacker.unpack()[b"LastIndex"]
-            while True:
-                if type_ < 0:
-                    type_ = unpacker.unpack()
-                unpacker.skip()
-                counts[type_] += 1
-                type_ = -1
-    return index, counts
+    messages = split(pieces)
+    return unpack(next(messages))[b"LastIndex"], Counter(map(unpack, islice(messages, 0, None, 2)))
 
 
 def verify_in_process(trial: Trial) -> Restored:

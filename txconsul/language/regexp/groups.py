@@ -12,12 +12,14 @@ from __future__ import annotations
 
 from txconsul.language.recursion import Recursive, tree_height
 from txconsul.language.regexp.matching import TooCostly, anchor_matches
-from txconsul.language.regexp.program import CompiledPattern
+from txconsul.language.regexp.program import PROGRAM_MAX, CompiledPattern
 from txconsul.language.regexp.syntax import Alternate, CaptureGroup, Chars, Node, Repeat, children, parse
 
 #: Maximum number of instructions for one text: about 50 ms of CPU time. The names that templates match have some tens
 #: of characters.
 STEPS_MAX = 50_000
+#: The instructions that Go allows: 128 MiB of 40 bytes each.
+_GO_PROGRAM_MAX = (128 << 20) // 40
 
 
 class _Save:
@@ -38,10 +40,11 @@ class GroupPattern(CompiledPattern[_Save]):
     @raise BadRegexp: the pattern is not valid in Go, or too large.
     """
 
-    def __init__(self, pattern: str) -> None:
-        super().__init__(pattern)
+    def __init__(self, pattern: str, *, is_stored: bool = False) -> None:
+        """@param is_stored: the pattern is committed, so only Go's limits apply."""
+        super().__init__(pattern, _GO_PROGRAM_MAX if is_stored else PROGRAM_MAX)
         self.groups = 0
-        tree = parse(pattern)
+        tree = parse(pattern, depth_max=len(pattern)) if is_stored else parse(pattern)
         self._start = self._compile_tree(tree)
         self.height = tree_height(tree, children)
         # a step must be quick for a class of any size; a repetition has the same class in many instructions

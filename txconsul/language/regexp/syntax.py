@@ -177,14 +177,14 @@ class _Flags(msgspec.Struct, frozen=True):
     swap_greed: bool = False
 
 
-def parse(pattern: str, categories: Collection[str] = _CATEGORIES) -> Node:
+def parse(pattern: str, categories: Collection[str] = _CATEGORIES, depth_max: int = DEPTH_MAX) -> Node:
     """
     Parse a pattern.
 
     @param categories: the valid names of Unicode classes. Only general categories can be matched.
     @raise BadRegexp: the pattern is not valid in Go, or not supported here.
     """
-    return _Parser(pattern, categories).parse()
+    return _Parser(pattern, categories, depth_max).parse()
 
 
 def _cases(letter: str) -> Collection[str]:
@@ -220,7 +220,8 @@ _NO_UTF8 = re.compile("[\udc80-\udcff]")
 
 
 class _Parser:
-    def __init__(self, pattern: str, categories: Collection[str]) -> None:
+    def __init__(self, pattern: str, categories: Collection[str], depth_max: int) -> None:
+        self.depth_max = depth_max
         self.text = pattern
         self.categories = categories
         self.at = 0
@@ -339,7 +340,7 @@ class _Parser:
             self.at += 1
             group_number = self._next_group_number()
         self.depth += 1
-        if self.depth > DEPTH_MAX:
+        if self.depth > self.depth_max:
             raise self._syntax_error("expression nests too deeply", 0)
         inner = yield self._parse_alternatives()
         parts.append(CaptureGroup(inner, group_number) if group_number else inner)

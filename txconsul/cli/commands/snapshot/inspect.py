@@ -10,16 +10,13 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
-from types import SimpleNamespace
-
-import msgpack
 
 from txconsul.cli.command_call import FORMAT_FLAG, Call, Failed, command, failing
 from txconsul.cli.commands.snapshot.file import file_argument, open_snapshot
 from txconsul.cli.go_error_messages import to_bytes
 from txconsul.cli.tables import align
-from txconsul.codec.gomsgpack import MESSAGE_BYTES_MAX, BadMessage
-from txconsul.errors import error_text
+from txconsul.codec.gomsgpack import MESSAGE_BYTES_MAX, BadMessage, unpack
+from txconsul.codec.msgpack_scanner import MessageScanner, pieces_of
 from txconsul.language.go.flags import BOOL, INT, STRING, Flag
 from txconsul.records.command import Command
 from txconsul.records.operator.snapshot import SnapshotMeta
@@ -45,9 +42,6 @@ _NAMES |= {
     for command in Command
     if command not in _NAMES
 }
-
-#: Bytes to read at once.
-_READ_BYTES = 1 << 18
 
 
 @dataclass
@@ -126,22 +120,16 @@ def _count_record(groups: dict[str, RecordTotals], name: str, size: int) -> None
 
 
 class StateReader:
-    """Reads type bytes and values from a stream."""
+    """
+    Reads type bytes and values from a stream.
+
+    @ivar offset: the number of bytes read.
+    """
 
     def __init__(self, read: Callable[[int], bytes]) -> None:
-        self._unpacker = msgpack.Unpacker(
-            SimpleNamespace(read=read),
-            raw=True,
-            strict_map_key=False,
-            read_size=_READ_BYTES,
-            max_buffer_size=MESSAGE_BYTES_MAX,
-        )
-
-    @property
-    def offset(self) -> int:
-        """The number of bytes read."""
-        offset: int = self._unpacker.tell()
-        return offset
+        self._pieces = pieces_of(read)
+        self._scanner = MessageScanner(MESSAGE_BYTES_MAX, any_depth=True)
+        self.offset = 0
 
     def records(self) -> Iterator[tuple[int, object]]:
         """
@@ -150,17 +138,28 @@ class StateReader:
         @raise BadMessage: the stream is malformed or cut off.
         """
         self._value("the header")
-        while byte := self._unpacker.read_bytes(1):
-            yield byte[0], self._value(f"msg type {type_name(byte[0])}")
+        while (type_ := self._next()) is not None:
+            yield type_[0], self._value(f"msg type {type_name(type_[0])}")
+        if self._scanner.held:
+            raise BadMessage("failed to decode a msg type, error unexpected EOF")
+
+    def _next(self) -> bytes | None:
+        """Return the next value, still encoded; None at the end of the stream."""
+        while (value := self._scanner.next()) is None:
+            if (piece := next(self._pieces, None)) is None:
+                return None
+            self._scanner.feed(piece)
+        self.offset += len(value)
+        return value
 
     def _value(self, what: str) -> object:
         """Return the next value. @param what: for the error message."""
         try:
-            return self._unpacker.unpack()
-        except msgpack.OutOfData:
-            raise BadMessage(f"failed to decode {what}, error unexpected EOF") from None
-        except (ValueError, msgpack.UnpackException, TypeError, RecursionError, OverflowError) as error:
-            raise BadMessage(f"failed to decode {what}, error {error_text(error)}") from None
+            if (value := self._next()) is None:
+                raise BadMessage("unexpected EOF")
+            return unpack(value, any_depth=True)
+        except BadMessage as error:
+            raise BadMessage(f"failed to decode {what}, error {error}") from None
 
 
 #: Consul's settings of Go's tabwriter for this command.
