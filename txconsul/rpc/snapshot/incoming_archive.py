@@ -88,7 +88,7 @@ class IncomingArchive:
             # ISA-L reads a few bytes ahead, so the last ones may be consumed before the end is reached.
             while unpacked and not self._unpacker.unconsumed_tail and not self._unpacker.eof:
                 unpacked = self._unpacker.decompress(b"", _UNPACKED_BYTES)
-        except isal_zlib.error as error:
+        except isal_zlib.error as error:  # type: ignore[misc]  # its stub declares an instance
             self.close()
             raise CallLost(f"the snapshot is damaged: {error}") from None
         if unconsumed := self._unpacker.unconsumed_tail:

@@ -10,6 +10,7 @@ from pathlib import Path
 from random import Random
 from uuid import UUID
 
+from twisted.internet.defer import succeed
 from twisted.internet.task import Clock
 
 from simulation.network import Network, Transport
@@ -159,7 +160,7 @@ class Group:
     def restore(self, word: bytes) -> None:
         """Start the servers, restore an archive with one word, and stop them."""
         with self.running() as leader:
-            leader.restore(SnapshotMeta(index=100, size=len(word) + 1), BytesIO(word + b"\n"))
+            leader.restore(lambda: succeed((SnapshotMeta(index=100, size=len(word) + 1), BytesIO(word + b"\n"))))
             self.clock.advance(1)
         self.words = [word]
 
