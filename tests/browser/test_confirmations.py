@@ -7,7 +7,7 @@ import re
 from tests.browser.browser import MANAGER, WindowTestCase
 from tests.browser.outages import call
 from tests.real.cluster import HTTP_PORT, Cluster
-from tests.real.process import until
+from tests.real.process import fetch, until
 
 SETTINGS = {
     "acl": {"enabled": True, "default_policy": "deny", "tokens": {"initial_management": MANAGER, "agent": MANAGER}},
@@ -92,8 +92,9 @@ class ConfirmationTests(WindowTestCase):
         return note
 
     def act(self, page: str, button: str, verb: str) -> list[str]:
-        """Do an action of a page, and return its note."""
+        """Do an action of a page without a leader, and return its note."""
         self.open(f"dc1/{page}")
+        self.sees("dc1 has no leader")  # a question is asked again if the page notices that while it is open
         self.activate(button)
         return self.confirm(verb)
 
@@ -142,7 +143,8 @@ class ConfirmationTests(WindowTestCase):
 
         def is_confirmed() -> bool:
             if not successor()["Leader"]:  # on a busy machine, Raft may give a transfer up
-                call(self.viewer, "POST", f"/v1/operator/raft/transfer-leader?id={id}")
+                path = f"/v1/operator/raft/transfer-leader?id={id}"
+                fetch(self.viewer.host, HTTP_PORT, "POST", path, headers={"X-Consul-Token": MANAGER})
             return self.browser.execute_script(NOTE) == transferred
 
         until(is_confirmed, self.text)

@@ -139,14 +139,14 @@ class FormResultTests(BrowserTestCase):
     def misspelled_policy(self):
         """A rule without an effect is saved only after a question, in a new policy and in a stored one."""
         self.save_policy('key_prefx "a" { policy = "read" }')
-        self.sees("A part of the rules has no effect")
+        self.sees("The rules may have a mistake")
         self.assertIsNone(self.api("GET", "/v1/acl/policy/name/new"))
         self.click("Save anyway")
         self.sees("Saved new")
         self.click("new")
         self.fill("Description", "mine")
         self.click("Save…")
-        self.sees("A part of the rules has no effect")
+        self.sees("The rules may have a mistake")
         self.confirm()
         self.sees("Saved new")
 

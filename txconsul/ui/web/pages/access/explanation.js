@@ -80,8 +80,8 @@ const explain = (dc, question) =>
 export async function warningForRules(dc, Rules) {
   const warnings = (Rules && (await explain(dc, { Rules }).catch(() => null))?.Warnings) || [];
   if (!warnings.length) return "";
-  const more = warnings.length > 1 ? ` The form lists ${plural(warnings.length - 1, "more such part")}.` : "";
-  return `A part of the rules has no effect: ${warnings[0].replace(/([^.?])$/, "$1.")}${more}`;
+  const more = warnings.length > 1 ? ` The form lists ${plural(warnings.length - 1, "more warning")}.` : "";
+  return `The rules may have a mistake: ${warnings[0].replace(/([^.?])$/, "$1.")}${more}`;
 }
 
 // {data}, {error}, or {} at first. isOld: the result is that of an earlier question.
