@@ -19,11 +19,16 @@ from txconsul.serf import dedup_buffer, rejoining
 from txconsul.state import store
 from txconsul.state.catalog import check_history
 from txconsul.state.db import recent_changes
+from txconsul.state.history import rows as history_rows
 from txconsul.swim.broadcasts import NEWEST
 from txconsul.xds import delta
 
 #: Histories drop their oldest items.
 _HISTORIES = {
+    **{
+        f"ChangeRows.{part}": history_rows.BYTES_MAX // history_rows.ROW_BYTES
+        for part in ("_rows", "_keys_by_share", "_keys_by_share[]", "_bytes_by_share")
+    },
     "CheckHistory.recent": check_history.RECENT_MAX,
     "FindingHistory.ended": findings.ENDED_MAX,
     "LeafCertificates._skipped": leaf_certificates.CACHED_MAX,

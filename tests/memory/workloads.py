@@ -37,6 +37,7 @@ def keys(churn: Churn) -> None:
     churn.ok("DELETE", "kv/$/a")
     churn.ok("DELETE", "kv/$/?recurse")
     churn.read("txconsul/kv/deletions?prefix=$/")
+    churn.read("txconsul/history?kind=key&prefix=$/&content=true", "txconsul/history?content=true&limit=5")
 
 
 def sessions(churn: Churn) -> None:

@@ -20,7 +20,7 @@ class RestoreTests(SynchronousTestCase):
         class Desk:
             """Restores everything."""
 
-            restore = staticmethod(touched.append)
+            restore = staticmethod(lambda archive, caller: touched.append(archive))
 
         asking.served.context.snapshots = Desk()  # type: ignore[assignment]
         answer = asking.ask("PUT", "/v1/snapshot?stale", b"x")

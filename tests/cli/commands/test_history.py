@@ -2,6 +2,7 @@
 
 import json
 from datetime import UTC, datetime
+from pathlib import Path
 
 from tests.agent.cluster.histories import EVENTS, HistoryTestCase, defaults, intentions
 from tests.cli.invoking import FakeAgent, answer, invoke
@@ -37,6 +38,13 @@ class ListingTests(HistoryTestCase):
         self.write("kv/a", b"\x1b[2J\r", token)
         text = self.command(0, "history", "key", "a")
         self.assertEqual((text.count("\x1b"), text.count("\r"), len(text.splitlines())), (0, 0, 3))
+
+    def test_decodedSnapshot(self):
+        """C{snapshot decode} shows only the number of the history's rows."""
+        path = Path(self.mktemp())
+        path.write_bytes(self.ask("GET", "snapshot").body)
+        last = json.loads(self.command(0, "snapshot", "decode", path).splitlines()[-1])
+        self.assertEqual(last["Data"]["TxconsulHistory"], len(self.rows()))
 
     def test_olderAgent(self):
         """An agent without the route is named as the cause."""

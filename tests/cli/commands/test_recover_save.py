@@ -11,10 +11,15 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.cli.invoking import invoke
 from txconsul.agent.server.raft_data.progress import ProgressFile, RaftProgress
 from txconsul.records.command import Command
+from txconsul.records.config_entry.mesh import MeshConfigEntry
+from txconsul.records.config_entry.requests import ConfigEntryRequest
 from txconsul.records.kv.keys import DirEntry, KVSRequest
 from txconsul.records.raft.log import Configuration, Entry
 from txconsul.state.commands import encode_command
+from txconsul.state.history.authors import LEADER, with_author
+from txconsul.state.history.recorder import ChangeHistory
 from txconsul.state.machine import StateMachine
+from txconsul.steps import finish
 from txconsul.storage.directory import DataDirectory
 from txconsul.storage.disk_thread import Inline
 from txconsul.storage.segments import SegmentLog
@@ -76,8 +81,15 @@ class SaveTests(SynchronousTestCase):
     def assert_saves(self, keys, *flags):
         outcome = self.save(*flags)
         self.assertEqual((outcome.status, outcome.err), (0, ""))
+        without_history = StateMachine()
+        index = self.load_into(without_history)
+        self.assertEqual((index, b"".join(without_history.freeze())), (len(keys), state_of(keys)))
+
+    def load_into(self, machine):
+        """Restore the saved archive, and return its index."""
         meta, state = open_archive(BytesIO(self.file.read_bytes()), BytesIO())
-        self.assertEqual((meta.index, state.read()), (len(keys), state_of(keys)))
+        finish(machine.restore(state))
+        return meta.index
 
     def assert_refuses(self, pattern, *flags):
         outcome = self.save(*flags)
@@ -92,6 +104,15 @@ class SaveTests(SynchronousTestCase):
         """The saved snapshot can be read and written only by its owner."""
         self.save()
         self.assertEqual(self.file.stat().st_mode & 0o777, 0o600)
+
+    def test_history(self):
+        """The archive has the history of the log's changes."""
+        request = ConfigEntryRequest(op="upsert", entry=MeshConfigEntry())
+        self.append(4, with_author(encode_command(Command.CONFIG_ENTRY, request), LEADER))
+        self.save()
+        history = ChangeHistory(lambda index: (0, True))
+        self.load_into(StateMachine(history=history))
+        self.assertEqual([(row.index, row.kind, row.author) for row in history.rows], [(4, "mesh", LEADER)])
 
     def test_before(self):
         """C{-before=N} saves the state just before entry N, on both sides of a snapshot and up to the log's end."""

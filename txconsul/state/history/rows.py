@@ -19,7 +19,7 @@ CONTENT_BYTES_MAX = 128 << 10
 #: Otherwise a flood of tokens would erase the history of everything else.
 _SHARES = 10
 #: An estimate of the memory of a row beside its content and names.
-_ROW_BYTES = 400
+ROW_BYTES = 400
 #: The name of the gap that stands for dropped rows.
 DROPPED = "the history was full"
 
@@ -69,7 +69,7 @@ class RecordedChange(msgspec.Struct, frozen=True, array_like=True, gc=False):
 def _size(row: RecordedChange) -> int:
     """Return the space that a row counts for. That stays when its content expires, which servers see at other times."""
     names = len(row.id) + len(row.name) + len(row.former_name) + len(row.author.name)
-    return _ROW_BYTES + names + (0 if row.is_too_large else row.content_bytes)
+    return ROW_BYTES + names + (0 if row.is_too_large else row.content_bytes)
 
 
 def _share(row: RecordedChange) -> _Share:

@@ -27,7 +27,7 @@ from txconsul.records.mesh.federation import FederationStateRequest
 from txconsul.records.mesh.intentions import Intention
 from txconsul.records.mesh.virtual_ip import FreeVirtualIP, ServiceVirtualIP
 from txconsul.records.operator.autopilot import SECRET_KEYS, SystemMetadataEntry
-from txconsul.state.snapshot import STORED
+from txconsul.state.snapshot import HISTORY_FIELD, STORED
 
 #: The record of each type. Other types are shown without one.
 _RECORDS: dict[int, type[Record]] = {
@@ -76,6 +76,7 @@ def _readers() -> dict[int, Callable[[object], object]]:
     readers[Command.FREE_VIRTUAL_IP] = _virtual_ip_reader(FreeVirtualIP)
     readers[Command.CONFIG_ENTRY] = _read_config_entry
     readers[Command.SYSTEM_METADATA] = _read_metadata
+    readers[Command.CHUNKING_STATE] = _read_chunking_state
     return readers
 
 
@@ -97,6 +98,13 @@ def _read_metadata(value: object) -> SystemMetadataEntry:
     """Hide the rows with keys: those of the agents' authority, of gossip, and of logins with OIDC."""
     entry: SystemMetadataEntry = from_wire(SystemMetadataEntry)(value)
     return replace(entry, value="<hidden>") if entry.key.startswith(SECRET_KEYS) else entry
+
+
+def _read_chunking_state(value: object) -> object:
+    """Show only the number of the history's rows, which are megabytes of compressed data."""
+    if type(value) is dict and type(rows := value.get(HISTORY_FIELD)) is list:
+        value = value | {HISTORY_FIELD: len(rows)}
+    return _to_json_value(value)
 
 
 def _read_coordinates(value: object) -> list[Coordinate]:
