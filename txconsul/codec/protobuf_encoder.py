@@ -146,7 +146,7 @@ def _encode_struct(values: dict[str, object]) -> Recursive[bytes]:
 def _encode_value(value: object) -> Recursive[bytes]:
     """Encode Google's C{Value}."""
     if isinstance(value, DeepPart):
-        value = deep_msgpack.unpack(value.data, raw=False)
+        value = deep_msgpack.unpack(bytes(value.data), raw=False)
     match value:
         case None:
             return b"\x08\x00"

@@ -245,7 +245,7 @@ class _UIServices(RecordReply):
                     summaries_by_peer[instance.node.peer_name.lower()].add((instance,))
             return ()
 
-        reader = StepReader(body, typed_msgpack.decoder)  # it also reads Consul's format, and much faster
+        reader = StepReader(body, typed_msgpack.decoder_of_both)  # much faster than the default
         fields, lists = yield from reader.fields(
             {
                 b"Nodes": lambda reader: reader.items(_list_of(CheckServiceNode), add_up),
@@ -254,7 +254,7 @@ class _UIServices(RecordReply):
             }
         )
         reader.end()
-        response = self._with_metadata(self._decoder(fields))
+        response = self._with_metadata(from_wire(self._record)(fields))
         local_rows = yield from summaries.rows(lists.get(b"Gateways", ()))
         imported_rows = []
         for peer in summaries_by_peer.values():

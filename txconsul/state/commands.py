@@ -314,14 +314,15 @@ def _read_transaction(body: bytes) -> TxnRequest:
     refuses them in a service that is written, but Consul's commits them in one that is only read.
     """
     fields = unpack(body, any_depth=True)
+    read: Callable[[object], TxnRequest] = from_wire(TxnRequest)
     try:
-        return from_wire(TxnRequest)(fields)
+        return read(fields)
     except RecursionError:
         for part in fields[b"Ops"]:
             for name in (b"Service", b"Service", b"Connect", b"SidecarService"):
                 part = (part or {}).get(name)
             (part or {}).pop(b"Connect", None)
-        return from_wire(TxnRequest)(fields)
+        return read(fields)
 
 
 #: Every supported command.
