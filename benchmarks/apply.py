@@ -1,11 +1,12 @@
 """
 How long C{txconsul apply} takes for an unchanged set, and how that grows with ten times as many objects.
 
-    python -m benchmarks.apply [--objects 400] [--times 3]
+    python -m benchmarks.apply [--objects 400] [--times 3] [--previous PROGRAM]
 
 A set has keys (50 %), config entries (40 %), policies and roles. The server has ACLs. The times are those of the whole
 command, and the best of several runs. The exit status is 3 if the larger set takes more than twelve times the CPU time
-of the smaller one, or more than 2 s.
+of the smaller one, or more than 2 s. With --previous, the txconsul of 0.15.0 applies the larger set to another server,
+and the two programs take turns. The status is then also 3 if this checkout takes more than 1.2 times its CPU time.
 """
 
 from __future__ import annotations
@@ -23,8 +24,10 @@ from benchmarks.agents import Server, program_command, program_environment
 from benchmarks.report import ABOVE_LIMIT, print_header, print_row
 
 TOKEN = "6f0c1d52-7a0e-4c0b-9d53-1c2f6e8a4b70"
+ACL_FLAG = f'-hcl=acl {{ enabled = true tokens {{ initial_management = "{TOKEN}" }} }}'
 RATIO_MAX = 12
 SECONDS_MAX = 2.0
+PREVIOUS_RATIO_MAX = 1.2
 #: The objects of one service.
 SERVICE_OBJECTS = 20
 
@@ -55,25 +58,39 @@ def write_set(root: Path, objects: int) -> None:
         (root / path).write_text(text)
 
 
-def run(server: Server, directory: Path, *flags: str) -> tuple[float, float]:
+def run(server: Server, directory: Path, *flags: str, program: str = "") -> tuple[float, float]:
     """Apply the set in a directory, and return the seconds of CPU time and of the clock."""
     # The command gets compiled modules, as after an installation.
     variables = {"PYTHONDONTWRITEBYTECODE": "", "PYTHONPYCACHEPREFIX": str(directory / "bytecode")}
     variables |= {"CONSUL_HTTP_ADDR": server.url, "CONSUL_HTTP_TOKEN": TOKEN}
-    command = [*program_command(""), "apply", "-prune", *flags, str(directory / "set")]
+    command = [*program_command(program), "apply", "-prune", *flags, str(directory / "set")]
     before, started = resource.getrusage(resource.RUSAGE_CHILDREN), time.monotonic()
-    subprocess.run(command, env={**program_environment(""), **variables}, stdout=subprocess.DEVNULL, check=True)
+    subprocess.run(command, env={**program_environment(program), **variables}, stdout=subprocess.DEVNULL, check=True)
     after = resource.getrusage(resource.RUSAGE_CHILDREN)
     return after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime, time.monotonic() - started
+
+
+def compare(server: Server, directory: Path, previous: str, times: int) -> float:
+    """Print the CPU times of this checkout and of another release for an unchanged set, and return their ratio."""
+    other = Server(ACL_FLAG, number=2)  # the same kind of server, but the releases store a set differently
+    try:
+        run(other, directory, program=previous)
+        pairs = [(run(server, directory)[0], run(other, directory, program=previous)[0]) for _ in range(times)]
+    finally:
+        other.stop()
+    new, old = map(min, zip(*pairs, strict=True))
+    print(f"\nThe larger set takes {new:.2f} s of CPU time, {new / old:.2f} times the {old:.2f} s of {previous}.")
+    return new / old
 
 
 def main(arguments: Sequence[str] | None = None) -> None:
     parser = argparse.ArgumentParser(description="How long apply takes for an unchanged set.")
     parser.add_argument("--objects", type=int, default=400, help="of the smaller set")
     parser.add_argument("--times", type=int, default=3)
+    parser.add_argument("--previous", default="", metavar="PROGRAM", help="an installed txconsul to compare with")
     options = parser.parse_args(arguments)
-    server = Server(f'-hcl=acl {{ enabled = true tokens {{ initial_management = "{TOKEN}" }} }}')
-    results = []
+    server = Server(ACL_FLAG)
+    results, to_previous = [], 0.0
     print_header("objects", "writing the new ones", "unchanged", "its CPU time")
     try:
         with tempfile.TemporaryDirectory() as name:
@@ -85,11 +102,13 @@ def main(arguments: Sequence[str] | None = None) -> None:
                 cpu, clock = map(min, zip(*[run(server, directory) for _ in range(options.times)], strict=True))
                 results.append((cpu, clock))
                 print_row(objects, f"{writing:.1f} s", f"{clock:.2f} s", f"{cpu:.2f} s")
+            if options.previous:
+                to_previous = compare(server, directory, options.previous, options.times)
     finally:
         server.stop()
     (small_cpu, _), (large_cpu, large_clock) = results
     print(f"\nThe larger set takes {large_cpu / small_cpu:.1f} times the CPU time.")
-    if large_cpu > RATIO_MAX * small_cpu or large_clock > SECONDS_MAX:
+    if large_cpu > RATIO_MAX * small_cpu or large_clock > SECONDS_MAX or to_previous > PREVIOUS_RATIO_MAX:
         sys.exit(ABOVE_LIMIT)
 
 
