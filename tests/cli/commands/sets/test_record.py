@@ -214,6 +214,13 @@ class CutRunTests(SetTestCase):
         self.kill_after(3, self.keys("new"))
         self.assertIn("126 changes", self.apply(self.keys("old")))
 
+    def test_largeValueBeforeKill(self):
+        """A later transaction's receipt also covers a value that was too large for a transaction."""
+        old, new = ({"keys/a": value * 400_000, "keys/b": value} for value in "12")
+        self.apply(old)
+        self.kill_after(3, new)
+        self.assertIn("2 changes", self.apply(old))
+
     def test_hotfixAfterKill(self):
         self.apply(self.keys("old"))
         self.kill_after(2, self.keys("new"))

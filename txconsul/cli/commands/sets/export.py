@@ -89,7 +89,8 @@ def _export_all(
     call: Call, root: Path, stored: Objects, owner: str, key_prefix: str, progress: Callable[[str], object]
 ) -> int:
     """Write the files of the objects, and return their number. Name those that are left out, or need attention."""
-    written, left_out = [], set()
+    written: list[SetObject] = []
+    left_out = set()
     # In reverse, the keys below a/ get their folder before the key a can take its name.
     for _, one in sorted(stored.items(), reverse=True):
         progress(f"Writing files: {len(written)}")
