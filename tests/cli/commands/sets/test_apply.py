@@ -441,7 +441,7 @@ class PermissionTests(SetTestCase):
         self.assertRefused("ACL not found", {}, "-prune", token="00000000-1111-2222-3333-444444444444")
 
     def test_hiddenSecret(self):
-        """In a dry run of a token that only reads, a hidden secret counts as unchanged."""
+        """In a dry run of a token that only reads, a hidden secret counts as unchanged, and as no change by hand."""
 
         async def check(method):
             """The provider is not asked."""
@@ -453,6 +453,8 @@ class PermissionTests(SetTestCase):
         self.assertIn(
             "count as unchanged", self.apply(files, "-dry-run", token=self.token('acl = "read"' + record_rule()))
         )
+        files["auth-methods/a.json"]["Config"] |= {"OIDCClientID": "c", "OIDCClientSecret": "d"}
+        self.apply(files, "-dry-run", token=self.token('acl = "read"' + record_rule()), status=2)
 
     def test_filteredOrder(self):
         """A change that depends on an entry which the token cannot read gets a warning, and is tried."""

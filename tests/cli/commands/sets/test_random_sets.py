@@ -147,8 +147,8 @@ class RandomSetTests(SetTestCase):
         @param unsure: the files of pending objects. It is a known limit that only new content is noticed in those.
         """
         action = random.choice(("change", "delete", "roll back"))
-        if action == "roll back":
-            states = [(path, data) for path, data in earlier if path not in unsure]
+        states = [(path, data) for path, data in earlier if action == "roll back" and path not in unsure]
+        if states:
             self.write(*random.choice(states))
         elif paths := sorted(self.stored().keys() - (unsure if action == "delete" else set())):
             path = random.choice(paths)
@@ -158,15 +158,16 @@ class RandomSetTests(SetTestCase):
         """No run without C{-adopt=} undoes a change by hand, and a set that agrees with it is accepted."""
         refusals = 0
         for seed in seeds("sets by hand", 12):
-            random, earlier = Random(seed), [("keys/a", b"old")]
+            random, earlier = Random(seed), []
             for _ in range(4):
                 files = random_set(random)
                 self.apply(files, *PRUNE)
-                earlier += [(path, self.read(path)) for path in files]
+                states = [(path, self.read(path)) for path in files]
                 other = random_set(random)
                 unsure = self.cut_run(random, other) if random.random() < 0.6 else set()
                 before = self.stored()
                 self.by_hand(random, earlier, unsure)
+                earlier += states
                 after = self.stored()
                 changed = {path for path in before | after if before.get(path) != after.get(path)}
                 for next_files in (files, other):
