@@ -76,6 +76,24 @@ def is_write(request):
     return request.method in ("PUT", "DELETE")
 
 
+FILES = {
+    "policies/a.hcl": reads("a/"),
+    "roles/ci.json": {"Policies": ["a"]},
+    "auth-methods/ci.json": method("ci", "ops"),
+    "config/db.json": intentions("db", web="allow"),
+    "keys/colour": "blue",
+}
+CHANGED = {
+    "policies/a.hcl": reads("b/"),
+    "roles/ci.json": {"Policies": ["a"], "Description": "new"},
+    "auth-methods/ci.json": method("dev", MaxTokenTTL="1h"),
+    "config/db.json": intentions("db", api="allow"),
+    "keys/colour": "green",
+}
+#: With these, fewer than half of a set's objects are deleted.
+PADDING = {f"keys/padding{number}": "" for number in range(6)}
+
+
 class FilesTestCase(SynchronousTestCase):
     """Makes the directories of sets."""
 

@@ -8,6 +8,9 @@ from tests import slow
 from tests.cli.commands.sets.set_case import (
     ACL,
     CERTIFICATE,
+    CHANGED,
+    FILES,
+    PADDING,
     PRIVATE_KEY,
     ROOT,
     SetTestCase,
@@ -27,23 +30,6 @@ from txconsul.cli.dispatch import dispatch
 from txconsul.cli.interrupts import Interrupted
 from txconsul.cli.kv_requests import OPERATIONS_MAX
 from txconsul.providers.oidc.method import OIDCMethod
-
-FILES = {
-    "policies/a.hcl": reads("a/"),
-    "roles/ci.json": {"Policies": ["a"]},
-    "auth-methods/ci.json": method("ci", "ops"),
-    "config/db.json": intentions("db", web="allow"),
-    "keys/colour": "blue",
-}
-CHANGED = {
-    "policies/a.hcl": reads("b/"),
-    "roles/ci.json": {"Policies": ["a"], "Description": "new"},
-    "auth-methods/ci.json": method("dev", MaxTokenTTL="1h"),
-    "config/db.json": intentions("db", api="allow"),
-    "keys/colour": "green",
-}
-#: With these, fewer than half of a set's objects are deleted.
-PADDING = {f"keys/padding{number}": "" for number in range(6)}
 
 
 class HandTestCase(SetTestCase):

@@ -9,8 +9,17 @@ from random import Random
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow
-from tests.cli.commands.sets.set_case import ACL, ROOT, SetTestCase, defaults, entries, record_rule
-from tests.cli.commands.sets.test_apply import CHANGED, FILES, PADDING
+from tests.cli.commands.sets.set_case import (
+    ACL,
+    CHANGED,
+    FILES,
+    PADDING,
+    ROOT,
+    SetTestCase,
+    defaults,
+    entries,
+    record_rule,
+)
 from tests.released.releases import DATA
 from txconsul.cli.commands.sets import record_update
 from txconsul.cli.commands.sets.owners import find_sets

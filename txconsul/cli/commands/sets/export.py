@@ -27,6 +27,7 @@ from txconsul.errors import TxconsulError
 from txconsul.language.go.flags import STRING, Flag
 from txconsul.net.os_errors import system_error
 from txconsul.records.hidden_fields import credential_fields
+from txconsul.system.paths import exists
 
 #: The errors for a name that no file can have here, or that another file or folder has.
 _NAME_ERRORS = (errno.EEXIST, errno.EILSEQ, errno.EINVAL, errno.ENAMETOOLONG, errno.ENOTDIR)
@@ -58,7 +59,7 @@ def run(call: Call) -> None:
         raise Failed("Must specify the directory for the set")
     root, progress, client = Path(call.rest[0]), ProgressLines(call).print, call.client()
     try:
-        if os.path.lexists(root) and os.listdir(root):
+        if exists(root) and os.listdir(root):
             raise Failed(f"{root} is not empty")
         with failing("Error reading the cluster", ApiError):
             stored, unlisted = read_stored(find_datacenters(client), SetScope((name,), key_prefix, None), progress)
