@@ -182,7 +182,7 @@ class CatalogTests(BrowserTestCase):
     def test_nodeVersions(self) -> None:
         """Nodes are sorted and filtered by the numbers of their releases, not by their text."""
         releases = {"n1": "0.10.0", "two": "0.9.0", "one": "0.1.0"}
-        members = [{"Name": name, "Tags": {"build": f"1.21.4:txconsul-{one}+ll"}} for name, one in releases.items()]
+        members = [{"Name": name, "Tags": {"build": f"1.21.4:txconsul-{one}+tx"}} for name, one in releases.items()]
         self.register("api")
         self.run_first(responding("/v1/agent/members", members))
         self.open("dc1/nodes?sort=Version:asc")

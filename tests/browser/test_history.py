@@ -81,7 +81,7 @@ class HistoryTests(BrowserTestCase):
             self.run_first(refusing(path, 404))
         for path in ("", "dc1/nodes/n1", "dc1/datacenters"):
             self.open(path)
-            self.sees("run Consul or an older release")
+            self.sees("run Consul")
 
     def test_unseen(self) -> None:
         """A node whose agent the leader has not seen is not shown as healthy."""

@@ -3,15 +3,13 @@
 from __future__ import annotations
 
 from random import Random
-from unittest.mock import patch
 
 from twisted.trial.unittest import SynchronousTestCase
 
 from simulation.network import Network
 from tests import slow
 from tests.consensus.host import Host, WordMachine
-from txconsul.errors import LeadershipLost, NotYetUpgraded, UnknownCommand
-from txconsul.records.command import SINCE
+from txconsul.errors import LeadershipLost, UnknownCommand
 from txconsul.testing.clock import SimulatedClock
 
 
@@ -138,19 +136,6 @@ class UnknownCommandTests(SynchronousTestCase):
             self.upgrade(host)
         self.write(b"three")
         self.assertEqual(leader.machine.words, [b"one", b"new", b"two", b"three"])
-
-    def test_notWrittenTooSoon(self) -> None:
-        """A command is refused while a server of the group does not support it, and written after that."""
-        releases = {"a": (0, 3, 0), "b": (0, 2, 9)}
-        self.start()
-        leader = self.leader().consensus
-        leader._releases = lambda: releases
-        with patch.dict(SINCE, {b"new"[0]: (0, 3, 0)}):
-            error = self.failureResultOf(leader.propose(b"new"), NotYetUpgraded).value
-            self.assertEqual(str(error), "all servers need txconsul 0.3.0 for this; older: b:8300, c:8300")
-            self.write(b"old")
-            releases |= {"b": (0, 10, 0), "c": (1, 0, 0)}
-            self.write(b"new")
 
     def test_alone(self) -> None:
         """A single server with an older release than its data keeps running, and continues after an upgrade."""

@@ -6,13 +6,14 @@ import json
 from typing import Any
 from unittest import mock
 
+import jwt
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from hypothesis import given
 from hypothesis import strategies as st
 from msgspec import to_builtins
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred
-from twisted.trial.unittest import SkipTest, SynchronousTestCase
+from twisted.trial.unittest import SynchronousTestCase
 
 from tests.providers.jwt_keys import KEY, PUBLIC
 from txconsul.errors import InvalidRequest
@@ -24,11 +25,6 @@ from txconsul.records.acl.objects import ACLAuthMethod
 from txconsul.records.filter import filter_for
 from txconsul.storage.disk_thread import Inline
 from txconsul.testing import MemoryCluster
-
-try:
-    import jwt
-except ImportError:  # installed before it was needed
-    jwt = None  # type: ignore[assignment]
 
 NOW = 1_800_000_000
 
@@ -55,8 +51,6 @@ class JWTTests(SynchronousTestCase):
     """The method C{jwt}."""
 
     def setUp(self) -> None:
-        if jwt is None:
-            raise SkipTest("PyJWT is not installed")
         self.methods = AuthMethods(MemoryCluster(0).client, lambda: NOW, Inline())
 
     def method(self, **config: Any) -> ACLAuthMethod:

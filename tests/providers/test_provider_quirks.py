@@ -255,7 +255,7 @@ class TokenTests(QuirkTestCase):
             self.refused(login, words)
 
     def test_noSecret(self):
-        """With a client assertion, the empty secret is not tried as a key. Older releases of PyJWT would accept it."""
+        """With a client assertion, the empty secret is not tried as a key."""
         self.patch(provider, "verify_signature", lambda *_: self.fail("the secret is tried"))
         assertion = {"PrivateKey": {"PemKey": key_pem(rsa_key("client")).decode()}}
         self.browser(OIDCClientSecret="", OIDCClientAssertion=assertion)

@@ -17,7 +17,7 @@ from txconsul.codec.gomsgpack import encode, pack
 from txconsul.errors import Corrupt, InvalidRequest, UnknownCommand
 from txconsul.interfaces import IStateMachine
 from txconsul.records.catalog.coordinates import Coordinate, CoordinateBatch, Position
-from txconsul.records.command import IGNORABLE, SINCE, Command
+from txconsul.records.command import IGNORABLE, Command
 from txconsul.records.kv.keys import DirEntry, KVSRequest
 from txconsul.records.operator.autopilot import (
     AutopilotConfig,
@@ -59,10 +59,10 @@ class MachineTests(SynchronousTestCase):
         machine.applied(2)
         self.assertEqual(woken, [DirEntry(key=b"a", value=b"2", create_index=1, modify_index=2)])
 
-    def test_everyNewCommandNamesItsRelease(self) -> None:
-        """C{SINCE} lists exactly the commands that release 0.1.0 did not support."""
+    def test_noNewCommand(self) -> None:
+        """All supported releases know every command. A new one would stop their servers from applying entries."""
         first = {*range(10), 11, 12, 13, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 30, 31, *range(35, 41), 43}
-        self.assertEqual(set(COMMANDS) - first, set(SINCE))
+        self.assertEqual(set(COMMANDS) - first, set())
 
     def test_unknownCommandStops(self) -> None:
         """An unknown command raises an exception, unless its bit 128 marks it as ignorable."""

@@ -3,9 +3,6 @@ Registers an instance, and removes the checks that a killed predecessor has left
 
 The agent's C{replace-existing-checks} would also remove the checks that others have added. So the notes of the
 program's own TTL check list the other checks of its definition, where its successor finds them.
-
-txconsul 0.11.0 and earlier kept no such list. Their checks stay after an upgrade if the program gave them their own
-C{CheckID}, C{Name}, C{Interval} and C{Timeout}. Remove those with C{PUT /v1/agent/check/deregister/ID}.
 """
 
 from __future__ import annotations
@@ -80,22 +77,10 @@ def _former_ids(checks: Mapping[str, _Fields], program_id: str) -> set[str]:
     ttl_check = checks.get(program_id, {})
     if ttl_check.get("Name") != PROGRAM_CHECK:
         return set()
-    if not ttl_check.get("Notes"):  # releases up to 0.11.0 wrote no list
-        return {id for id, check in checks.items() if id != program_id and _came_with_instance(check, program_id)}
     try:
-        return set(checks).intersection(json.loads(ttl_check["Notes"].removeprefix(_NOTES)))
-    except ValueError, TypeError:
+        return set(checks).intersection(json.loads(ttl_check.get("Notes", "").removeprefix(_NOTES)))
+    except ValueError, TypeError, AttributeError:
         return set()
-
-
-def _came_with_instance(check: _Fields, program_id: str) -> bool:
-    """Return whether a check was certainly part of a program's definition of its instance."""
-    id = check["CheckID"]
-    if id.startswith((f"{program_id}:", "_service_maintenance:")):
-        return id in (f"{program_id}:2", f"{program_id}:exposed")
-    # A check that is added separately must have a name, and agents show its unset durations as "0s".
-    has_default_name = check.get("Name") == f"Service '{check.get('ServiceName')}' check"
-    return has_default_name or "" in (check.get("Interval"), check.get("Timeout"))
 
 
 async def _remove(connection: Connection, id: str) -> bool:

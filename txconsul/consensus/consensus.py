@@ -12,16 +12,8 @@ from twisted.python.failure import Failure
 from txconsul.consensus.runner import RaftRunner
 from txconsul.consensus.snapshots import SnapshotPolicy
 from txconsul.consensus.user_snapshot_restore import UserRestore
-from txconsul.errors import (
-    DiskFull,
-    LeadershipLost,
-    NoLeader,
-    NoSpaceAtOthers,
-    NotYetUpgraded,
-    TxconsulError,
-    Unavailable,
-)
-from txconsul.records.command import SINCE, Command
+from txconsul.errors import DiskFull, LeadershipLost, NoLeader, NoSpaceAtOthers, TxconsulError, Unavailable
+from txconsul.records.command import Command
 from txconsul.records.operator.snapshot import SnapshotMeta
 from txconsul.records.raft.log import EntryType
 from txconsul.scheduling.core_driver import Waiter
@@ -52,7 +44,7 @@ class Consensus(RaftRunner):
         @param record: the decoded command, which the state machine receives as it is. It must not be changed
             afterwards.
         @return: a Deferred firing with the state machine's result; if that is an exception, the Deferred fails with it.
-            It also fails with L{NoLeader}, L{NotYetUpgraded} or L{Unavailable} (not proposed), L{DiskFull} (will not be
+            It also fails with L{NoLeader} or L{Unavailable} (not proposed), L{DiskFull} (will not be
             applied), L{LeadershipLost} (may or may not be applied).
         """
         done: Deferred[Any] = Deferred()
@@ -61,10 +53,7 @@ class Consensus(RaftRunner):
 
     def submit(self, data: bytes, record: object, waiter: Waiter) -> None:
         """Like L{propose}, but C{waiter} gets the outcome. A refusal may come before this returns."""
-        if data[0] in SINCE and (older := self.older_than(SINCE[data[0]])):
-            release = ".".join(map(str, SINCE[data[0]]))
-            waiter.errback(NotYetUpgraded(f"all servers need txconsul {release} for this; older: {', '.join(older)}"))
-        elif data[0] in _GRANTS and self.is_restoring:
+        if data[0] in _GRANTS and self.is_restoring:
             waiter.errback(Unavailable("a snapshot is being restored"))
         elif self._restoring.holds_writes:
             self._restoring.write(data, record, waiter)

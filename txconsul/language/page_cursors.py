@@ -27,8 +27,5 @@ def key_of(cursor: str) -> bytes:
 
 
 def escaped(key: str) -> str:
-    """
-    Return a key as the parameter C{after}. Unlike JSON, a URL can have any bytes, which agents of 0.14.0 understand
-    too. So only a key that begins with L{MARKER} is changed.
-    """
+    """Return a key as the parameter C{after}. A URL can have any bytes, so only a key with L{MARKER} is changed."""
     return cursor_of(key.encode("utf-8", "surrogateescape")) if key.startswith(MARKER) else key

@@ -24,8 +24,6 @@ if TYPE_CHECKING:
 
 #: The first version of Consul that stores named ports.
 _PORTS_SINCE = (1, 22, 0)
-#: The first release of txconsul that knows the mark C{compares_all_fields}.
-_ALL_FIELDS_SINCE = (0, 15, 0)
 
 
 def check_deleted_prefix(leader: LeaderContext, prefix: bytes) -> None:
@@ -44,7 +42,7 @@ def check_deleted_prefix(leader: LeaderContext, prefix: bytes) -> None:
 
 def may_compare_all_fields(leader: LeaderContext) -> bool:
     """Return whether a write may have the mark C{compares_all_fields}: all servers of this datacenter know it."""
-    return not leader.older_servers_here(_ALL_FIELDS_SINCE)
+    return not leader.older_servers_here()
 
 
 class NamedPorts:

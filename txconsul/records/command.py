@@ -61,8 +61,3 @@ class Command(IntEnum):
     UPDATE_VIRTUAL_IP = 43
     #: Only txconsul has it, always with L{IGNORABLE}. It changes nothing; its body is the salt of the digests.
     COMPARE_STATES = 127
-
-
-#: For commands that txconsul 0.1.0 does not know: the first release that does. Such a command is written only when
-#: every server of the group has that release or a later one.
-SINCE: dict[int, tuple[int, int, int]] = {}

@@ -207,11 +207,7 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
     if _VARIABLES not in stash:
         stash[_VARIABLES] = _Variables()
     names: list[str] = getattr(item, "fixturenames", [])
-    # Before pytest 9, the names lack what an overridden fixture uses.
-    uses_server = "_consul_server" in names or (
-        "consul_server" in names and _SERVER in stash and pytest.version_tuple < (9,)
-    )
-    if uses_server and "_consul_reset" not in names:
+    if "_consul_server" in names and "_consul_reset" not in names:
         names.insert(0, "_consul_reset")
 
 

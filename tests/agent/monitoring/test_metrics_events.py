@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from typing import Any
-from unittest import SkipTest
 
+import jwt
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from twisted.internet.protocol import DatagramProtocol, Factory, Protocol
@@ -18,11 +18,6 @@ from txconsul.records.mesh.implicit_upstreams import IntentionUpstreamsRequest, 
 from txconsul.records.query import Context, QueryOptions
 from txconsul.rpc.server_port_protocols import FirstByte
 from txconsul.testing.cache_disk import CacheDisk
-
-try:
-    import jwt
-except ImportError:  # installed before it was needed
-    jwt = None  # type: ignore[assignment]
 
 ROOT = "11111111-2222-3333-4444-555555555555"
 WEB = {"Name": "web", "Port": 80, "Tags": ["a"], "Connect": {"SidecarService": {}}}
@@ -447,8 +442,6 @@ class AccessTests(MetricsTestCase):
         A login with a JWT and a logout count once in C{acl.login} and C{acl.logout}. Writing ACL objects, and cloning
         and deleting a token, change the other metrics that C{@changes} lists.
         """
-        if jwt is None:
-            raise SkipTest("PyJWT is not installed")
         self.begin(1, acl={"enabled": True, "tokens": {"initial_management": ROOT, "default": ROOT}})
         key = ec.generate_private_key(ec.SECP256R1())
         public = key.public_key().public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo).decode()

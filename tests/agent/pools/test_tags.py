@@ -13,7 +13,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.agent.configuring import ConfigurationTestCase
 from txconsul import __version__
-from txconsul.agent.pools.tags import FEATURES, LANRules, WANRules, client_tags, server_tags
+from txconsul.agent.pools.tags import LANRules, WANRules, client_tags, server_tags
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.serf.members import Member
 from txconsul.serf.messages import MemberStatus
@@ -69,7 +69,7 @@ class OwnTagsTests(ConfigurationTestCase):
                 "vsn": "2",
                 "vsn_min": "2",
                 "vsn_max": "3",
-                "build": f"1.21.4:txconsul-{__version__}+" + "+".join(FEATURES),
+                "build": f"1.21.4:txconsul-{__version__}+tx",
                 "port": "8300",
                 "raft_vsn": "3",
                 "acls": "0",
@@ -83,6 +83,11 @@ class OwnTagsTests(ConfigurationTestCase):
         wide = server_tags(self.configuration(ports={"grpc": 8502}), ID, wan=True)
         del tags["wan_join_port"]
         self.assertEqual(wide, tags)
+
+    def test_serverWithIPv6(self) -> None:
+        """A server with an IPv6 address has the code without which 0.14.0 would clear the stored switch for IPv6."""
+        tags = server_tags(self.configuration(advertise_addr="fd00::1"), ID)
+        self.assertEqual(tags["build"], f"1.21.4:txconsul-{__version__}+tx+vs")
 
     def test_asConfigured(self) -> None:
         """Tags of optional features exist only if these are enabled."""
@@ -138,7 +143,7 @@ class OwnTagsTests(ConfigurationTestCase):
                 "vsn": "2",
                 "vsn_min": "2",
                 "vsn_max": "3",
-                "build": f"1.21.4:txconsul-{__version__}+ll+tu+ne+pr",
+                "build": f"1.21.4:txconsul-{__version__}",
                 "rc_tm": "10m0s",
             },
         )
@@ -154,7 +159,7 @@ class OwnTagsTests(ConfigurationTestCase):
             (found.build, ".".join(map(str, found.release))), ((1, 21, 4), __version__.partition(".dev")[0])
         )
         self.assertEqual((found.wan_join_port, found.grpc_tls_port), (8302, 8503))
-        self.assertEqual(found.flags, dict.fromkeys(("fs", "si", *FEATURES), 1))
+        self.assertEqual(found.flags, dict.fromkeys(("fs", "si", "tx"), 1))
 
 
 class ServerPartsTests(SynchronousTestCase):

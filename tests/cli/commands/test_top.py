@@ -97,7 +97,7 @@ class DoctorErrorTests(SynchronousTestCase):
         self.assertIn("Error examining the datacenter", outcome.err)
         outcome = invoke("operator", "doctor", agent=FakeAgent({path: answer("no path", 404)}))
         self.assertEqual(outcome.status, 1)
-        self.assertIn("This agent is Consul's, or an older txconsul", outcome.err)
+        self.assertIn("This agent is Consul's", outcome.err)
         outcome = invoke("operator", "doctor", agent=FakeAgent({path: answer("Permission denied", 403)}))
         self.assertEqual((outcome.status, outcome.err), (2, ""))
         self.assertIn(b"lacks the permission operator:read", outcome.out)

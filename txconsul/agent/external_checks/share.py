@@ -149,7 +149,7 @@ class ExternalCheckShare(Service):
             raise Unavailable("the leader does not respond") from None
         except TxconsulError as error:
             if is_unknown_method(error, share_checks.name):
-                raise Unavailable("external_checks needs newer servers: one runs Consul or an older txconsul") from None
+                raise Unavailable("external_checks needs servers of txconsul: one runs Consul") from None
             raise
 
     def _pause(self) -> float:

@@ -43,7 +43,7 @@ def _action(method: Method[FailingRequest, Any], what: str) -> Action:
     def explain_missing_method(failure: Failure) -> Failure:
         """Respond as an agent without this path does. A status 500 would look like an outage."""
         if failure.check(TxconsulError) and is_unknown_method(failure.value, method.name):
-            raise NotFound(f"The server has no {what}: it runs Consul or an older txconsul")
+            raise NotFound(f"The server has no {what}: it runs Consul")
         return failure
 
     def serve(api: API, call: RouteCall, request: Request) -> object:

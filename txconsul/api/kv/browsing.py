@@ -96,7 +96,7 @@ def _route[R: Record, V](name: str, method: Method[R, V], prepare: Prepare[R], r
     def serve(api: API, call: RouteCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
         check_cache_control(call)
         call.prepared.validate()  # a server's refusal would have status 500
-        unsupported = f"The servers run Consul or an earlier txconsul, which has no /v1/txconsul/kv/{name}"
+        unsupported = f"The servers run Consul, which has no /v1/txconsul/kv/{name}"
         result = call_extension(api, method, call.prepared, call.context, unsupported, NotFound)
         return render_result(api, result, call, render)
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections import deque
-from urllib.parse import parse_qs
 
 from txconsul.client.connection import Connection
 from txconsul.client.errors import ClientError, Closed
@@ -55,9 +54,7 @@ class Scan(Values[Entry]):
             page = response.json()
             age = age_of(response)
             entries = [with_age(entry_of(fields), age) for fields in page["Keys"] or ()]
-            # At agents of 0.14.0, only the header has the exact name of a key that is not UTF-8.
-            query = response.headers.get("link", "").partition("?")[2].partition(">")[0]
-            self._after = parse_qs(query, errors="surrogateescape").get("after", [page["After"]])[0] or None
+            self._after = page["After"] or None
         except (ValueError, TypeError, KeyError, AttributeError) as error:
             raise ClientError(f"the agent's response is not a page of keys: {error!r}") from None
         self._entries += entries

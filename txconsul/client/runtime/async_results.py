@@ -51,7 +51,7 @@ class _AwaitableDeferred[T](Deferred[T], Coroutine[Any, Any, T]):
     def __await__(self) -> Generator[Any, Any, T]:
         if _current_task() is not None:
             return self._await_in_task()
-        return Deferred.__iter__(_chain(self))  # older releases of Twisted would run this object as a coroutine
+        return super().__await__()
 
     def send(self, value: object) -> Any:
         if self._steps is None:
@@ -145,13 +145,6 @@ class ReactorResult[T](_AwaitableDeferred[T]):
                 " twisted.internet.asyncioreactor.install(loop) before make_agent, and run that reactor"
             )
         return super().__await__()
-
-
-def _chain[T](inner: Deferred[T]) -> Deferred[T]:
-    """A plain Deferred with the result of another one. Cancelling it cancels the other one."""
-    outer: Deferred[None] = Deferred()
-    outer.callback(None)
-    return outer.addCallback(lambda _: inner)
 
 
 # ---- cancelling a running coroutine ----

@@ -83,7 +83,7 @@ class RootDistribution:
             elif is_followed and not any(other.active and is_of_secondary(other) for other in theirs.roots):
                 continue
             elif not await self._replicates_from_here(name):
-                text = f"datacenter {name} runs Consul or an earlier release, and is not known to follow {own}"
+                text = f"datacenter {name} runs Consul, and is not known to follow {own}"
                 found.append(Uninformed(text))
         awaited = self._awaited(unresponsive, datacenters)
         found += [Uninformed(f"datacenter {name} does not respond") for name in awaited]

@@ -30,7 +30,7 @@ def takeover_problem(holder: AgentRecord, invitation: StoredInvitation) -> str:
     if not invitation.take_over_after:
         return f'{problem}. If machines reuse names, admit them all with "txconsul invite create -take-over-after=10m"'
     if not holder.take_over_after:
-        return f"{problem}. It joined without -take-over-after, or an agent of an older release took part"
+        return f"{problem}. It joined without -take-over-after, or an agent of Consul took part"
     return ""
 
 

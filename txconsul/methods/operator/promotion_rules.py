@@ -193,7 +193,7 @@ def _check_mesh(facts: PromotionFacts) -> Iterator[PromotionFinding]:
         yield _finding(NOTE, "surviving-machines", text)
     if facts.has_mesh and facts.older_datacenters:
         text = (
-            f"Consul or an older txconsul runs in {join_names(facts.older_datacenters)}. Those servers do not confirm "
+            f"Consul runs in {join_names(facts.older_datacenters)}. Those servers do not confirm "
             "a new root certificate, so it may take LeafCertTTL until that is used."
         )
         yield _finding(NOTE, "older-datacenters", text)

@@ -9,9 +9,9 @@ The response names these gaps:
 
   - Uses before the last start or departure of any server, or the departure of the last older client agent, are not
     known. A server remembers at least the last 131,072 tokens.
-  - No use is known if a server does not respond, or runs Consul or an older release. Ask with a global token.
+  - No use is known if a server does not respond, or runs Consul. Ask with a global token.
   - Later uses of a token that was used before are not known if a client agent has failed, cannot report with its agent
-    token, or runs Consul or an older release.
+    token, or runs Consul.
 
 Two gaps are not noticed: the seconds until gossip sees that an agent has failed, and the uses at an agent that is cut
 off from the servers and then restarts or is removed.

@@ -30,7 +30,7 @@ def run(call: Call) -> int:
             check = call.client().call("GET", "/v1/txconsul/promotion").fields()
         except StatusError as error:
             if error.status == 404:
-                raise Failed("This agent is Consul's, or an older txconsul. Ask a newer one: -http-addr") from None
+                raise Failed("This agent is Consul's. Ask an agent of txconsul: -http-addr") from None
             raise
     if as_json:
         call.print_json(check)

@@ -77,7 +77,7 @@ _WORDS = {
         "The writes of {} do not reach the catalog",
         "Gossip works at {}, but the leader has accepted no network coordinate from there for a long time. Changes of "
         "services and checks may not reach the catalog either.",
-        "Such an agent runs Consul or an older release, so read its log. Check that its agent token has node:write, "
+        "Such an agent runs Consul, so read its log. Check that its agent token has node:write, "
         "that its certificate is valid, and that it reaches the servers' RPC port. If you have just set "
         "disable_coordinates there, this ends with the next leader.",
     ),
@@ -421,6 +421,6 @@ def unchecked_members(examination: Examination) -> Iterator[str]:
     if witnesses and not known:
         yield "problems and gossip keys of client agents: no server takes their reports"
     if count := max([members.not_reporting for members in known], default=0):
-        yield f"problems of {count} client agent{'' if count == 1 else 's'} of Consul or of an older release"
+        yield f"problems of {count} client agent{'' if count == 1 else 's'} of Consul"
     if any(members.encrypted for members in known) and not any(members.keys_compared for members in known):
         yield "gossip keys: no leader has compared them yet"

@@ -127,7 +127,7 @@ def _missing_probes(examination: Examination) -> Iterator[ProbeSummary]:
     for name in (COMMIT, SIGN):
         yield ProbeSummary(name=name, title=PROBE_TITLES[name], state=PROBE_UNKNOWN, error=error)
     if not any(report.probes for report in examination.reports if report.address):
-        error = "no server makes probes; Consul and older releases cannot" if best.address else "no server responds"
+        error = "no server makes probes; Consul cannot" if best.address else "no server responds"
         yield ProbeSummary(name=DATACENTER, title="Other datacenters respond", state=PROBE_UNKNOWN, error=error)
 
 

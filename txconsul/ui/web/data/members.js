@@ -26,7 +26,7 @@ export function usePool(dc, wan, every) {
   if (isMember) return { ...own, isMember };
   if (/can't find method/.test(remote.error?.message)) {
     return {
-      error: new Error("A server of Consul or of an older release does not tell them. Run txconsul members there."),
+      error: new Error("A server of Consul does not tell them. Run txconsul members there."),
     };
   }
   const filtered = remote.filtered || remote.data?.Filtered;

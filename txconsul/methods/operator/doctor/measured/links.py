@@ -174,4 +174,4 @@ def unchecked_links(examination: Examination) -> Iterator[str]:
     if names := sorted({_target(link) for link in links if link.lost == link.pings}):
         yield f"packet loss to {join_names(names)}: this needs gossip by UDP"
     if names := sorted({_target(link) for link in links if link.large_message == ARRIVES}):
-        yield f"large packets from {join_names(names)}: Consul and older releases do not send them back"
+        yield f"large packets from {join_names(names)}: Consul does not send them back"

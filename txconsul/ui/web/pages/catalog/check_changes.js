@@ -57,7 +57,7 @@ export function Changes({ row }) {
 export function ChangesNote({ result: { data, error } }) {
   if (error) return html`<p class="soft below">The changes of checks cannot be read: ${error.message}</p>`;
   if (data === null)
-    return html`<p class="soft below">The changes of checks are not known: the servers run Consul or an older release.</p>`;
+    return html`<p class="soft below">The changes of checks are not known: the servers run Consul.</p>`;
   if (!dateOf(data?.Since)) return null;
   const limit = data.Total > data.Checks.length && `, and shown for ${data.Checks.length} of ${data.Total} checks`;
   return html`<p class="soft below">Changes are known since ${dateAndTime(dateOf(data.Since))}${limit}.</p>`;

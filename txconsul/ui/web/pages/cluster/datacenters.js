@@ -69,7 +69,7 @@ function whyUnknown(result) {
   if (isDenied(result)) return "Not known: your token lacks operator:read there.";
   if (result.error) return `Not known: ${result.error.message}`;
   if (result.data) return "Not known: no server there can respond.";
-  return result.data === null ? "Not known: its servers run Consul or an older release." : "Asking…";
+  return result.data === null ? "Not known: its servers run Consul." : "Asking…";
 }
 
 // The links from one datacenter, as its own servers see them.
@@ -143,7 +143,7 @@ function noteOf({ data: view, stale }) {
 
 const OnlyNames = ({ dc, view }) =>
   html`<p class="note warning">The state of the datacenters is not known: ${
-    view ? `no server of ${dc} can respond or check your token` : `the servers of ${dc} run Consul or an older release`
+    view ? `no server of ${dc} can respond or check your token` : `the servers of ${dc} run Consul`
   }.</p>`;
 
 // Without the div, Preact puts the names above the heading when they appear just as the part before them is replaced.

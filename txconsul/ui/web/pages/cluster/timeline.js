@@ -105,7 +105,7 @@ function Events({ dc, timeline }) {
 function whyMissing(result) {
   if (isDenied(result)) return "The timeline and the charts need the permission operator:read.";
   if (result.error) return `The timeline and the charts cannot be read: ${result.error.message}`;
-  return "The servers keep no timeline and no charts: they run Consul or an older release.";
+  return "The servers keep no timeline and no charts: they run Consul.";
 }
 
 export function Timeline({ dc }) {

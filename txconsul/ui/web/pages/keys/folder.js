@@ -51,7 +51,7 @@ function Contents({ dc, folder, after, result }) {
   const footnote = detailed
     ? html`${result.filtered && "Only keys that your token may read are shown and counted. "}
       <a href=${`${keyAddress(dc, folder)}?tab=deleted`}>Deleted keys</a>`
-    : "Size, lock and expiry are not known: the servers run Consul or an earlier txconsul.";
+    : "Size, lock and expiry are not known: the servers run Consul.";
   return html`<${Pages} after=${after} next=${After} />
     ${
       rows.length

@@ -77,7 +77,7 @@ function Gaps({ gaps }) {
 function Changes({ result, what, children }) {
   const show = (parts) => {
     if (parts[0].unsupported) {
-      return html`<p class="soft below">The history is not known: the servers run Consul or an earlier txconsul.</p>`;
+      return html`<p class="soft below">The history is not known: the servers run Consul.</p>`;
     }
     if (!parts[0].Enabled) {
       return html`<p class="soft below">To keep a history of keys, set <code>kv_events { enabled = true }</code> at all servers.</p>`;

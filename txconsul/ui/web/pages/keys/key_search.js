@@ -18,7 +18,7 @@ async function searchPart({ dc, folder, text, inValues }, after, signal) {
   } catch (error) {
     if (error.status !== 404) throw error;
   }
-  if (inValues) throw new Error("The servers run Consul or an earlier txconsul, which cannot search in values.");
+  if (inValues) throw new Error("The servers run Consul, which cannot search in values.");
   const names = await namesBelow(dc, folder, { signal });
   return { Keys: names.filter((name) => matches(text, name.slice(folder.length))).map((Key) => ({ Key })) };
 }
