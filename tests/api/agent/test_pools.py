@@ -24,7 +24,7 @@ class Pools:
         self.asked.append((addresses, wan))
         return succeed(1) if self.refused is None else fail(self.refused)
 
-    def force_leave(self, name: str, *, wan: bool, prune: bool) -> Deferred[None]:
+    def force_leave(self, name: str, *, wan: bool, prune: bool, was_missed: bool) -> Deferred[None]:
         """Remember."""
         self.asked.append((name, wan, prune))
         if self.refused is not None:
