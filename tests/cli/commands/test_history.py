@@ -2,10 +2,12 @@
 
 import json
 from datetime import UTC, datetime
+from io import BytesIO
 from pathlib import Path
 
 from tests.agent.cluster.histories import EVENTS, HistoryTestCase, defaults, intentions
-from tests.cli.invoking import FakeAgent, answer, invoke
+from tests.cli.invoking import FakeAgent, invoke
+from txconsul.cli.api_client import APIResponse
 from txconsul.testing.memory_agent import BEGAN_UTC
 
 
@@ -48,7 +50,7 @@ class ListingTests(HistoryTestCase):
 
     def test_olderAgent(self):
         """An agent without the route is named as the cause."""
-        agent = FakeAgent({"GET /v1/txconsul/history?limit=101": answer(status=404)})
+        agent = FakeAgent({"GET /v1/txconsul/history?limit=101": APIResponse(404, {}, BytesIO(b"Invalid URL path"))})
         self.assertIn("runs Consul or an earlier txconsul", invoke("history", agent=agent).err)
 
 

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any
 
-from txconsul.cli.api_client import APIClient
+from txconsul.cli.api_client import APIClient, StatusError
 from txconsul.cli.command_call import Call, Failed
 from txconsul.errors import TxconsulError
 from txconsul.language.duration import parse_duration
@@ -21,6 +21,7 @@ OMISSIONS = {
     "expired": f"its contents were dropped after {CONTENT_DAYS} days",
     "too-large": "its contents were too large to keep",
 }
+_UNSUPPORTED = "Error! The agent or a server runs Consul or an earlier txconsul, which has no history"
 
 
 def read_changes(client: APIClient, **params: str) -> Iterator[Row]:
@@ -31,11 +32,12 @@ def read_changes(client: APIClient, **params: str) -> Iterator[Row]:
     """
     params = {"limit": "0"} | {name: value for name, value in params.items() if value}
     while True:
-        page = client.call("GET", "/v1/txconsul/history", params, allowed=(200, 404))
-        if page.status == 404:
-            page.read()
-            raise Failed("Error! The agent or a server runs Consul or an earlier txconsul, which has no history")
-        fields = page.fields()
+        try:
+            fields = client.call("GET", "/v1/txconsul/history", params).fields()
+        except StatusError as error:
+            if error.status != 404:
+                raise
+            raise Failed(_UNSUPPORTED) from None
         client.has_hidden_results |= fields["Filtered"]
         yield from fields["Changes"]
         if not fields["Next"]:
