@@ -6,6 +6,7 @@ limit applies only to writes: proxies get all names of a stored entry.
 """
 
 from collections.abc import Iterable
+from typing import TYPE_CHECKING
 
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.leader_context import LeaderContext
@@ -14,7 +15,9 @@ from txconsul.language.go.quote import quote
 from txconsul.records.config_entry.base import HTTP_LIKE
 from txconsul.records.config_entry.intentions import SourceIntention
 from txconsul.records.mesh.intentions import ANY
-from txconsul.state.store import Store
+
+if TYPE_CHECKING:
+    from txconsul.state.store import Store
 
 #: The most characters in all such names of one destination.
 DENIED_LENGTH_MAX = 20_000
