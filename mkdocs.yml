@@ -33,23 +33,23 @@ not_in_nav: |
 
 nav:
   - Home: README.md
-  - Guide:
+  - Start here:
       - docs/getting-started.md
       - docs/concepts.md
-      - docs/tutorial.md
       - docs/services.md
-      - docs/dns.md
       - docs/keys.md
-      - docs/sessions.md
       - docs/secure.md
+      - docs/operating.md
+      - docs/backups.md
+      - docs/troubleshooting.md
+  - Guides:
+      - docs/tutorial.md
+      - docs/dns.md
+      - docs/sessions.md
       - docs/acl.md
       - docs/apply.md
-      - docs/operating.md
       - docs/history.md
-      - docs/backups.md
       - docs/datacenters.md
-      - docs/mesh/index.md
-      - docs/troubleshooting.md
   - Deploy:
       - docs/configuration.md
       - docs/containers.md
@@ -94,6 +94,7 @@ nav:
       - docs/watches.md
       - docs/queries.md
   - Service mesh:
+      - docs/mesh/index.md
       - docs/mesh/python.md
       - docs/mesh/envoy.md
       - docs/mesh/intentions.md

@@ -1,4 +1,4 @@
-"""The examples below README's headings, and those of docs/walk-through.md and docs/getting-started.md."""
+"""The examples below README's headings, and those of the manual that use default ports or twist."""
 
 from __future__ import annotations
 
@@ -54,16 +54,16 @@ class MeshTests(ProcessTestCase):
 
     def test_mesh(self) -> None:
         """The client's endpoint gets a file from the server's endpoint."""
-        text = section("Join the mesh")
-        (self.directory / "docs").mkdir()
-        (self.directory / "docs" / "page").write_text("hello")
+        text = section("Serve", "docs/mesh/python.md")
+        (self.directory / "site").mkdir()
+        (self.directory / "site" / "page").write_text("hello")
         self.started()
         env = {"CONSUL_HTTP_ADDR": f"unix://{self.socket_path}"}
         ((command,),) = blocks(text)
         arguments = command.removeprefix("$ twist ").replace(":8443", f":0:interface={self.bind_host}")
         self.run_program(*TWIST, *shlex.split(arguments), env=env)
         self.comes(lambda: len(self.ask("GET", "/v1/health/connect/web?passing").json()), 1)
-        (endpoint,) = re.findall(r"`(mesh:\S+)`", text)
+        (endpoint,) = re.findall(r"`(mesh:\S+source=\w+)`", text)
         caller = self.run_program(sys.executable, "-c", _CALLER, endpoint, env=env)
         self.assertEqual((caller.wait(), caller.lines[-1]), (0, "hello"), caller.output)
 
@@ -73,13 +73,10 @@ class ShellTests(SynchronousTestCase):
 
     def setUp(self) -> None:
         """Start the shell beside a copy of the examples. All its programs end with it."""
-        if reason := skip_reason("bash", "curl", "dig") or (
-            None if find_spec("autobahn") else "autobahn is not installed"
-        ):
+        if reason := skip_reason("bash", "curl") or (None if find_spec("autobahn") else "autobahn is not installed"):
             raise SkipTest(reason)
         self.directory = Path(self.mktemp()).absolute()
         shutil.copytree(ROOT / "examples", self.directory / "examples", ignore=shutil.ignore_patterns("data"))
-        (self.directory / "docs").mkdir()
         temporary = self.enterContext(tempfile.TemporaryDirectory(ignore_cleanup_errors=True))
         shell = subprocess.Popen(
             [*ISOLATED, "timeout", "-sKILL", str(3 * DEADLINE_SECONDS), "bash"],
@@ -148,12 +145,6 @@ class ShellTests(SynchronousTestCase):
         for setting in ("VerifyIncoming", "VerifyOutgoing", "VerifyServerHostname"):
             self.assertIs(agent["DebugConfig"]["TLS"]["InternalRPC"][setting], True, setting)
 
-    def test_service(self) -> None:
-        """DNS returns README's service while its web server runs, and not afterwards. No failing check is left."""
-        self.start_first_server()
-        self.follow("Find a service by DNS")
-        self.check("sleep 1; curl localhost:8500/v1/health/state/critical", "[]")
-
     def test_onlyThisMachine(self) -> None:
         """README's server refuses to join another machine. With C{--bind}, it serves its key at that address."""
         self.start_first_server()
@@ -171,7 +162,7 @@ class ShellTests(SynchronousTestCase):
         self.check('kill() { { builtin kill "$@" && if [ "$1" = -KILL ]; then wait "$2"; true; fi; } 2>/dev/null; }')
         self.follow("Three servers and a client", _GETTING_STARTED)
         self.follow("Clean up", _GETTING_STARTED)
-        self.check("jobs -r; ls", "docs", "examples")
+        self.check("jobs -r; ls", "examples")
 
     def test_demo(self) -> None:
         """README's demo forwards a write to dc2, and its restarted proxy works without servers."""

@@ -83,6 +83,14 @@ class LinkTests(SynchronousTestCase):
                     wrong.append(f"{page.relative_to(ROOT)}: {link}")
         self.none_of(wrong)
 
+    def test_startHere(self) -> None:
+        """Each page of "Start here" ends with a link to the next page of the site."""
+        navigation = (ROOT / "mkdocs.yml").read_text().partition("- Start here:\n")[2]
+        names = re.findall(r"- docs/(\S+)", navigation)
+        self.assertEqual(navigation.partition(":")[0].count(".md"), 8)
+        endings = [(ROOT / "docs" / name).read_text().splitlines()[-1] for name in names[:8]]
+        self.assertEqual([_LINK.findall(line) for line in endings], [[name] for name in names[1:9]])
+
     def test_generatedPages(self) -> None:
         """The generated pages name what the code has now."""
         outdated = [page for page, make in WHOLE_PAGES.items() if (ROOT / page).read_text("utf-8") != make()]

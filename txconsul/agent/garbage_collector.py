@@ -19,8 +19,8 @@ from twisted.python.failure import Failure
 from txconsul.errors import drop_frames
 from txconsul.system.private_names import is_tested
 
-#: The thresholds of C{gc.set_threshold}. With Python's default of 700, a server with 256 clients spends a quarter of
-#: the CPU time of a write on collections.
+#: The thresholds of C{gc.set_threshold}. With Python's defaults, a server with many concurrent writers collects
+#: too often.
 THRESHOLDS = (10_000, 1, 1)
 #: Memory blocks by which the process grows before its objects are frozen: three for each of 10,000 keys.
 BLOCKS = 30_000

@@ -13,7 +13,7 @@ from txconsul.records.command import Command
 from txconsul.records.secure.cluster import DNS_POLICY_ID, REPLICATION_POLICY_ID
 from txconsul.testing import MemoryCluster
 
-MANUAL = Path(__file__).parents[3] / "docs/secure.md"
+MANUAL = Path(__file__).parents[3] / "docs/upgrading-older.md"
 
 
 class OwnObjectsTests(OperatedTestCase):

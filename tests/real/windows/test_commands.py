@@ -161,12 +161,11 @@ class CommandTests(ProcessTestCase):
         self.assertEqual(missing[0], 2)
         self.assertIn("not found in %PATH%", missing[1])
 
-    def test_readme(self) -> None:
-        """README's program prints what its comments say, with the plain Python and with the imitation."""
-        if not (ROOT / "README.md").is_file():
-            raise SkipTest("README.md is missing beside these tests")
-        section = (ROOT / "README.md").read_text().partition("\n## From Python\n")[2]
-        (code,) = re.findall(r"```python\n(.*?)```", section, re.DOTALL)
+    def test_clientExample(self) -> None:
+        """The client's first example prints what its comments say, with the plain Python and with the imitation."""
+        if not (page := ROOT / "docs" / "client.md").is_file():
+            raise SkipTest("docs/client.md is missing beside these tests")
+        (code,) = re.findall(r"```python\n(.*?)```", page.read_text().partition("\n## ")[0], re.DOTALL)
         printed = re.findall(r"print\(.*\)  # (.*)", code)
         self.start_agent()
         self.comes(lambda: len(fetch(self.host, self.port, "GET", "/v1/health/service/consul?passing").json()), 1)
