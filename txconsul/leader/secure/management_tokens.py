@@ -91,7 +91,9 @@ class _Choice:
         noted, not_noted = yield from _divide(deleted, self._is_deletion_recorded)
         present = yield from self._present_tokens()
         candidates, _ = yield from _divide(present, self._can_stay)
-        needs_successor = _has_lasting(noted) or not _has_lasting(restored)
+        # A token that had its rights by a role is usually a person's, and its deletion replaces no operator's token.
+        replaced, _ = yield from _divide(noted, lambda token: is_management(token) or self._is_copy(token))
+        needs_successor = _has_lasting(replaced) or not _has_lasting(restored)
         kept = self._tokens_to_keep(candidates, deleted, needs_successor=needs_successor)
         revived = [] if _has_lasting([*restored, *kept]) else [token for token in deleted if not expires(token)]
         kept, left_out = _without(kept, revived), _without(deleted, revived)
