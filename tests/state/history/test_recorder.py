@@ -139,6 +139,11 @@ class SnapshotTests(SynchronousTestCase):
         self.server.restore(BytesIO(b"".join(StateMachine().freeze())))
         self.assertEqual([row.action for row in self.server.rows()], ["gap", "create"])
 
+    def test_gapAfterUpgrade(self):
+        """The gap names the earlier release, since an upgrade leaves it although nobody has restored a snapshot."""
+        self.server.restore(BytesIO(b"".join(StateMachine().freeze())))
+        self.assertIn("earlier txconsul", self.server.rows()[0].name)
+
     def test_restoredWithoutHistory(self):
         """An old snapshot that a leader without a history has restored adds a gap."""
         self.server.write_policies([1])

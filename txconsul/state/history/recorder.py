@@ -158,7 +158,8 @@ class ChangeHistory:
         newest_saved, own = max(by_key, default=(0,))[0], [*self.rows]
         if not fields or (own and own[-1].index > newest_saved):  # a server without a history has saved or restored it
             index = max(index, newest_saved, own[-1].index if own else 0)
-            gap = RecordedChange(index, self._time_of(index)[0], CLUSTER, "gap", name="a snapshot lacked them")
+            cause = "Consul or an earlier txconsul kept no history"
+            gap = RecordedChange(index, self._time_of(index)[0], CLUSTER, "gap", name=cause)
             by_key[gap.key] = gap
         for rows in batched(own, _STEP_ROWS, strict=False):
             # What the snapshot's server has dropped does not come back, so that the servers have the same rows.
