@@ -196,3 +196,39 @@ class ForceLeaveTests(MissingTestCase):
         """C{force-leave} at the server makes the client agent list the member as left."""
         self.ask(self.server, "PUT", f"/v1/agent/force-leave/{self.lost.name}")
         self.assertEqual(self.status_at_other(), MemberStatus.LEFT)
+
+
+@slow
+class ForceLeaveUnlistedTests(MissingTestCase):
+    """A client agent has failed, and then another one has joined. Only the server lists it, and does not miss it."""
+
+    def setUp(self):
+        self.cluster, self.token = MemoryCluster(1, 1).start(), ""
+        self.addCleanup(self.cluster.stop)
+        self.cluster.advance(1)
+        self.server, (self.lost,) = self.cluster["server1"], self.cluster.clients
+        self.lost.kill()
+        self.cluster.until(lambda: self.member_at(self.server).status == MemberStatus.FAILED)
+        self.cluster.advance(40)
+        self.new = self.cluster.add(server=False)
+        self.new.start()
+        self.cluster.advance(5)
+        self.assertIsNone(self.member_at(self.new))
+
+    def member_at(self, agent):
+        return agent.agent.pools.lan.core.members.get(self.lost.name)
+
+    def test_left(self):
+        """C{force-leave} at the new agent makes the server list the member as left."""
+        self.ask(self.new, "PUT", f"/v1/agent/force-leave/{self.lost.name}")
+        self.assertEqual(self.member_at(self.server).status, MemberStatus.LEFT)
+
+    def test_pruned(self):
+        """The new agent can prune a member that has left."""
+        self.ask(self.server, "PUT", f"/v1/agent/force-leave/{self.lost.name}")
+        self.ask(self.new, "PUT", f"/v1/agent/force-leave/{self.lost.name}?prune")
+        self.assertIsNone(self.member_at(self.server))
+
+    def test_unknown(self):
+        """A name that no server lists is refused."""
+        self.assertIn("No node found", self.new.ask("PUT", "/v1/agent/force-leave/nobody").text)
