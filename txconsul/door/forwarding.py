@@ -104,13 +104,9 @@ class Forwarding:
         return substitute or (ANONYMOUS_SECRET if is_read(method, request) else "")
 
     def _name_local_token(self, failure: Failure) -> Failure:
-        """Add the cause to the refusal of a request that went without its local token. Consul's text stays first."""
-        if PermissionDenied.text not in str(failure.value):
-            return failure
-        cause = (
-            f"The request's token is local to {self._agent.status.datacenter}; other datacenters need a global token."
-        )
-        return Failure(PermissionDenied(f"{str(failure.value).removesuffix('.')}. {cause}"))
+        assert failure.value is not None
+        named = name_local_token(failure.value, self._agent.status.datacenter)
+        return failure if named is failure.value else Failure(named)
 
     def _on_forward_failed(
         self,
@@ -157,3 +153,15 @@ def _without_filtered_flag(response: object) -> object:
 def not_relayed(context: Context, token: str) -> Context:
     """Return the context for a request that is not sent on as it came. It still says if another agent has sent it."""
     return (FromAgent if isinstance(context, FromAgent) else Context)(token=token, source=context.source)
+
+
+def name_local_token(error: BaseException, datacenter: str) -> BaseException:
+    """
+    Add the cause to the refusal of a request that went without its local token. Consul's text stays first.
+
+    @param datacenter: the one in which the token is valid.
+    """
+    if PermissionDenied.text not in str(error):
+        return error
+    cause = f"The request's token is local to {datacenter}; other datacenters need a global token."
+    return PermissionDenied(f"{str(error).removesuffix('.')}. {cause}")

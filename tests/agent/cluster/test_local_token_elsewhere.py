@@ -134,6 +134,23 @@ class CommandTests(_LocalTokenTestCase):
         outcome = self.run_command("catalog", "nodes", "-datacenter=dc2")
         self.assertEqual((outcome.status, CAUSE in outcome.err), (0, True))
 
+    def test_historyWarns(self):
+        """The warning of C{history} names the cause."""
+        outcome = self.run_command("history", "-datacenter=dc2")
+        self.assertEqual((outcome.status, outcome.err.count(CAUSE)), (0, 1), outcome)
+
+    def test_restoreWarns(self):
+        """The warning of C{kv restore} names the cause."""
+        archive = Path(self.mktemp())
+        archive.write_bytes(ask(self.agent, "GET", "snapshot", secret=self.local).body)
+        outcome = self.run_command("kv", "restore", "-dry-run", "-datacenter=dc2", str(archive), "")
+        self.assertIn(CAUSE, outcome.err)
+
+    def test_doctorNamesCause(self):
+        """The doctor of another datacenter says why a management token lacks a permission."""
+        outcome = self.run_command("doctor", "-datacenter=dc2", "-format=json")
+        self.assertIn(b"token is local to dc1", outcome.out)
+
 
 @slow
 class WithoutReplicationTests(CommandTests):

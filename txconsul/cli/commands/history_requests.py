@@ -38,7 +38,8 @@ def read_changes(client: APIClient, **params: str) -> Iterator[Row]:
             if error.status != 404:
                 raise
             raise Failed(_UNSUPPORTED) from None
-        client.has_hidden_results |= fields["Filtered"]
+        if fields["Filtered"]:
+            client.note_hidden_results(params)
         yield from fields["Changes"]
         if not fields["Next"]:
             return

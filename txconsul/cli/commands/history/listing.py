@@ -63,7 +63,7 @@ def run(call: Call) -> None:
     if has_more:
         call.print_error(f"There are more than {limit} changes. -limit=0 shows all.")
     if client.has_hidden_results:
-        call.print_error("Warning: changes of objects that the token may not read are left out.")
+        call.print_error(client.hidden_results_warning("changes of objects that the token may not read are left out"))
     if any(row["Author"]["Type"] == "replication" for row in rows):
         call.print_error("The authors of replicated changes are in the history of their source: add -datacenter.")
 
