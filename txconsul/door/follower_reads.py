@@ -15,14 +15,14 @@ from twisted.internet.defer import Deferred
 from txconsul.door.authorizer import TokenUnresolved
 from txconsul.door.blocking_query import Unfinished
 from txconsul.door.door_context import NextHop
-from txconsul.door.forwarding import Forwarding, not_relayed
+from txconsul.door.forwarding import Forwarding
 from txconsul.door.method_registry import AnyMethod, Read, ServerMethod
 from txconsul.door.read_responses import ReadResponse
 from txconsul.door.request_routing import place
 from txconsul.door.retries import Retry
 from txconsul.door.server_context import ReadIndexWaiter, ServerContext
 from txconsul.errors import NotYetWritten
-from txconsul.records.query import Context, ReadRequest
+from txconsul.records.query import Context, ReadRequest, not_relayed
 
 #: The door's methods that authorize and run a read, and that route a request.
 Evaluate = Callable[[Read | ServerMethod, ReadRequest, Context, ReadIndexWaiter], object]

@@ -1,18 +1,22 @@
-"""The door's part for requests that another server must run: send them, and repeat them where that is safe."""
+"""
+The door's part for requests that another server must run: send them, and repeat them where that is safe.
+
+L{txconsul.door.forwarding_to_datacenter} has what differs if that server is in another datacenter.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Any
 
 from msgspec.structs import replace
 from twisted.python.failure import Failure
 
 from txconsul.door.door_context import DoorContext, NextHop
-from txconsul.door.method_registry import AnyMethod, Read, as_server
+from txconsul.door.forwarding_to_datacenter import for_other_datacenter, name_local_token
+from txconsul.door.method_registry import AnyMethod, Read
 from txconsul.door.read_responses import ReadResponse
 from txconsul.door.retries import Hold, Retry, blocking_seconds, is_read, may_repeat
-from txconsul.errors import CallLost, NoKnownServers, NoPathToDatacenter, PermissionDenied, TxconsulError
+from txconsul.errors import CallLost, NoKnownServers, NoPathToDatacenter, TxconsulError
 from txconsul.records.acl.builtin_policies import ANONYMOUS_SECRET
 from txconsul.records.base import Record
 from txconsul.records.member import PoolMembers
@@ -51,17 +55,12 @@ class Forwarding:
             return self._hold(method, request, context, retry, None)
         if where is _NOWHERE:
             return self._hold(method, request, context, retry, None)
-        if where is _DATACENTER and context.token and not self._agent.status.caught_up:
-            # it is not known yet whether the token exists only here
-            return self._hold(method, request, context, retry, None)
-        sent_request, sent_context = request, context
-        if where is _DATACENTER and (token := self._token_elsewhere(method, request, context.token)) != context.token:
-            sent_context = not_relayed(context, token)
-            if getattr(request, "token", ""):
-                sent_request = replace(request, token="")
-        after = self._after_primary(method, request) if where is _DATACENTER else None
-        if after is not None:  # it needs the decoded reply
-            sent_context = not_relayed(sent_context, sent_context.token)
+        sent_request, sent_context, after = request, context, None
+        if where is _DATACENTER:
+            if context.token and not self._agent.status.caught_up:
+                # it is not known yet whether the token exists only here
+                return self._hold(method, request, context, retry, None)
+            sent_request, sent_context, after = for_other_datacenter(self._agent, method, request, context)
         is_query = type(method) is Read and (request.options.min_query_index or context.source in WATCHING_SOURCES)
         if is_query and self._agent.query_forwarder is not None:
             forwarder = self._agent.query_forwarder
@@ -81,27 +80,6 @@ class Forwarding:
         if after is not None:
             response.addCallback(after, sent_request, sent_context.token)
         return response.addErrback(self._on_forward_failed, method, request, context, retry, where, started)
-
-    def _after_primary(self, method: AnyMethod, request: Any) -> Callable[[Any, Any, str], object] | None:
-        server = as_server(self._agent)
-        if server is None or request.datacenter != server.primary:
-            return None
-        return server.after_primary.get(method.name)
-
-    def _token_elsewhere(self, method: AnyMethod, request: Record, secret: str) -> str:
-        """
-        Return the token to send to another datacenter, which would refuse a local token. That is replaced by the
-        anonymous one, or by a global one if it is a secured agent's DNS token. ACL methods could show that one, and
-        get none.
-        """
-        server = as_server(self._agent)
-        token = None if server is None else server.store.tables.acl.tokens.rows.get(secret)
-        if server is None or token is None or not token.local:
-            return secret
-        if method.name.startswith("ACL."):
-            return ""
-        substitute = "" if server.secure is None else server.secure.global_token_for(token)
-        return substitute or (ANONYMOUS_SECRET if is_read(method, request) else "")
 
     def _name_local_token(self, failure: Failure) -> Failure:
         assert failure.value is not None
@@ -148,20 +126,3 @@ def _without_filtered_flag(response: object) -> object:
     if getattr(value, "results_filtered_by_acls", False):
         value = replace(value, results_filtered_by_acls=False)
     return replace(response, value=value, hidden=False)
-
-
-def not_relayed(context: Context, token: str) -> Context:
-    """Return the context for a request that is not sent on as it came. It still says if another agent has sent it."""
-    return (FromAgent if isinstance(context, FromAgent) else Context)(token=token, source=context.source)
-
-
-def name_local_token(error: BaseException, datacenter: str) -> BaseException:
-    """
-    Add the cause to the refusal of a request that went without its local token. Consul's text stays first.
-
-    @param datacenter: the one in which the token is valid.
-    """
-    if PermissionDenied.text not in str(error):
-        return error
-    cause = f"The request's token is local to {datacenter}; other datacenters need a global token."
-    return PermissionDenied(f"{str(error).removesuffix('.')}. {cause}")

@@ -2,7 +2,7 @@
 
 from tests.gossip.pools import MemoryPoolCase
 from txconsul.agent.pools.client_join import ClientJoin
-from txconsul.agent.pools.flood_join import FLOOD_SECONDS, FloodJoin
+from txconsul.agent.pools.wan_flood_join import FLOOD_SECONDS, FloodJoin
 
 SERVER = {"role": "consul", "dc": "dc1", "port": "8300", "build": "1.21.4:", "vsn": "2", "wan_join_port": "7946"}
 

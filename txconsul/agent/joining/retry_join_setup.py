@@ -8,11 +8,9 @@ Source: Consul's "Agent configuration file reference". C{auto_encrypt} needs C{r
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
-from functools import partial
 from random import Random
 
 from twisted.internet.defer import Deferred, succeed
-from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
@@ -20,8 +18,9 @@ from txconsul.agent.agent_warnings import AgentWarnings
 from txconsul.agent.checks.programs import Start
 from txconsul.agent.joining.discovery import Discovery
 from txconsul.agent.joining.entry_lookups import EntryLookups
-from txconsul.agent.joining.retry_join import Find, JoinSettings, RetryJoin
+from txconsul.agent.joining.retry_join import JoinSettings, RetryJoin
 from txconsul.agent.joining.server_search import AddressSources, ServerSearch, entry_source
+from txconsul.agent.joining.wan_join import wan_join
 from txconsul.agent.pools.join_addresses import resolve
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.server_contact import ServerContact
@@ -126,7 +125,7 @@ def configured_joins(
     )
     search.setServiceParent(joins)
     if configuration.server:
-        _add_wan_join(joins, configuration, pools, find, clock, exhausted)
+        wan_join(configuration, pools, find, clock, exhausted).setServiceParent(joins)
     return joins
 
 
@@ -142,51 +141,6 @@ def _lan_settings(configuration: AgentConfiguration) -> JoinSettings:
 def _alive_server_addresses(lan: GossipPool) -> list[str]:
     alive = (member for member in lan.core.members.servers() if member.status is MemberStatus.ALIVE)
     return [join_address(host_of(member.addr), member.port) for member in alive if server_of(member) is not None]
-
-
-def _add_wan_join(
-    joins: ReportingMultiService,
-    configuration: AgentConfiguration,
-    pools: Pools,
-    find: Find,
-    clock: IReactorTime,
-    exhausted: Callable[[Failure], object],
-) -> None:
-    settings = JoinSettings(
-        pool="WAN",
-        addresses=configuration.retry_join_wan,
-        interval=configuration.retry_interval_wan,
-        retries_max=max(configuration.retry_max_wan, 0),
-    )
-    missing = partial(_missing_in_wan, pools.wan, configuration)
-    wan_join: RetryJoin = RetryJoin(
-        settings,
-        find,
-        lambda addresses: pools.join(addresses, wan=True, is_automatic=wan_join.was_complete, takes_turns=True),
-        lambda: bool(missing()),
-        clock,
-        exhausted,
-        missing,
-        is_found=lambda: pools.wan is not None and not missing(),
-    )
-    wan_join.setServiceParent(joins)
-    pools.listen(lambda pool, event: wan_join.pool_changed() if pool is pools.wan else None)
-
-
-def _missing_in_wan(wan: GossipPool | None, configuration: AgentConfiguration) -> str:
-    """
-    Return what the WAN pool lacks; empty if nothing. A secondary datacenter needs its primary, since two secondaries
-    may find only each other. Any other datacenter is enough for the primary.
-    """
-    if wan is None or wan.core.is_leaving:
-        return ""
-    own_datacenter = configuration.datacenter
-    primary = configuration.primary_datacenter or own_datacenter
-    servers = (server_of(member) for member in wan.core.members if member.status is MemberStatus.ALIVE)
-    datacenters = {server.datacenter for server in servers if server is not None}
-    if primary != own_datacenter:
-        return "" if primary in datacenters else f"server of the primary datacenter {primary}"
-    return "" if datacenters - {own_datacenter} else "server of another datacenter"
 
 
 async def resolve_entries(
