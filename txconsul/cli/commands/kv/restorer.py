@@ -6,9 +6,7 @@ Every write is a check-and-set against the key as it was listed, so nothing that
 
 from __future__ import annotations
 
-import json
 import time
-from base64 import b64encode
 from collections import Counter
 from collections.abc import Iterable
 from enum import Enum
@@ -20,7 +18,7 @@ from txconsul.cli.api_client import APIClient, ApiError, StatusError
 from txconsul.cli.command_call import Call, failing
 from txconsul.cli.commands.progress import ProgressLines
 from txconsul.cli.go_error_messages import go_quoted
-from txconsul.cli.kv_requests import OPERATIONS_MAX, TRANSACTION_BYTES_MAX
+from txconsul.cli.kv_requests import TRANSACTION_BYTES_MAX, KeyTransaction, key_operation
 from txconsul.client.keys.semaphore_layout import SEMAPHORE_FLAGS
 from txconsul.language.duration import MILLISECOND
 from txconsul.records.kv.keys import DirEntry
@@ -103,10 +101,8 @@ class KeyRestorer:
         self._call, self._client, self._present = call, client, present
         self._overwrites = overwrites
         self._counts = Counter[KeyResult]()
-        #: The next transaction: each key with the index that it must have, the operations, and their bytes.
-        self._waiting: list[tuple[DirEntry, int]] = []
-        self._operations: list[bytes] = []
-        self._size = 0
+        #: Has each key with the index that it must have.
+        self._next = KeyTransaction[tuple[DirEntry, int]]()
 
     def run(
         self, entries: Iterable[DirEntry], total: int, title: str, unwanted: Iterable[DirEntry] = ()
@@ -166,12 +162,11 @@ class KeyRestorer:
 
     def _flush(self) -> None:
         """Write the waiting keys in one transaction. If that is refused, write them one by one."""
-        waiting, operations = self._waiting, self._operations
-        self._waiting, self._operations, self._size = [], [], 0
-        if not waiting:
+        transaction, self._next = self._next, KeyTransaction()
+        if not (waiting := transaction.subjects):
             return
         try:
-            kv_requests.transact(self._client, operations)
+            transaction.send(self._client)
         except StatusError as error:
             if not _is_refusal(error):
                 raise
@@ -189,17 +184,12 @@ class KeyRestorer:
             return None
 
     def _write_later(self, entry: DirEntry, index: int) -> None:
-        value = None if entry.value is None else b64encode(entry.value).decode()
-        fields = {"Verb": "cas", "Key": name_of(entry), "Value": value, "Flags": entry.flags, "Index": index}
-        operation = json.dumps({"KV": fields}).encode()
+        operation = key_operation("cas", name_of(entry), entry.value, Flags=entry.flags, Index=index)
         if len(operation) > TRANSACTION_BYTES_MAX:
             self._write_alone(entry, index)
-            return
-        if len(self._waiting) == OPERATIONS_MAX or self._size + len(operation) > TRANSACTION_BYTES_MAX:
+        elif not self._next.add((entry, index), operation):
             self._flush()
-        self._waiting.append((entry, index))
-        self._operations.append(operation)
-        self._size += len(operation)
+            self._next.add((entry, index), operation)
 
     def _write_alone(self, entry: DirEntry, index: int, ttl: int = 0) -> None:
         try:
