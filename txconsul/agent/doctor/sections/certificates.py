@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING
 
 from txconsul.agent.certificates.internal_tls import InternalTLS
 from txconsul.agent.doctor.certificates import file_certificates, lifetime, mesh_certificates, secured_certificates
-from txconsul.agent.doctor.reporter import Fields, ReportRequest, ReportSection
+from txconsul.agent.doctor.reporter import ReportRequest, ReportSection
 from txconsul.agent.listeners.https import ListenerCertificates
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.language.duration import SECOND
-from txconsul.records.operator.doctor import ISSUED_CERTIFICATE, CertificateLife
+from txconsul.records.operator.doctor import ISSUED_CERTIFICATE, AgentReport, CertificateLife
 
 if TYPE_CHECKING:
     from txconsul.door.server_context import ServerContext
@@ -32,16 +32,16 @@ class CertificateSection(ReportSection):
     of_listeners: Callable[[], Iterator[ListenerCertificates]]
     wall_ns: Callable[[], int]
 
-    def state(self, request: ReportRequest) -> Fields:
+    def state(self, request: ReportRequest) -> AgentReport:
         """Return the periods of L{certificates}."""
-        return {"certificates": tuple(self.certificates())}
+        return AgentReport(certificates=tuple(self.certificates()))
 
-    async def without_servers(self) -> Fields:
+    async def without_servers(self) -> AgentReport:
         """Return those periods, and that of an automatic certificate, which only servers can renew."""
         certificates, issued = [*self.certificates()], self.tls.certificate
         if self.configuration.tls.automatic and issued is not None:
             certificates.append(lifetime(ISSUED_CERTIFICATE, issued))
-        return {"certificates": tuple(certificates)}
+        return AgentReport(certificates=tuple(certificates))
 
     def certificates(self) -> Iterator[CertificateLife]:
         """

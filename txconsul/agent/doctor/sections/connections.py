@@ -12,8 +12,9 @@ from txconsul.agent.doctor.measuring.link_meter import LinkMeter
 from txconsul.agent.doctor.other_datacenters import OtherDatacenters
 from txconsul.agent.doctor.port_probes import PortProbes
 from txconsul.agent.doctor.probes import Probes
-from txconsul.agent.doctor.reporter import Fields, ReportRequest, ReportSection, Sign, present_signs
+from txconsul.agent.doctor.reporter import ReportRequest, ReportSection, Sign, present_signs
 from txconsul.door.authorizer import Authorizer
+from txconsul.records.operator.doctor import AgentReport
 from txconsul.records.operator.entrances import EntranceFailure
 from txconsul.serf.messages import MemberStatus
 
@@ -33,7 +34,7 @@ class ConnectionSection(ReportSection):
     entrances: Callable[[Authorizer], Coroutine[Any, Any, tuple[EntranceFailure, ...]]]
     unencrypted_wan: Callable[[], tuple[str, ...]]
 
-    async def examine(self, request: ReportRequest) -> Fields:
+    async def examine(self, request: ReportRequest) -> AgentReport:
         """Run all probes and measurements at once, and return their results."""
         entrances = Deferred.fromCoroutine(self.entrances(request.authorizer))
         links = self.links.measure(request.skipped)
@@ -45,18 +46,20 @@ class ConnectionSection(ReportSection):
             "" if self.server is None else self.server.consensus.leader_address,
         )
         await links
-        return {
-            "closed": tuple(closed),
-            "datacenters": tuple(await datacenters),
-            "same_named": await same_named,
-            "probes": await probes,
-            "entrances": await entrances,
-        }
+        return AgentReport(
+            closed=tuple(closed),
+            datacenters=tuple(await datacenters),
+            same_named=await same_named,
+            probes=await probes,
+            entrances=await entrances,
+        )
 
-    def state(self, request: ReportRequest) -> Fields:
+    def state(self, request: ReportRequest) -> AgentReport:
         """Return what is known of the links now."""
         links = self.links
-        return {"links": links.results(), "outside_wan": links.outside_wan(), "unencrypted_wan": self.unencrypted_wan()}
+        return AgentReport(
+            links=links.results(), outside_wan=links.outside_wan(), unencrypted_wan=self.unencrypted_wan()
+        )
 
     def signs(self) -> list[Sign]:
         """Return a sign if a probe fails."""

@@ -7,11 +7,12 @@ from dataclasses import dataclass
 
 from txconsul.agent.doctor.own_problems import HANGING_SECONDS
 from txconsul.agent.doctor.probes import Probes
-from txconsul.agent.doctor.reporter import Fields, ReportRequest, ReportSection, Sign, present_signs
+from txconsul.agent.doctor.reporter import ReportRequest, ReportSection, Sign, present_signs
 from txconsul.agent.introspection.host_info import DiskUsage
 from txconsul.door.door_context import DoorContext
 from txconsul.door.method_registry import as_server
 from txconsul.language.duration import SECOND
+from txconsul.records.operator.doctor import AgentReport
 from txconsul.records.operator.probes import UnfinishedWork
 from txconsul.records.raft.status import ProcessLimits
 
@@ -29,21 +30,21 @@ class MachineSection(ReportSection):
     limits: Callable[[], ProcessLimits]
     compare_files: Callable[[], None]
 
-    async def examine(self, request: ReportRequest) -> Fields:
+    async def examine(self, request: ReportRequest) -> AgentReport:
         """Begin to watch the CPU time, and return the disk's space."""
         self.context.load.watch_cpu()
         self.compare_files()  # runs in the same thread as the disk's measurement, and so ends first
         space = await self.disk_usage.measure()
-        return {"disk_free": space["free"], "disk_total": space["total"]} if space else {}
+        return AgentReport(disk_free=space["free"], disk_total=space["total"]) if space else AgentReport()
 
     async def settle(self, request: ReportRequest) -> None:
         """Wait until it is known whether CPU time is short."""
         await self.context.load.wait_for_shortage(request.started_at + _CPU_SECONDS)
 
-    def state(self, request: ReportRequest) -> Fields:
+    def state(self, request: ReportRequest) -> AgentReport:
         """Return the writes that hang, and the process's limits if CPU time is short."""
         shortage = self.context.load.shortage
-        return {"unfinished": self._unfinished(), "shortage": shortage, "limits": self.limits() if shortage else None}
+        return AgentReport(unfinished=self._unfinished(), shortage=shortage, limits=self.limits() if shortage else None)
 
     def signs(self) -> list[Sign]:
         """Return a sign if a write hangs."""

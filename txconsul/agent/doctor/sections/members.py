@@ -14,7 +14,7 @@ from txconsul.agent.doctor.copies import CopyAnnouncer
 from txconsul.agent.doctor.member_history import MemberHistory
 from txconsul.agent.doctor.missing.agents import lost_servers, unseen_agents
 from txconsul.agent.doctor.own_obstacle import find_obstacle
-from txconsul.agent.doctor.reporter import ROWS_MAX, Fields, ReportRequest, ReportSection, Sign, present_signs
+from txconsul.agent.doctor.reporter import ROWS_MAX, ReportRequest, ReportSection, Sign, present_signs
 from txconsul.agent.pools.pools import Pools
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.door.authorizer import ALLOW_ALL, Authorizer
@@ -24,7 +24,7 @@ from txconsul.language.go.time import pack_time
 from txconsul.language.host_port import join_address
 from txconsul.methods.operator.doctor.links import PINGS_MIN
 from txconsul.records.operator.client_problems import SECOND_FOUNDER, ProblemGroup
-from txconsul.records.operator.doctor import FailedClient
+from txconsul.records.operator.doctor import AgentReport, FailedClient
 from txconsul.serf.messages import MemberStatus
 from txconsul.swim.messages import MemberState
 
@@ -57,7 +57,7 @@ class MemberSection(ReportSection):
         self._announcer = CopyAnnouncer(self.pools.lan)
         self.pools.listen(self.history.on_event)
 
-    async def examine(self, request: ReportRequest) -> Fields:
+    async def examine(self, request: ReportRequest) -> AgentReport:
         """Ping silent members again, and return the missing agents, the clients' problems and the obstacle."""
         authorizer, clients, missed = request.authorizer, self.clients, self._missed_servers()
         pings = Deferred.fromCoroutine(self._ping_again())
@@ -65,28 +65,28 @@ class MemberSection(ReportSection):
         members = None if clients is None else Deferred.fromCoroutine(clients.summarize(authorizer, missed))
         unseen = await self._unseen(authorizer)
         await pings
-        return {"unseen": unseen, "obstacle": await obstacle, "members": None if members is None else await members}
+        return AgentReport(unseen=unseen, obstacle=await obstacle, members=None if members is None else await members)
 
-    def state(self, request: ReportRequest) -> Fields:
+    def state(self, request: ReportRequest) -> AgentReport:
         """Return the members that are silent, failed or not admitted."""
         authorizer, failed = request.authorizer, self.history.failed_clients
         unanswered = self._silent_members(authorizer, {server.name for server in request.servers})
-        return {
-            "unanswered": unanswered,
-            "unanswered_since": self._unanswered_since(unanswered),
-            "failed_clients": tuple(
+        return AgentReport(
+            unanswered=unanswered,
+            unanswered_since=self._unanswered_since(unanswered),
+            failed_clients=tuple(
                 FailedClient(node=node, failed_at=failed[node], address=self._address_of(node))
                 for node in islice(failed, ROWS_MAX)
                 if authorizer.may("read", "node", node)
             ),
-            "failed_client_count": len(failed),
-            "lost_servers": lost_servers(self.history, self.server),
-            "unadmitted": tuple(islice(self._unadmitted(authorizer), ROWS_MAX)),
-        }
+            failed_client_count=len(failed),
+            lost_servers=lost_servers(self.history, self.server),
+            unadmitted=tuple(islice(self._unadmitted(authorizer), ROWS_MAX)),
+        )
 
-    async def without_servers(self) -> Fields:
+    async def without_servers(self) -> AgentReport:
         """Return why this agent's gossip fails."""
-        return {"obstacle": await self._find_obstacle()}
+        return AgentReport(obstacle=await self._find_obstacle())
 
     def signs(self) -> list[Sign]:
         """Return a sign for each member that is failed, missing or in trouble, and for unanswered pings."""

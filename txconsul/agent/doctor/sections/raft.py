@@ -7,14 +7,14 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from txconsul.agent.doctor.member_history import zone_tag_of
-from txconsul.agent.doctor.reporter import Fields, ReportRequest, ReportSection, Sign, present_signs, servers_in
+from txconsul.agent.doctor.reporter import ReportRequest, ReportSection, Sign, present_signs, servers_in
 from txconsul.agent.pools.pools import Pools
 from txconsul.errors import NO_SPACE
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import unpack_time
 from txconsul.methods.operator.doctor.agents import SLOW_SYNC
 from txconsul.methods.operator.feature_gates import unimplemented_gates
-from txconsul.records.operator.doctor import GroupMember, PrimaryChoice
+from txconsul.records.operator.doctor import AgentReport, GroupMember, PrimaryChoice
 from txconsul.records.raft.log import Suffrage
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.server_members import server_of, without_extensions
@@ -44,7 +44,7 @@ class RaftSection(ReportSection):
     primaries: Callable[[], tuple[PrimaryChoice, ...]]
     wall_ns: Callable[[], int]
 
-    def state(self, request: ReportRequest) -> Fields:
+    def state(self, request: ReportRequest) -> AgentReport:
         """Return the group, the leader and the speed of the log, as this server sees them."""
         server, servers = self.server, servers_in(self.pools.lan.core.members, self.server.status.datacenter)
         consensus, syncs = server.consensus, self.recent_syncs(_SYNC_AGE_SECONDS)
@@ -68,24 +68,24 @@ class RaftSection(ReportSection):
         contact, zone_tag = consensus.last_contact(), zone_tag_of(server)
         failed_datacenters = self._failed_datacenters()
         older_servers = without_extensions(servers) if zone_tag else []
-        return {
-            "leader": consensus.leader_address,
-            "voters": tuple([member.address for member in group if member.voter]),
-            "group": tuple(group),
-            "zone_tag": zone_tag,
-            "without_zone_support": tuple(older_servers),
-            "server_id": next((own.id for own in servers if own.short_name == request.node), ""),
-            "failed_datacenters": tuple(failed_datacenters),
-            "datacenters_failed_at": failed_datacenters,
-            "primaries": self.primaries(),
-            "last_index": consensus.last_index,
-            "last_contact": None if contact is None else int(contact * SECOND),
-            "syncs": len(syncs),
-            "sync_time": int(sorted(syncs)[len(syncs) // 2] * SECOND) if syncs else 0,
-            "disk_full": consensus.obstacle == NO_SPACE,
-            "unimplemented_gates": unimplemented_gates(server.store),
-            "refusing_limits": tuple(server.refusing_limits()),
-        }
+        return AgentReport(
+            leader=consensus.leader_address,
+            voters=tuple([member.address for member in group if member.voter]),
+            group=tuple(group),
+            zone_tag=zone_tag,
+            without_zone_support=tuple(older_servers),
+            server_id=next((own.id for own in servers if own.short_name == request.node), ""),
+            failed_datacenters=tuple(failed_datacenters),
+            datacenters_failed_at=failed_datacenters,
+            primaries=self.primaries(),
+            last_index=consensus.last_index,
+            last_contact=None if contact is None else int(contact * SECOND),
+            syncs=len(syncs),
+            sync_time=int(sorted(syncs)[len(syncs) // 2] * SECOND) if syncs else 0,
+            disk_full=consensus.obstacle == NO_SPACE,
+            unimplemented_gates=unimplemented_gates(server.store),
+            refusing_limits=tuple(server.refusing_limits()),
+        )
 
     def signs(self) -> list[Sign]:
         """Return the signs of a missing leader, of failing requests, and of failed datacenters."""

@@ -5,10 +5,11 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from txconsul.agent.doctor.reporter import Fields, ReportRequest, ReportSection, Sign, servers_in
+from txconsul.agent.doctor.reporter import ReportRequest, ReportSection, Sign, servers_in
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.pools.settings_comparison import SettingsComparison
 from txconsul.configuration.agent_configuration import AgentConfiguration
+from txconsul.records.operator.doctor import AgentReport
 from txconsul.serf.messages import MemberStatus
 from txconsul.state.descent import REPLACED_KEY, promoted_without
 
@@ -25,9 +26,9 @@ class SettingSection(ReportSection):
     pools: Pools
     settings: SettingsComparison
 
-    def state(self, request: ReportRequest) -> Fields:
+    def state(self, request: ReportRequest) -> AgentReport:
         """Return both lists."""
-        return {"shared_settings": self._shared_settings(), "lacking_settings": self.settings.lacking()}
+        return AgentReport(shared_settings=self._shared_settings(), lacking_settings=self.settings.lacking())
 
     def signs(self) -> list[Sign]:
         """Return a sign for each setting that this agent has lacked for a while."""

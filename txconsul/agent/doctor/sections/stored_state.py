@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from twisted.internet.defer import Deferred
 
-from txconsul.agent.doctor.reporter import ROWS_MAX, Fields, ReportRequest, ReportSection, Sign, present_signs
+from txconsul.agent.doctor.reporter import ROWS_MAX, ReportRequest, ReportSection, Sign, present_signs
 from txconsul.agent.doctor.stored_objects import find_object_warnings
 from txconsul.agent.timed_calls import within
 from txconsul.configuration.agent_configuration import AgentConfiguration
@@ -20,7 +20,7 @@ from txconsul.records.catalog.check_changes import ChangedChecks
 from txconsul.records.catalog.failing import FailingRequest
 from txconsul.records.operator.checks_not_run import ChecksNotRun
 from txconsul.records.operator.client_problems import KEYS_FROM_OLD_PRIMARY
-from txconsul.records.operator.doctor import FlappingCheck
+from txconsul.records.operator.doctor import AgentReport, FlappingCheck
 from txconsul.records.operator.object_problems import ObjectWarnings
 from txconsul.state.descent import promoted_without
 
@@ -41,24 +41,24 @@ class StateSection(ReportSection):
     restored: RestoredObjects
     wall_ns: Callable[[], int]
 
-    async def examine(self, request: ReportRequest) -> Fields:
+    async def examine(self, request: ReportRequest) -> AgentReport:
         """Search the state in steps, and return what the token may read of the results."""
         object_warnings = Deferred.fromCoroutine(self._object_warnings(request.authorizer))
         flapping = await self._flapping(request.authorizer)
-        return {
-            "flapping": tuple(
+        return AgentReport(
+            flapping=tuple(
                 FlappingCheck(node=one.node, check_id=one.check_id, service=one.service_name, status=one.status)
                 for one in flapping.checks
             ),
-            "flapping_count": flapping.total,
-            "not_run": await self._not_run(request.authorizer),
-            "warnings": self._warnings_of_replication(),
-            "object_warnings": await object_warnings,
-        }
+            flapping_count=flapping.total,
+            not_run=await self._not_run(request.authorizer),
+            warnings=self._warnings_of_replication(),
+            object_warnings=await object_warnings,
+        )
 
-    def state(self, request: ReportRequest) -> Fields:
+    def state(self, request: ReportRequest) -> AgentReport:
         """Return the broken objects of a restored snapshot."""
-        return {"broken_objects": self.restored.report(request.authorizer)}
+        return AgentReport(broken_objects=self.restored.report(request.authorizer))
 
     def signs(self) -> list[Sign]:
         """Return a sign while a restored object is broken."""

@@ -9,7 +9,7 @@ from itertools import islice
 from msgspec.structs import replace
 
 from txconsul.agent.agent_warnings import AgentWarnings
-from txconsul.agent.doctor.reporter import ROWS_MAX, Fields, ReportRequest, ReportSection, Sign, present_signs
+from txconsul.agent.doctor.reporter import ROWS_MAX, ReportRequest, ReportSection, Sign, present_signs
 from txconsul.agent.stored.items import StoredItems
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.door.authorizer import Authorizer
@@ -17,6 +17,7 @@ from txconsul.language.duration import SECOND
 from txconsul.methods.operator.doctor.datacenters import replication_of_jobs
 from txconsul.records.operator.client_problems import REMOVED_AGENT
 from txconsul.records.operator.datacenter_links import NOTHING_TO_COPY, ReplicationState
+from txconsul.records.operator.doctor import AgentReport
 from txconsul.records.operator.jobs import CATALOG, PEERS, JobStatus
 
 #: What stands for an error that the token may not read.
@@ -37,26 +38,26 @@ class WorkSection(ReportSection):
     warnings: AgentWarnings
     stored: StoredItems
 
-    def state(self, request: ReportRequest) -> Fields:
+    def state(self, request: ReportRequest) -> AgentReport:
         """Return the jobs, refused writes and warnings, without the names that the token may not read."""
-        return {
-            "refused": self._refused_writes(request.authorizer),
-            "jobs": tuple([self._readable_job(job, request.authorizer) for job in self.jobs()]),
-            "warnings": self.warnings.codes,
-            "unapplied_settings": self.warnings.unapplied_settings,
-        }
+        return AgentReport(
+            refused=self._refused_writes(request.authorizer),
+            jobs=tuple([self._readable_job(job, request.authorizer) for job in self.jobs()]),
+            warnings=self.warnings.codes,
+            unapplied_settings=self.warnings.unapplied_settings,
+        )
 
-    async def without_servers(self) -> Fields:
+    async def without_servers(self) -> AgentReport:
         """Return the warnings."""
-        return {"warnings": self.warnings.codes}
+        return AgentReport(warnings=self.warnings.codes)
 
-    def public(self) -> Fields:
+    def public(self) -> AgentReport:
         """Return how many stored items are in use, and their age."""
         stored = self.stored
         if not stored.in_use:
-            return {}
+            return AgentReport()
         age, max_age = round(stored.age() * SECOND), round(stored.limits.max_age * SECOND)
-        return {"stored_items": stored.in_use, "stored_age": age, "stored_max_age": max_age}
+        return AgentReport(stored_items=stored.in_use, stored_age=age, stored_max_age=max_age)
 
     def signs(self) -> list[Sign]:
         """Return a sign for each warning and failing job, and for refused writes."""
