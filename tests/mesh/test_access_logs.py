@@ -17,41 +17,63 @@ def json_lines(envoy: Envoy, *keys: str) -> list[tuple[Any, ...]]:
 class AccessLogTests(MeshTestCase):
     """C{AccessLogs} of C{proxy-defaults}."""
 
-    def test_sidecars(self) -> None:
-        """
-        Sidecars log requests to their output and to a file, as the manual's examples configure. When Envoy rejects the
-        log settings, the agent reports it and new intentions still apply. Valid settings take effect again afterwards.
-        """
-        cluster, path = self.cluster, self.directory / "access.log"
-        default, to_file = examples("envoy.md", "Access logs").replace("/var/log/envoy/access.log", path).entries()
-        cluster.write(default)
-        cluster.allow("web", "db")
-        db, web = cluster.service("db", "http"), cluster.service("web", upstreams=["db"])
-        assert db.envoy is not None
-        assert web.envoy is not None
-        upstream, envoys = web.upstreams["db"], (db.envoy, web.envoy)
+    def setUp(self):
+        super().setUp()
+        self.path = self.directory / "access.log"
+        manual = examples("envoy.md", "Access logs").replace("/var/log/envoy/access.log", self.path)
+        self.default, self.to_file = manual.entries()
+
+    def start_sidecars(self, logs):
+        """Start C{web}, which may call C{db}, with this entry. Return its upstream, and the Envoys of C{db} and it."""
+        self.cluster.write(logs)
+        self.cluster.allow("web", "db")
+        db, web = self.cluster.service("db", "http"), self.cluster.service("web", upstreams=["db"])
+        upstream = web.upstreams["db"]
         self.assertEventually(lambda: upstream.get("/first").status, 200)
+        return upstream, (db.envoy, web.envoy)
+
+    def write_logs(self, **logs):
+        self.cluster.write(Kind="proxy-defaults", Name="global", AccessLogs={"Enabled": True, **logs})
+
+    def write_rejected(self, envoys, reason, **logs):
+        """Write settings that Envoy rejects, and wait until the agent has reported that."""
+        for envoy in envoys:
+            envoy.may_reject += [reason]
+        self.write_logs(**logs)
+        line = f"proxy=db-sidecar-proxy: .*{reason}.*sent again without access logs"
+        self.assertEventually(lambda: bool(re.search(line, self.cluster.agent.log)), True)
+
+    def test_output(self) -> None:
+        """Both sidecars log a request to their output, as the manual's first example configures."""
+        _, envoys = self.start_sidecars(self.default)
         for envoy in envoys:
             self.assertEventuallyIn(("/first", 200), lambda envoy=envoy: json_lines(envoy, "path", "response_code"))
 
-        cluster.write(to_file)
+    def test_file(self) -> None:
+        """Running sidecars begin to log to a file, as the manual's second example configures."""
+        upstream, _ = self.start_sidecars(self.default)
+        self.cluster.write(self.to_file)
         line = r"(?m)^GET /second 200 from spiffe://.*/svc/web$"
-        self.assertEventually(lambda: upstream.get("/second") and bool(re.search(line, path.read_text())), True)
+        self.assertEventually(lambda: upstream.get("/second") and bool(re.search(line, self.path.read_text())), True)
 
-        for envoy in envoys:
-            envoy.may_reject += ["NO_SUCH_VARIABLE", "unable to open file"]
-        rejected = {"TextFormat": "%NO_SUCH_VARIABLE%"}, {"Type": "file", "Path": str(path / "below")}
-        for logs, reason in zip(rejected, db.envoy.may_reject, strict=True):
-            cluster.write(Kind="proxy-defaults", Name="global", AccessLogs={"Enabled": True, **logs})
-            line = f"proxy=db-sidecar-proxy: .*{reason}.*sent again without access logs"
-            self.assertEventually(lambda line=line: bool(re.search(line, cluster.agent.log)), True)
-            cluster.deny("web", "db")
+    def test_rejected(self) -> None:
+        """New intentions still apply when Envoy rejects the log settings."""
+        upstream, envoys = self.start_sidecars(self.default)
+        for reason, logs in (
+            ("NO_SUCH_VARIABLE", {"TextFormat": "%NO_SUCH_VARIABLE%"}),
+            ("unable to open file", {"Type": "file", "Path": str(self.path / "below")}),
+        ):
+            self.write_rejected(envoys, reason, **logs)
+            self.cluster.deny("web", "db")
             self.assertEventually(lambda: upstream.get("/").status, 403)
-            cluster.allow("web", "db")
+            self.cluster.allow("web", "db")
             self.assertEventually(lambda: upstream.get("/").status, 200)
 
-        logs = {"Enabled": True, "Type": "stderr", "JSONFormat": '{"request": {"path": "%REQ(:PATH)%"}}'}
-        cluster.write(Kind="proxy-defaults", Name="global", AccessLogs=logs)
+    def test_corrected(self) -> None:
+        """Valid settings take effect after Envoy has rejected others."""
+        upstream, envoys = self.start_sidecars(self.default)
+        self.write_rejected(envoys, "NO_SUCH_VARIABLE", TextFormat="%NO_SUCH_VARIABLE%")
+        self.write_logs(Type="stderr", JSONFormat='{"request": {"path": "%REQ(:PATH)%"}}')
         self.assertEventuallyIn(
             ({"path": "/last"},), lambda: upstream.get("/last") and json_lines(envoys[0], "request")
         )

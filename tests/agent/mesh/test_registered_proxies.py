@@ -204,7 +204,10 @@ class WithoutEnvoyTests(ProxiesTestCase):
         self.start(acl=ACL)
         self.sidecar("db")
         self.cluster.advance(2)
-        self.assertEqual(len(running), 9)
+        of_web = [f"the {name} of web" for name in ("certificate", "defaults", "intentions", "peers")]
+        of_every_proxy = ["the CA's roots", "the mesh entry mesh", *of_web]
+        of_upstream = ["the discovery chain of db", *["the instances of db in dc1"] * 2]
+        self.assertCountEqual([one.name for one in running], of_every_proxy + of_upstream)
         self.ask("PUT", "agent/service/deregister/web")
         self.cluster.advance(1)
         self.assertEqual(running, set())
@@ -212,7 +215,7 @@ class WithoutEnvoyTests(ProxiesTestCase):
         service = {"Name": "web", "Port": 80, "Connect": {"SidecarService": {}}}
         self.cluster["client1"].ask("PUT", "/v1/agent/service/register", service, {"X-Consul-Token": token["SecretID"]})
         self.cluster.advance(2)
-        self.assertEqual(len(running), 6)
+        self.assertCountEqual([one.name for one in running], of_every_proxy)
         self.ask("DELETE", f"acl/token/{token['AccessorID']}")
         self.cluster.advance(40)
         self.assertEqual(running, set())

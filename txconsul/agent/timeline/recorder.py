@@ -146,11 +146,10 @@ class TimelineRecorder(Service, Observer):
         now = self._server.clock.seconds()
         if not self.running or self._examining or not self._allowed.has(1, now):
             return
-        if lasting_signs != self._examined_signs:
-            is_due = bool(lasting_signs or self._findings.lasting)
+        has_changed = lasting_signs != self._examined_signs
+        if has_changed:
             self._examined_signs, self._unchanged = lasting_signs, 0
-        else:
-            is_due = bool(lasting_signs or self._findings.lasting) and now >= self._due
+        is_due = bool(lasting_signs or self._findings.lasting) and (has_changed or now >= self._due)
         if is_due and self._allowed.take(now):
             in_background(self._note_findings(), self._log, "Cannot examine for the timeline")
 

@@ -155,7 +155,9 @@ def _show_logout_url(call: Call) -> str:
         return name
     call.print(f"To also end your identity provider session, open the following URL in a browser:\n    {url}")
     opens = flags["open-browser"]
-    if environment.get("CONSUL_LOGOUT_OPEN_BROWSER", "").lower() in ("1", "t", "true") if opens is None else opens:
+    if opens is None:
+        opens = environment.get("CONSUL_LOGOUT_OPEN_BROWSER", "").lower() in ("1", "t", "true")
+    if opens:
         from txconsul.cli.commands.acl.browser_login import open_browser
 
         if open_browser(call, url):

@@ -123,7 +123,7 @@ def _link_lines(item: Item) -> Iterator[str]:
             yield f"      Datacenters: {datacenters(policy)}"
 
 
-def token_head(item: Item, meta: bool) -> Iterator[str]:
+def token_head(item: Item, meta: bool, last_use: str = "") -> Iterator[str]:
     """The output lines for a token, without its policies, roles and identities."""
     yield f"AccessorID:       {item['AccessorID']}"
     yield f"SecretID:         {item['SecretID']}"
@@ -136,13 +136,15 @@ def token_head(item: Item, meta: bool) -> Iterator[str]:
     yield f"Create Time:      {go_time(item['CreateTime'])}"
     if item.get("ExpirationTime"):
         yield f"Expiration Time:  {go_time(item['ExpirationTime'])}"
+    if last_use:
+        yield f"Last Used:        {last_use}"
     if meta:
         yield from _meta_lines(item, 18)
 
 
-def token_lines(item: Item, meta: bool) -> Iterator[str]:
+def token_lines(item: Item, meta: bool, last_use: str = "") -> Iterator[str]:
     """The output lines for a token."""
-    yield from token_head(item, meta)
+    yield from token_head(item, meta, last_use)
     yield from _link_lines(item)
 
 

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from datetime import datetime
+from itertools import batched
 
 from txconsul.cli.command_call import Call, Failed
-from txconsul.cli.commands.acl.format import go_time, token_head, token_lines
+from txconsul.cli.commands.acl.format import go_time, token_lines
 from txconsul.cli.commands.acl.object_requests import Item
 
 #: As many as the agent takes in one request.
@@ -21,8 +22,7 @@ def with_last_use(call: Call, tokens: list[Item], unused_ns: int) -> list[Item]:
     @param unused_ns: keep only those that are certainly unused for so long; 0 for all.
     """
     client, gaps, kept_tokens, uncertain = call.client(), dict[str, None](), [], 0
-    for start in range(0, len(tokens), _PAGE):
-        page = tokens[start : start + _PAGE]
+    for page in batched(tokens, _PAGE, strict=False):
         body = {"AccessorIDs": [token["AccessorID"] for token in page]}
         reply = client.call("POST", _PATH, body=body, error_prefix="Failed to retrieve the use of tokens").fields()
         if "Now" not in reply:
@@ -54,10 +54,7 @@ def with_last_use_if_possible(call: Call, tokens: list[Item]) -> list[Item]:
 
 def used_token_lines(item: Item, meta: bool) -> Iterator[str]:
     """The output lines for a token, with its last use if it has that field."""
-    lines = [*token_lines(item, meta)]
-    if "LastUse" in item:
-        lines.insert(len([*token_head(item, False)]), f"Last Used:        {_in_words(item['LastUse'])}")
-    yield from lines
+    return token_lines(item, meta, _in_words(item["LastUse"]) if "LastUse" in item else "")
 
 
 def _in_words(use: Item) -> str:
