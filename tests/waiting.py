@@ -6,10 +6,9 @@ import asyncio
 import os
 import time
 from collections.abc import Callable, Iterator
-from typing import Any
 
 from twisted.internet import reactor
-from twisted.internet.defer import inlineCallbacks, maybeDeferred
+from twisted.internet.defer import maybeDeferred
 from twisted.internet.task import deferLater
 from twisted.python.threadable import isInIOThread
 
@@ -32,12 +31,11 @@ def pauses() -> Iterator[float]:
         pause = min(pause * 1.25, 0.7)
 
 
-@inlineCallbacks
-def eventually(
+async def eventually(
     condition: Callable[[], object],
     complaint: Callable[[], str] = lambda: "it did not happen",
     pause: float = 0.01,
-) -> Any:
+) -> None:
     """
     Wait until a condition is true. Meanwhile the reactor runs, so that our own nodes in it do their work.
 
@@ -46,10 +44,10 @@ def eventually(
     @param pause: seconds between two calls.
     """
     end = time.monotonic() + DEADLINE_SECONDS
-    while not (yield maybeDeferred(condition)):
+    while not (await maybeDeferred(condition)):
         if time.monotonic() > end:
             raise AssertionError(f"after {DEADLINE_SECONDS:g} s: {complaint()}")
-        yield deferLater(reactor, pause)
+        await deferLater(reactor, pause)
 
 
 async def eventually_in_asyncio(condition: Callable[[], object]) -> None:

@@ -10,7 +10,7 @@ from typing import Any
 from hypothesis import given
 from hypothesis import strategies as st
 from twisted.internet import reactor
-from twisted.internet.defer import Deferred, inlineCallbacks
+from twisted.internet.defer import Deferred
 from twisted.internet.task import Clock, deferLater
 from twisted.trial.unittest import SynchronousTestCase, TestCase
 
@@ -264,8 +264,7 @@ class PiecesTests(SynchronousTestCase):
 class ProgramTests(TestCase):
     """A real program."""
 
-    @inlineCallbacks
-    def test_held(self) -> Any:
+    async def test_held(self) -> None:
         """A program with much output is paused while the output is not read. All of it arrives in the end."""
         real: Any = reactor
         pieces = Pieces(real)
@@ -273,13 +272,13 @@ class ProgramTests(TestCase):
         pieces.hold = program.hold
         program.ended.addCallback(pieces.end)
         while pieces.size <= BUFFER_BYTES_MAX:
-            yield deferLater(real, 0.01, lambda: None)
+            await deferLater(real, 0.01, lambda: None)
         size = pieces.size
-        yield deferLater(real, 0.05, lambda: None)
+        await deferLater(real, 0.05, lambda: None)
         self.assertEqual(pieces.size, size)
         self.assertLess(size, 1_000_000)
         total = b""
-        while (piece := (yield Deferred.fromCoroutine(pieces.next(5)))) is not None:
+        while (piece := (await Deferred.fromCoroutine(pieces.next(5)))) is not None:
             total += piece
-        code = yield program.ended
+        code = await program.ended
         self.assertEqual((len(total), total[-4:], code), (1_000_004, b"err\n", 5))

@@ -6,7 +6,6 @@ from random import Random
 from typing import Any
 
 from twisted.internet import reactor
-from twisted.internet.defer import inlineCallbacks
 from twisted.names import dns
 from twisted.names.error import DNSNameError
 from twisted.trial.unittest import SynchronousTestCase
@@ -65,30 +64,27 @@ class MemoryTests(SynchronousTestCase):
 class SocketTests(ListeningTestCase):
     """Clients of others, by UDP and TCP."""
 
-    @inlineCallbacks
-    def test_twisted(self) -> Any:
+    async def test_twisted(self) -> None:
         """
         Twisted's resolver gets A, SRV, TXT and PTR records from the server, and a name error for an unknown service.
         """
-        answers, _, _ = yield self.resolver.lookupAddress("web.service.consul")
+        answers, _, _ = await self.resolver.lookupAddress("web.service.consul")
         self.assertEqual(answers[0].payload.dottedQuad(), "10.0.0.1")
-        answers, _, more = yield self.resolver.lookupService("_web._tcp.service.consul")
+        answers, _, more = await self.resolver.lookupService("_web._tcp.service.consul")
         self.assertEqual((answers[0].payload.port, str(answers[0].payload.target)), (8080, "n1.node.dc1.consul"))
         self.assertEqual(more[0].payload.dottedQuad(), "10.0.0.1")
-        answers, _, _ = yield self.resolver.lookupText("n1.node.consul")
+        answers, _, _ = await self.resolver.lookupText("n1.node.consul")
         self.assertEqual(answers[0].payload.data, [b"rack=r1"])
-        answers, _, _ = yield self.resolver.lookupPointer("1.0.0.10.in-addr.arpa")
+        answers, _, _ = await self.resolver.lookupPointer("1.0.0.10.in-addr.arpa")
         self.assertEqual(str(answers[0].payload.name), "n1.node.dc1.consul")
-        yield self.assertFailure(self.resolver.lookupAddress("none.service.consul"), DNSNameError)
+        await self.assertFailure(self.resolver.lookupAddress("none.service.consul"), DNSNameError)
 
-    @inlineCallbacks
-    def test_truncated(self) -> Any:
+    async def test_truncated(self) -> None:
         """If a response is truncated over UDP, the client gets all of it over TCP."""
-        answers, _, _ = yield self.resolver.lookupAddress("many.service.consul")
+        answers, _, _ = await self.resolver.lookupAddress("many.service.consul")
         self.assertEqual(len(answers), 40)
 
-    @inlineCallbacks
-    def test_recursor(self) -> Any:
+    async def test_recursor(self) -> None:
         """Queries are forwarded over UDP and TCP; after a closed port, the next recursor is tried at once."""
         network = DirectNetwork(reactor)
         settings = DNSSettings(
@@ -98,10 +94,10 @@ class SocketTests(ListeningTestCase):
             recursor_timeout=20.0,
         )
         second = DNSServer(Asking().served.door, settings, network, Random(1), Random(2), lambda: NOW)
-        yield self.listen(second)
-        answers, _, _ = yield self.resolver.lookupAddress("web.service.consul")
+        await self.listen(second)
+        answers, _, _ = await self.resolver.lookupAddress("web.service.consul")
         self.assertEqual(answers[0].payload.dottedQuad(), "10.0.0.1")
-        answers, _, _ = yield self.resolver.queryTCP([dns.Query("many.service.consul", dns.A)]).addCallback(
+        answers, _, _ = await self.resolver.queryTCP([dns.Query("many.service.consul", dns.A)]).addCallback(
             self.resolver.filterAnswers
         )
         self.assertEqual(len(answers), 40)

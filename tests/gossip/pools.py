@@ -6,7 +6,6 @@ from random import Random
 from typing import Any
 
 from twisted.internet import reactor
-from twisted.internet.defer import inlineCallbacks
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase, TestCase
 
@@ -33,20 +32,18 @@ class PoolCase(TestCase):
         self.pools: list[GossipPool] = []
         self.random = Random(4)
 
-    @inlineCallbacks
-    def tearDown(self) -> Any:
+    async def tearDown(self) -> None:
         for pool in self.pools:
-            yield pool.stopService()
+            await pool.stopService()
 
-    @inlineCallbacks
-    def open(self, name: str, **options: Any) -> Any:
+    async def open(self, name: str, **options: Any) -> Any:
         """Open a node in its own pool."""
         settings = Settings(timing=QUICK, leave_propagate_delay=0.1)
         pool = GossipPool(
             DirectNetwork(reactor), name, settings=settings, random=Random(self.random.random()), **options
         )
         self.pools.append(pool)
-        yield pool.open()
+        await pool.open()
         return pool
 
     def alive(self, pool: GossipPool) -> set[str]:

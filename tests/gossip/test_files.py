@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from twisted.internet import reactor
-from twisted.internet.defer import inlineCallbacks
+from twisted.internet.defer import Deferred
 from twisted.internet.task import Clock, deferLater
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -61,138 +61,129 @@ class MeasuredTests(SynchronousTestCase):
 class SnapshotTests(PoolCase):
     """Nodes that rejoin their pool."""
 
-    @inlineCallbacks
-    def pair(self, **options: Any) -> Any:
+    async def pair(self, **options: Any) -> Any:
         """Return a Deferred of two nodes, the second of which has a snapshot."""
-        one = yield self.open("a")
-        two = yield self.open("b", snapshot=self.path, **options)
-        yield two.join(*one.address)
-        yield eventually(lambda: self.alive(two) == {"a", "b"})
+        one = await self.open("a")
+        two = await self.open("b", snapshot=self.path, **options)
+        await two.join(*one.address)
+        await eventually(lambda: self.alive(two) == {"a", "b"})
         return one, two
 
     def setUp(self) -> None:
         super().setUp()
         self.path = self.mktemp()
 
-    @inlineCallbacks
-    def test_rejoins(self) -> Any:
+    async def test_rejoins(self) -> None:
         """A restarted node joins the members in its snapshot, skips failed ones, and gets no old events."""
-        gone = yield self.open("gone")
-        one, two = yield self.pair()
-        yield gone.join(*one.address)
-        yield eventually(lambda: len(self.alive(two)) == 3)
+        gone = await self.open("gone")
+        one, two = await self.pair()
+        await gone.join(*one.address)
+        await eventually(lambda: len(self.alive(two)) == 3)
         events: list[Any] = []
         two.on_event = events.append
         for number in range(3):
             one.do(lambda node, now, number=number: node.event("old", b"%d" % number, now))
-        yield eventually(lambda: sum(isinstance(event, UserEventReceived) for event in events) == 3)
-        yield two.stopService()
+        await eventually(lambda: sum(isinstance(event, UserEventReceived) for event in events) == 3)
+        await two.stopService()
         times = two.core.l_times()
-        yield gone.stopService()
-        again = yield self.open("b", snapshot=self.path)
+        await gone.stopService()
+        again = await self.open("b", snapshot=self.path)
         heard: list[Any] = []
         again.on_event = heard.append
         self.assertGreaterEqual(again.core.l_times(), times)
-        yield eventually(lambda: self.alive(one) >= {"a", "b"} and self.alive(again) >= {"a", "b"})
+        await eventually(lambda: self.alive(one) >= {"a", "b"} and self.alive(again) >= {"a", "b"})
         one.do(lambda node, now: node.event("new", b"", now))
-        yield eventually(lambda: any(isinstance(event, UserEventReceived) for event in heard))
+        await eventually(lambda: any(isinstance(event, UserEventReceived) for event in heard))
         self.assertEqual({event.name for event in heard if isinstance(event, UserEventReceived)}, {"new"})
 
-    @inlineCallbacks
-    def test_ignoredEvents(self) -> Any:
+    async def test_ignoredEvents(self) -> None:
         """Events that the first join has ignored are not delivered after a restart either."""
-        one = yield self.open("a")
+        one = await self.open("a")
         one.fire("old", b"", coalesce=False)
-        two = yield self.open("b", snapshot=self.path)
-        yield two.join(*one.address, ignore_old=True)
-        yield two.stopService()
-        again = yield self.open("b", snapshot=self.path)
+        two = await self.open("b", snapshot=self.path)
+        await two.join(*one.address, ignore_old=True)
+        await two.stopService()
+        again = await self.open("b", snapshot=self.path)
         heard: list[Any] = []
         again.on_event = heard.append
-        yield again.join(*one.address)
+        await again.join(*one.address)
         one.fire("new", b"", coalesce=False)
-        yield eventually(lambda: any(isinstance(event, UserEventReceived) for event in heard))
+        await eventually(lambda: any(isinstance(event, UserEventReceived) for event in heard))
         self.assertEqual([event.name for event in heard if isinstance(event, UserEventReceived)], ["new"])
 
-    @inlineCallbacks
-    def test_left(self) -> Any:
+    async def test_left(self) -> None:
         """A node that left does not rejoin, unless this is configured."""
-        one, two = yield self.pair()
-        yield two.leave()
+        one, two = await self.pair()
+        await two.leave()
         self.assertTrue(Path(self.path).read_bytes().endswith(b"leave\n"))
-        yield two.stopService()
-        yield eventually(lambda: one.core.members.get("b").status is MemberStatus.LEFT)
-        again = yield self.open("b", snapshot=self.path)
+        await two.stopService()
+        await eventually(lambda: one.core.members.get("b").status is MemberStatus.LEFT)
+        again = await self.open("b", snapshot=self.path)
         self.assertEqual((again._joins, self.alive(again)), ({}, {"b"}))
-        yield again.stopService()
+        await again.stopService()
         self.path = self.mktemp()
-        one, two = yield self.pair(rejoin_after_leave=True)
-        yield two.leave()
-        yield two.stopService()
-        again = yield self.open("b", snapshot=self.path, rejoin_after_leave=True)
-        yield eventually(lambda: self.alive(one) == {"a", "b"} == self.alive(again))
+        one, two = await self.pair(rejoin_after_leave=True)
+        await two.leave()
+        await two.stopService()
+        again = await self.open("b", snapshot=self.path, rejoin_after_leave=True)
+        await eventually(lambda: self.alive(one) == {"a", "b"} == self.alive(again))
 
-    @inlineCallbacks
-    def test_thread(self) -> Any:
+    async def test_thread(self) -> None:
         """A node whose snapshot file is written in a thread rejoins the other member after a restart."""
         thread = DiskThread(DirectNetwork(reactor).clock, "gossip")
-        _, two = yield self.pair(worker=thread)
-        yield two.stopService()
-        again = yield self.open("b", snapshot=self.path, worker=thread)
-        yield eventually(lambda: self.alive(again) == {"a", "b"})
-        yield again.stopService()
-        yield thread.close()
+        _, two = await self.pair(worker=thread)
+        await two.stopService()
+        again = await self.open("b", snapshot=self.path, worker=thread)
+        await eventually(lambda: self.alive(again) == {"a", "b"})
+        await again.stopService()
+        await thread.close()
 
-    @inlineCallbacks
-    def test_damaged(self) -> Any:
+    async def test_damaged(self) -> None:
         """The valid part of a damaged file is used, and the file is rewritten; an unreadable one is an error."""
         Path(self.path).write_bytes(b"\0\0\0\nalive: x 127.0.0.1:1\nalive: y 12")
-        pool = yield self.open("b", snapshot=self.path)
+        pool = await self.open("b", snapshot=self.path)
         self.assertEqual(
             Path(self.path).read_bytes(), b"alive: x 127.0.0.1:1\nclock: 0\nevent-clock: 0\nquery-clock: 0\n"
         )
-        yield eventually(lambda: not pool._joins)
+        await eventually(lambda: not pool._joins)
         os.mkdir(directory := self.mktemp())
-        yield self.assertFailure(self.open("c", snapshot=directory), DiskFailed)
+        await self.assertFailure(Deferred.fromCoroutine(self.open("c", snapshot=directory)), DiskFailed)
 
-    @inlineCallbacks
-    def test_unwritable(self) -> Any:
+    async def test_unwritable(self) -> None:
         """If the file cannot be written, gossip continues."""
         self.path = str(Path(self.mktemp()) / "missing")
-        one, two = yield self.pair()
+        one, two = await self.pair()
         one.do(lambda node, now: node.event("old", b"", now))
-        yield eventually(lambda: two.core.l_times()[1] == 2)
-        yield two.leave()
-        yield eventually(lambda: one.core.members.get("b").status is MemberStatus.LEFT)
+        await eventually(lambda: two.core.l_times()[1] == 2)
+        await two.leave()
+        await eventually(lambda: one.core.members.get("b").status is MemberStatus.LEFT)
 
 
 class KeyringTests(PoolCase):
     """Stored keys."""
 
-    @inlineCallbacks
-    def test_kept(self) -> Any:
+    async def test_kept(self) -> None:
         """Changed keys are stored before this is reported, readable only for the owner, and used after a restart."""
         path = self.mktemp()
-        one = yield self.open("a", keyring=Keyring([KEY]), keyring_file=path)
+        one = await self.open("a", keyring=Keyring([KEY]), keyring_file=path)
         self.assertEqual(read_keyring(Path(path).read_bytes()).keys, [KEY])
         self.assertEqual(stat.S_IMODE(os.stat(path).st_mode), 0o600)
         heard: list[Any] = []
         one.on_event = heard.append
-        two = yield self.open("b", keyring=Keyring([KEY]))
-        yield two.join(*one.address)
+        two = await self.open("b", keyring=Keyring([KEY]))
+        await two.join(*one.address)
         for operation in ("install", "use"):
-            results = yield two.change_keys(operation, NEW)
+            results = await two.change_keys(operation, NEW)
             self.assertEqual((results.responses, results.problem), (2, ""))
             wanted = [KEY, NEW] if operation == "install" else [NEW, KEY]
             self.assertEqual(read_keyring(Path(path).read_bytes()).keys, wanted)
-        yield one.stopService()
-        again = yield self.open("a", keyring=Keyring([KEY]), keyring_file=path)
+        await one.stopService()
+        again = await self.open("a", keyring=Keyring([KEY]), keyring_file=path)
         self.assertEqual(again.keyring.keys, [NEW, KEY])
-        yield again.join(*two.address)
+        await again.join(*two.address)
         self.assertEqual([type(event) for event in heard if isinstance(event, RingChanged)], [RingChanged] * 2)
 
-    @inlineCallbacks
-    def test_refused(self) -> Any:
+    async def test_refused(self) -> None:
         """
         An invalid file, or one without keys, is an error with its name; the pool never opens without encryption
         instead.
@@ -205,20 +196,19 @@ class KeyringTests(PoolCase):
             pool = GossipPool(
                 DirectNetwork(reactor), "a", settings=Settings(timing=QUICK), keyring=given, keyring_file=path
             )
-            error = yield self.assertFailure(pool.open(), BadKey)
+            error = await self.assertFailure(pool.open(), BadKey)
             self.assertIn(path, str(error))
         Path(path).write_bytes(write_keyring(Keyring([KEY])))
         pool = GossipPool(DirectNetwork(reactor), "a", settings=Settings(timing=QUICK), keyring_file=path)
         self.pools.append(pool)
-        yield pool.open()
+        await pool.open()
         self.assertEqual(pool.keyring and pool.keyring.keys, [KEY])
 
 
 class CoalescingTests(PoolCase):
     """Coalesced events."""
 
-    @inlineCallbacks
-    def test_coalesces(self) -> Any:
+    async def test_coalesces(self) -> None:
         """
         With coalescing, joins are delivered as C{MembersChanged} events. Of two user events with the same name only the
         last is delivered, at the latest when the pool stops; one that is sent with C{coalesce=False} does not wait.
@@ -230,17 +220,17 @@ class CoalescingTests(PoolCase):
         self.pools.append(pool)
         heard: list[Any] = []
         pool.on_event = heard.append
-        yield pool.open()
+        await pool.open()
         for name in "bcd":
-            other = yield self.open(name)
-            yield other.join(*pool.address)
-        yield eventually(lambda: len(self.alive(pool)) == 4)
-        yield eventually(lambda: sum(len(one.members) for one in heard) == 4)
+            other = await self.open(name)
+            await other.join(*pool.address)
+        await eventually(lambda: len(self.alive(pool)) == 4)
+        await eventually(lambda: sum(len(one.members) for one in heard) == 4)
         self.assertEqual({(type(one), one.kind) for one in heard}, {(MembersChanged, EventKind.JOIN)})
         for payload in (b"1", b"2"):
             pool.do(lambda node, now, payload=payload: node.event("deploy", payload, now))
         pool.do(lambda node, now: node.event("other", b"", now, coalesce=False))
-        yield deferLater(clock, 0, lambda: None)
-        yield eventually(lambda: len(heard) > 1 and heard[-1].name == "other")
-        yield pool.stopService()
+        await deferLater(clock, 0, lambda: None)
+        await eventually(lambda: len(heard) > 1 and heard[-1].name == "other")
+        await pool.stopService()
         self.assertEqual([(one.name, one.payload) for one in heard[-2:]], [("other", b""), ("deploy", b"2")])

@@ -8,7 +8,7 @@ from random import Random
 from typing import Any
 
 from twisted.internet import reactor
-from twisted.internet.defer import Deferred, inlineCallbacks
+from twisted.internet.defer import Deferred
 from twisted.internet.protocol import Factory
 from twisted.trial.unittest import TestCase
 
@@ -59,17 +59,16 @@ class HostileTests(TestCase):
         self.waiting -= 1
 
     @slow
-    @inlineCallbacks
-    def test_othersAreServed(self) -> Any:
+    async def test_othersAreServed(self) -> None:
         """An honest client is served during and after the attack, and all resources are released."""
         self.waiting = 0
         self.large = Random(2).randbytes(1_000_000)
         network = DirectNetwork(reactor)
         factory = HTTPFactory(self.application, network.clock, connections_per_client_max=1000)
-        port = yield network.listen("tcp:0:interface=127.0.0.1", factory)
+        port = await network.listen("tcp:0:interface=127.0.0.1", factory)
         where = f"tcp:127.0.0.1:{port.getHost().port}"
-        honest = yield network.connect(where, Factory.forProtocol(Collector))
-        yield self.ask(honest)
+        honest = await network.connect(where, Factory.forProtocol(Collector))
+        await self.ask(honest)
         rng = Random(1)
         clients = []
         for turn in range(10):
@@ -81,28 +80,27 @@ class HostileTests(TestCase):
                 clients.append(client)
                 with contextlib.suppress(OSError):  # it reads nothing more, or has closed the connection already
                     client.sendall(data)
-            yield self.ask(honest)
+            await self.ask(honest)
         for i, client in enumerate(clients):
             if i % 2:
                 client.close()
-            yield self.ask(honest)
+            await self.ask(honest)
         for client in clients:
             client.close()
         while len(factory.connections) > 1:
-            yield self.ask(honest)
+            await self.ask(honest)
         self.assertEqual(self.waiting, 0)
         self.assertEqual((factory.rules.held, factory.rules.unfinished), (0, 0))
-        yield port.stopListening()
+        await port.stopListening()
         honest.transport.loseConnection()
-        yield factory.stop(5.0)
+        await factory.stop(5.0)
 
-    @inlineCallbacks
-    def ask(self, client: Any) -> Any:
+    async def ask(self, client: Any) -> None:
         """Send one request, and wait for the whole answer."""
         client.data = b""
         client.transport.write(GET)
         while not client.data.endswith(b"here"):
             turn: Deferred[None] = Deferred()
             reactor.callLater(0, turn.callback, None)  # type: ignore[attr-defined]
-            yield turn
+            await turn
         self.assertEqual(client.data.count(b"HTTP/1.1 200 OK"), 1)

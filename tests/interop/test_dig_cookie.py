@@ -3,17 +3,15 @@
 from __future__ import annotations
 
 import shutil
-from typing import Any
 
-from twisted.internet.defer import Deferred, inlineCallbacks
+from twisted.internet.defer import Deferred
 from twisted.internet.utils import getProcessOutput
 
 from tests.dns.listening import ListeningTestCase
 
 
 class CookieTests(ListeningTestCase):
-    @inlineCallbacks
-    def test_dig(self) -> Any:
+    async def test_dig(self) -> None:
         """dig, which sends an EDNS cookie by default, gets a service's SRV record and its node's address."""
         dig = shutil.which("dig")
         if dig is None:
@@ -21,6 +19,6 @@ class CookieTests(ListeningTestCase):
         output: Deferred[bytes] = getProcessOutput(
             dig, ["@127.0.0.1", "-p", str(self.port), "+noall", "+answer", "+additional", "web.service.consul", "SRV"]
         )
-        text = (yield output).decode()
+        text = (await output).decode()
         self.assertRegex(text, r"web\.service\.consul\.\s+0\s+IN\s+SRV\s+1 1 8080 n1\.node\.dc1\.consul\.")
         self.assertRegex(text, r"n1\.node\.dc1\.consul\.\s+0\s+IN\s+A\s+10\.0\.0\.1")

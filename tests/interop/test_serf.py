@@ -16,7 +16,7 @@ from typing import Any
 from unittest import SkipTest
 
 from twisted.internet import reactor
-from twisted.internet.defer import Deferred, inlineCallbacks
+from twisted.internet.defer import Deferred
 from twisted.internet.task import deferLater
 from twisted.internet.threads import deferToThread
 from twisted.logger import LogLevel, globalLogPublisher
@@ -69,27 +69,24 @@ class SerfTests(TestCase):
         ):
             self.warned.append(str(event.get("log_format")))
 
-    @inlineCallbacks
-    def tearDown(self) -> Any:
+    async def tearDown(self) -> None:
         for pool in self.pools:
-            yield pool.stopService()
+            await pool.stopService()
         for log in self.logs:
             log.kill()
 
-    @inlineCallbacks
-    def peer(self, name: str, *arguments: str) -> Any:
+    async def peer(self, name: str, *arguments: str) -> Any:
         """A C{serf} agent. @return: its address."""
         address = own_address()[0]
         command = ["serf", "agent", f"-node={name}", f"-bind={address}:7946", f"-rpc-addr={address}:7373"]
         command += ["-profile=lan", "-log-level=debug", "-tag", "role=web", *arguments]
         log = Process(command, cwd="/", env=environment())
         self.logs.append(log)
-        yield deferToThread(log.wait_for, "Serf agent starting|agent: Serf agent|Log data will now stream")
-        yield self.until(lambda: self.members(address).addCallback(bool))
+        await deferToThread(log.wait_for, "Serf agent starting|agent: Serf agent|Log data will now stream")
+        await self.until(lambda: self.members(address).addCallback(bool))
         return address
 
-    @inlineCallbacks
-    def ours(
+    async def ours(
         self, name: str, join: str | None, key: bytes | None = None, timing: GossipTiming = LAN, **options: Any
     ) -> Any:
         """A node of ours that joins, unless it is to find its pool by itself."""
@@ -114,9 +111,9 @@ class SerfTests(TestCase):
                 pool.do(lambda node, now: node.answer(event.key, f"I am {name}".encode(), now))
 
         pool.on_event = hear
-        yield pool.open()
+        await pool.open()
         if join is not None:
-            yield pool.join(join, 7946)
+            await pool.join(join, 7946)
         return pool
 
     def run_serf(self, address: str, command: str, *arguments: str) -> Deferred[str]:
@@ -134,18 +131,17 @@ class SerfTests(TestCase):
 
         return deferToThread(run)
 
-    @inlineCallbacks
-    def until_said(self, wanted: str, address: str, command: str, *arguments: str) -> Any:
+    async def until_said(self, wanted: str, address: str, command: str, *arguments: str) -> Any:
         """
         Run a command until its output contains a text, and return the output. Queries are sent in few packets, so on a
         busy machine a member may miss one.
         """
         said = ""
         for _ in range(_TRIES):
-            said = yield self.run_serf(address, command, *arguments)
+            said = await self.run_serf(address, command, *arguments)
             if wanted in said:
                 return said
-        self.fail(said)
+        raise self.failureException(said)
 
     def members(self, address: str) -> Deferred[dict[str, str]]:
         """A Deferred of status by name, as a C{serf} agent has it; empty until it answers."""
@@ -160,162 +156,154 @@ class SerfTests(TestCase):
         """Tell in a Deferred whether a C{serf} agent knows a member with this status."""
         return self.members(address).addCallback(lambda members: members.get(name) == status)
 
-    @inlineCallbacks
-    def all_see(self, wanted: dict[str, str], addresses: Sequence[str], pools: Sequence[GossipPool]) -> Any:
+    async def all_see(self, wanted: dict[str, str], addresses: Sequence[str], pools: Sequence[GossipPool]) -> Any:
         """Tell in a Deferred whether these C{serf} agents and these nodes of ours know the same status by name."""
         for pool in pools:
             if statuses(pool) != wanted:
                 return False
         for address in addresses:
-            if (yield self.members(address)) != wanted:
+            if (await self.members(address)) != wanted:
                 return False
         return True
 
-    def until(self, done: Callable[[], bool | Deferred[bool]]) -> Deferred[None]:
+    async def until(self, done: Callable[[], object]) -> None:
         """Wait until a condition is true. If it does not become true, the error has the logs."""
-        return eventually(done, lambda: "\n".join(log.output for log in self.logs), ASK_AGAIN_SECONDS)
+        await eventually(done, lambda: "\n".join(log.output for log in self.logs), ASK_AGAIN_SECONDS)
 
     def events(self, name: str) -> set[tuple[str, bytes]]:
         """The user events that a node of ours received."""
         return {(one.name, one.payload) for one in self.heard[name] if isinstance(one, UserEventReceived)}
 
-    @inlineCallbacks
-    def everything(self, key: bytes | None) -> Any:
+    async def everything(self, key: bytes | None) -> None:
         """Test all functions of a pool, plain or encrypted."""
         encryption = [] if key is None else [f"-encrypt={b64encode(key).decode()}"]
-        first = yield self.peer("s1", *encryption)
-        one = yield self.ours("tx1", first, key)
-        second = yield self.peer("s2", *encryption, f"-join={one.address[0]}:7946")
-        two = yield self.ours("tx2", first, key)
+        first = await self.peer("s1", *encryption)
+        one = await self.ours("tx1", first, key)
+        second = await self.peer("s2", *encryption, f"-join={one.address[0]}:7946")
+        two = await self.ours("tx2", first, key)
         all_alive = dict.fromkeys(["s1", "s2", "tx1", "tx2"], "alive")
-        yield self.until(lambda: self.all_see(all_alive, [first, second], [two]))
+        await self.until(lambda: self.all_see(all_alive, [first, second], [two]))
 
-        yield self.run_serf(second, "event", "-coalesce=false", "deploy", "v1")
+        await self.run_serf(second, "event", "-coalesce=false", "deploy", "v1")
         one.do(lambda node, now: node.event("ours", b"v2", now))
-        yield self.until(lambda: self.events("tx2") == {("deploy", b"v1"), ("ours", b"v2")})
-        yield deferToThread(self.logs[1].wait_for, "Received event: user-event: ours")
+        await self.until(lambda: self.events("tx2") == {("deploy", b"v1"), ("ours", b"v2")})
+        await deferToThread(self.logs[1].wait_for, "Received event: user-event: ours")
 
-        said = yield self.until_said("Total Acks: 4", first, "query", "-timeout=4s", "who", "?")
+        said = await self.until_said("Total Acks: 4", first, "query", "-timeout=4s", "who", "?")
         self.assertIn("Response from 'tx1': I am tx1", said)
-        yield self.until_said("Successfully contacted all live nodes", second, "reachability")
+        await self.until_said("Successfully contacted all live nodes", second, "reachability")
         one.do(lambda node, now: node.query("back", b"", now))
-        yield self.until(lambda: "tx2" in {a.sender for a in self.heard["tx1"] if isinstance(a, QueryAnswer)})
+        await self.until(lambda: "tx2" in {a.sender for a in self.heard["tx1"] if isinstance(a, QueryAnswer)})
 
-        yield self.run_serf(second, "tags", "-set", "version=2")
+        await self.run_serf(second, "tags", "-set", "version=2")
         one.do(lambda node, now: node.change_tags({"role": "tx", "more": "yes"}, now))
-        yield self.until(lambda: "version" in two.core.members.get("s2").tags)
-        yield self.until(lambda: two.core.members.get("tx1").tags.get("more") == "yes")
+        await self.until(lambda: "version" in two.core.members.get("s2").tags)
+        await self.until(lambda: two.core.members.get("tx1").tags.get("more") == "yes")
 
-    @inlineCallbacks
-    def test_plain(self) -> Any:
+    async def test_plain(self) -> None:
         """
         Serf's agents and ours work together in an unencrypted pool. Serf measures the round-trip time to ours and sees
         ours fail and leave, and ours see a Serf agent leave.
         """
-        yield self.everything(None)
+        await self.everything(None)
         one, two = self.pools
         first, second = (log.popen.args[3].split("=")[1].split(":")[0] for log in self.logs)  # type: ignore[index]
-        yield self.until(lambda: len(one.core.positions) == 4)
+        await self.until(lambda: len(one.core.positions) == 4)
         rtt = ""
         while "rtt:" not in rtt:
-            rtt = yield self.run_serf(first, "rtt", "s1", "tx1")
+            rtt = await self.run_serf(first, "rtt", "s1", "tx1")
         # The failure comes first: with nobody left to confirm it, the suspicion would last six times as long.
-        yield one.stopService()
-        yield self.until(lambda: self.sees(first, "tx1", "failed"))
-        yield self.run_serf(second, "leave")
-        yield self.until(lambda: two.core.members.get("s2").status is MemberStatus.LEFT)
-        yield two.leave()
-        yield two.stopService()
-        yield self.until(lambda: self.sees(first, "tx2", "left"))
+        await one.stopService()
+        await self.until(lambda: self.sees(first, "tx1", "failed"))
+        await self.run_serf(second, "leave")
+        await self.until(lambda: two.core.members.get("s2").status is MemberStatus.LEFT)
+        await two.leave()
+        await two.stopService()
+        await self.until(lambda: self.sees(first, "tx2", "left"))
         self.no_errors()
 
-    @inlineCallbacks
-    def test_killed(self) -> Any:
+    async def test_killed(self) -> None:
         """
         Our node sees a killed C{serf} agent as failed. After it forces that agent to leave, our other node sees it as
         left.
         """
-        first = yield self.peer("s1")
-        one = yield self.ours("tx1", first)
-        yield self.ours("tx2", first)
-        yield self.until(lambda: self.all_see(dict.fromkeys(["s1", "tx1", "tx2"], "alive"), [first], self.pools))
+        first = await self.peer("s1")
+        one = await self.ours("tx1", first)
+        await self.ours("tx2", first)
+        await self.until(lambda: self.all_see(dict.fromkeys(["s1", "tx1", "tx2"], "alive"), [first], self.pools))
         self.logs[0].popen.kill()
-        yield self.until(lambda: one.core.members.get("s1").status is MemberStatus.FAILED)
+        await self.until(lambda: one.core.members.get("s1").status is MemberStatus.FAILED)
         one.do(lambda node, now: node.force_leave("s1", now))
-        yield self.until(lambda: self.pools[1].core.members.get("s1").status is MemberStatus.LEFT)
+        await self.until(lambda: self.pools[1].core.members.get("s1").status is MemberStatus.LEFT)
 
-    @inlineCallbacks
-    def test_mixed(self) -> Any:
+    async def test_mixed(self) -> None:
         """
         Ten agents of each program agree for a while. Then one of each is killed, and all others detect it. With the
         timing of a LAN, a member that gets no CPU for six seconds would be taken for failed.
         """
-        first = yield self.peer("s0", "-profile=wan")
+        first = await self.peer("s0", "-profile=wan")
         addresses = [first]
         for number in range(1, _MIXED):
-            addresses.append((yield self.peer(f"s{number}", "-profile=wan", f"-join={first}:7946")))
+            addresses.append(await self.peer(f"s{number}", "-profile=wan", f"-join={first}:7946"))
         for number in range(_MIXED):
-            yield self.ours(f"tx{number}", addresses[number], timing=WAN)
+            await self.ours(f"tx{number}", addresses[number], timing=WAN)
         all_alive = {f"{kind}{number}": "alive" for kind in ("s", "tx") for number in range(_MIXED)}
         clock: Any = reactor
 
-        yield self.until(lambda: self.all_see(all_alive, addresses, self.pools))
+        await self.until(lambda: self.all_see(all_alive, addresses, self.pools))
         end = clock.seconds() + _MIXED_SECONDS
         while clock.seconds() < end:
-            yield deferLater(clock, 1.0, lambda: None)
-            self.assertEqual((yield self.members(first)), all_alive)
-        self.assertTrue((yield self.all_see(all_alive, addresses, self.pools)))
+            await deferLater(clock, 1.0, lambda: None)
+            self.assertEqual((await self.members(first)), all_alive)
+        self.assertTrue(await self.all_see(all_alive, addresses, self.pools))
         failed = [one for heard in self.heard.values() for one in heard if isinstance(one, MemberEvent)]
         self.assertEqual([one for one in failed if one.kind is not EventKind.JOIN], [])
         self.assertEqual([line for log in self.logs for line in log.lines if "EventMemberFailed" in line], [])
 
         self.logs[0].popen.kill()
-        yield self.pools[0].stopService()
+        await self.pools[0].stopService()
         seen = {**all_alive, "s0": "failed", "tx0": "failed"}
-        yield self.until(lambda: statuses(self.pools[1]) == seen)
-        yield self.until(lambda: self.all_see(seen, addresses[1:], self.pools[1:]))
+        await self.until(lambda: statuses(self.pools[1]) == seen)
+        await self.until(lambda: self.all_see(seen, addresses[1:], self.pools[1:]))
         self.no_errors()
 
-    @inlineCallbacks
-    def test_encrypted(self) -> Any:
+    async def test_encrypted(self) -> None:
         """An encrypted pool of Serf's agents and ours agrees on its members, and all of them change to a new key."""
-        yield self.everything(OLD)
+        await self.everything(OLD)
         first = self.logs[0].popen.args[3].split("=")[1].split(":")[0]  # type: ignore[index]
         for option, key in (("-install", NEW), ("-use", NEW), ("-remove", OLD)):
-            yield self.until_said("Successfully", first, "keys", option, b64encode(key).decode())
+            await self.until_said("Successfully", first, "keys", option, b64encode(key).decode())
         self.assertEqual([pool.keyring.keys for pool in self.pools if pool.keyring is not None], [[NEW], [NEW]])
         self.no_errors()
 
-    @inlineCallbacks
-    def test_keyringFiles(self) -> Any:
+    async def test_keyringFiles(self) -> None:
         """A keyring that ours wrote is read by C{serf}; new keys are in the files of both, alike to the byte."""
         theirs, own = Path(self.mktemp()).absolute(), Path(self.mktemp()).absolute()
         theirs.write_bytes(write_keyring(Keyring([OLD])))
-        first = yield self.peer("s1", f"-keyring-file={theirs}")
-        yield self.ours("tx1", first, OLD, keyring_file=str(own))
+        first = await self.peer("s1", f"-keyring-file={theirs}")
+        await self.ours("tx1", first, OLD, keyring_file=str(own))
         for option in ("-install", "-use"):
-            yield self.until_said("Successfully", first, "keys", option, b64encode(NEW).decode())
+            await self.until_said("Successfully", first, "keys", option, b64encode(NEW).decode())
         wanted = write_keyring(Keyring([NEW, OLD]))
-        yield self.until(lambda: own.read_bytes() == wanted == theirs.read_bytes())
+        await self.until(lambda: own.read_bytes() == wanted == theirs.read_bytes())
 
-    @inlineCallbacks
-    def test_snapshots(self) -> Any:
+    async def test_snapshots(self) -> None:
         """A snapshot of C{serf} is read by ours, and the other way round. With it, a node joins the pool again."""
         theirs, own = Path(self.mktemp()).absolute(), Path(self.mktemp()).absolute()
-        first = yield self.peer("s1", f"-snapshot={theirs}")
-        one = yield self.ours("tx1", first, snapshot=str(own))
+        first = await self.peer("s1", f"-snapshot={theirs}")
+        one = await self.ours("tx1", first, snapshot=str(own))
 
         def is_written() -> bool:
             """It writes the snapshot only when an event happens half a second after the last write."""
             one.do(lambda node, now: node.event("deploy", b"v1", now))
             return theirs.exists() and b"alive: tx1 " in (data := theirs.read_bytes()) and b"event-clock: " in data
 
-        yield self.until(is_written)
+        await self.until(is_written)
         read, written = Snapshot(), Snapshot()
         self.assertEqual(read.replay(theirs.read_bytes().splitlines(keepends=True)), [])
         self.assertNotEqual(read.clocks[1], 0)
-        yield self.until(lambda: own.exists() and b"alive: s1 " in own.read_bytes())
-        yield one._snapshot._journal.flush()
+        await self.until(lambda: own.exists() and b"alive: s1 " in own.read_bytes())
+        await one._snapshot._journal.flush()
         self.assertEqual(written.replay(own.read_bytes().splitlines(keepends=True)), [])
         self.assertEqual(read.members, written.members)
         times = [event.l_time for event in self.heard["tx1"] if isinstance(event, UserEventReceived)]
@@ -325,15 +313,15 @@ class SerfTests(TestCase):
         for file in (theirs, own):
             copies.append(Path(self.mktemp()).absolute())
             copies[-1].write_bytes(file.read_bytes())
-        two = yield self.ours("tx2", None, snapshot=str(copies[0]))
-        yield self.peer("s2", f"-snapshot={copies[1]}")
+        two = await self.ours("tx2", None, snapshot=str(copies[0]))
+        await self.peer("s2", f"-snapshot={copies[1]}")
         self.assertNotIn("Unrecognized snapshot line", self.logs[1].output)
         all_alive = dict.fromkeys(["s1", "s2", "tx1", "tx2"], "alive")
         for pool in (one, two):
-            yield self.until(lambda pool=pool: statuses(pool) == all_alive)  # type: ignore[misc]
-        yield deferToThread(self.logs[1].wait_for, "Re-joined to previously known node")
-        yield one.leave()
-        yield self.until(lambda: self.sees(first, "tx1", "left"))
+            await self.until(lambda pool=pool: statuses(pool) == all_alive)  # type: ignore[misc]
+        await deferToThread(self.logs[1].wait_for, "Re-joined to previously known node")
+        await one.leave()
+        await self.until(lambda: self.sees(first, "tx1", "left"))
         self.assertTrue(own.read_bytes().endswith(b"leave\n"))
 
     def no_errors(self) -> None:

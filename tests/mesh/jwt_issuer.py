@@ -14,7 +14,7 @@ ISSUER = "https://login.example.com"
 
 def base64url(data: bytes) -> str:
     """Encode without padding."""
-    return urlsafe_b64encode(data).decode().rstrip("=")
+    return urlsafe_b64encode(data, padded=False).decode()
 
 
 class Issuer:

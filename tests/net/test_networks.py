@@ -9,7 +9,7 @@ from random import Random
 from typing import Any
 
 from twisted.internet import reactor
-from twisted.internet.defer import Deferred, inlineCallbacks
+from twisted.internet.defer import Deferred
 from twisted.internet.error import CannotListenError, ConnectionDone, ConnectionLost
 from twisted.internet.protocol import Factory, Protocol
 from twisted.internet.task import Clock
@@ -45,19 +45,18 @@ class DirectNetworkTests(SocketContract, TestCase):
     def make_network(self) -> Any:
         return DirectNetwork(reactor)
 
-    @inlineCallbacks
-    def test_ipv6(self) -> Any:
+    async def test_ipv6(self) -> None:
         """IPv6 addresses are listened on, too."""
         if not socket.has_ipv6:
             self.skipTest("no IPv6")
         network = self.make_network()
         try:
-            port = yield self.listen(network, r"tcp6:0:interface=\:\:1", Factory.forProtocol(Echo))
+            port = await self.listen(network, r"tcp6:0:interface=\:\:1", Factory.forProtocol(Echo))
         except CannotListenError:
             self.skipTest("no IPv6 here")
-        client = yield network.connect(rf"tcp:\:\:1:{port.getHost().port}", Factory.forProtocol(Collector))
+        client = await network.connect(rf"tcp:\:\:1:{port.getHost().port}", Factory.forProtocol(Collector))
         client.transport.write(b"bye")
-        data = yield client.ended
+        data = await client.ended
         self.assertEqual(data, b"bye")
 
     async def test_cutResponse(self):
@@ -79,50 +78,46 @@ class DirectNetworkTests(SocketContract, TestCase):
             await self.assertFailure(lost, reason)
         await factory.stop(5.0)
 
-    @inlineCallbacks
-    def test_pollerPerPort(self) -> Any:
+    async def test_pollerPerPort(self) -> None:
         """Each port has its own poller, so the connections of one do not wait behind those of another."""
         network = self.make_network()
-        first = yield self.listen(network, "tcp:0:interface=127.0.0.1", Factory.forProtocol(Echo))
-        second = yield self.listen(network, "tcp:0:interface=127.0.0.1", Factory.forProtocol(Echo))
+        first = await self.listen(network, "tcp:0:interface=127.0.0.1", Factory.forProtocol(Echo))
+        second = await self.listen(network, "tcp:0:interface=127.0.0.1", Factory.forProtocol(Echo))
         self.assertIsNot(first._poller, second._poller)
 
-    @inlineCallbacks
-    def test_early(self) -> Any:
+    async def test_early(self) -> None:
         """
         A client that connects to an already open socket before the network exists is served once the network listens.
         """
         listener = open_listener("127.0.0.1", 0)
         number = listener.getsockname()[1]
-        client = yield ReactorNetwork(reactor).connect(f"tcp:127.0.0.1:{number}", Factory.forProtocol(Collector))
+        client = await ReactorNetwork(reactor).connect(f"tcp:127.0.0.1:{number}", Factory.forProtocol(Collector))
         client.transport.write(b"bye")
         description = f"tcp:{number}:interface=127.0.0.1"
         network = DirectNetwork(reactor, early={description: listener})
-        yield self.listen(network, description, Factory.forProtocol(Echo))
-        data = yield client.ended
+        await self.listen(network, description, Factory.forProtocol(Echo))
+        data = await client.ended
         self.assertEqual(data, b"bye")
 
-    @inlineCallbacks
-    def test_staleSocket(self) -> Any:
+    async def test_staleSocket(self) -> None:
         """A unix socket that a killed process left behind is replaced; a file is not."""
         path = os.path.relpath(self.mktemp())
         with socket.socket(socket.AF_UNIX) as left:
             left.bind(path)
-        yield self.listen(self.make_network(), f"unix:{path}", Factory.forProtocol(Echo))
+        await self.listen(self.make_network(), f"unix:{path}", Factory.forProtocol(Echo))
         other = os.path.relpath(self.mktemp())
         with open(other, "w"):
             pass
-        yield self.assertFailure(
+        await self.assertFailure(
             self.make_network().listen(f"unix:{other}", Factory.forProtocol(Echo)), CannotListenError
         )
         self.assertTrue(os.path.exists(other))
 
-    @inlineCallbacks
-    def test_others(self) -> Any:
+    async def test_others(self) -> None:
         """Listening with an unknown or malformed endpoint string fails with C{ValueError}."""
-        yield self.assertFailure(self.make_network().listen("nonsense:1", Factory.forProtocol(Echo)), ValueError)
-        yield self.assertFailure(self.make_network().listen("tcp:x", Factory.forProtocol(Echo)), ValueError)
-        yield self.assertFailure(self.make_network().listen("tcp", Factory.forProtocol(Echo)), ValueError)
+        await self.assertFailure(self.make_network().listen("nonsense:1", Factory.forProtocol(Echo)), ValueError)
+        await self.assertFailure(self.make_network().listen("tcp:x", Factory.forProtocol(Echo)), ValueError)
+        await self.assertFailure(self.make_network().listen("tcp", Factory.forProtocol(Echo)), ValueError)
 
 
 class DirectOnReactorTests(SocketContract, TestCase):

@@ -9,7 +9,7 @@ from typing import Any
 
 from twisted.internet import reactor
 from twisted.internet.address import IPv4Address
-from twisted.internet.defer import Deferred, inlineCallbacks
+from twisted.internet.defer import Deferred
 from twisted.internet.error import CannotListenError
 from twisted.internet.protocol import DatagramProtocol, Factory, Protocol
 from twisted.trial.unittest import TestCase
@@ -26,8 +26,7 @@ class TwistedNetworkTests(SocketContract, TestCase):
     def make_network(self) -> Any:
         return TwistedNetwork(DirectNetwork(reactor))
 
-    @inlineCallbacks
-    def accept(self, interface: str) -> Any:
+    async def accept(self, interface: str) -> Any:
         """Connect to 127.0.0.1. Return the client, the server's transport, and the address that its factory got."""
         accepted: Deferred[Any] = Deferred()
 
@@ -39,15 +38,14 @@ class TwistedNetworkTests(SocketContract, TestCase):
         factory = Factory()
         self.patch(factory, "buildProtocol", lambda address: addresses.append(address) or Server())
         network = self.make_network()
-        port = yield self.listen(network, f"tcp:0:interface={interface}", factory)
-        client = yield network.connect(f"tcp:127.0.0.1:{port.getHost().port}", Factory.forProtocol(Collector))
-        return client, (yield accepted), addresses[0]
+        port = await self.listen(network, f"tcp:0:interface={interface}", factory)
+        client = await network.connect(f"tcp:127.0.0.1:{port.getHost().port}", Factory.forProtocol(Collector))
+        return client, (await accepted), addresses[0]
 
-    @inlineCallbacks
-    def test_mappedAddress(self) -> Any:
+    async def test_mappedAddress(self) -> None:
         """An IPv4 client of an IPv6 socket, as on a wildcard address, has its IPv4 address. Writes are not delayed."""
         try:
-            client, transport, address = yield self.accept(r"\:\:ffff\:127.0.0.1")
+            client, transport, address = await self.accept(r"\:\:ffff\:127.0.0.1")
         except CannotListenError:
             self.skipTest("no IPv6 here")
         self.assertEqual([address, transport.getPeer()], [client.transport.getHost()] * 2)
@@ -55,12 +53,11 @@ class TwistedNetworkTests(SocketContract, TestCase):
         self.assertTrue(transport.getTcpNoDelay() and transport.getTcpKeepAlive())
         self.assertTrue(client.transport.getTcpNoDelay())
         transport.loseConnection()
-        yield client.ended
+        await client.ended
 
-    @inlineCallbacks
-    def test_closeWithPausedProducer(self) -> Any:
+    async def test_closeWithPausedProducer(self) -> None:
         """A connection closes after its last byte, although its producer is still registered."""
-        client, transport, _ = yield self.accept("127.0.0.1")
+        client, transport, _ = await self.accept("127.0.0.1")
 
         class Producer:
             pauseProducing = resumeProducing = stopProducing = lambda self: None
@@ -68,26 +65,24 @@ class TwistedNetworkTests(SocketContract, TestCase):
         transport.registerProducer(Producer(), True)
         transport.write(bytes(1 << 20))
         transport.loseConnection()
-        self.assertEqual(len((yield client.ended)), 1 << 20)
+        self.assertEqual(len(await client.ended), 1 << 20)
 
-    @inlineCallbacks
-    def test_unixSocket(self) -> Any:
+    async def test_unixSocket(self) -> None:
         """A Unix socket that was left behind is replaced, and gets its mode. It may be deleted before the stop."""
         path = os.path.relpath(self.mktemp())
         with socket.socket(socket.AF_UNIX) as left:
             left.bind(path)
-        port = yield self.make_network().listen(f"unix:{path}:mode=640", Factory.forProtocol(Echo))
+        port = await self.make_network().listen(f"unix:{path}:mode=640", Factory.forProtocol(Echo))
         self.assertEqual(stat.S_IMODE(os.stat(path).st_mode), 0o640)
         os.unlink(path)
-        yield port.stopListening()
+        await port.stopListening()
 
-    @inlineCallbacks
-    def test_datagramsAreLost(self) -> Any:
+    async def test_datagramsAreLost(self) -> None:
         """Datagrams that cannot be sent raise no error, also after the stop."""
         sender: Any = DatagramProtocol()
-        port = yield self.make_network().datagrams("udp:0:interface=127.0.0.1", sender)
+        port = await self.make_network().datagrams("udp:0:interface=127.0.0.1", sender)
         transport, own = sender.transport, ("127.0.0.1", port.getHost().port)
         transport.write(b"other family", ("::1", own[1]))
         transport.write(bytes(70000), own)
-        yield port.stopListening()
+        await port.stopListening()
         transport.write(b"closed", own)

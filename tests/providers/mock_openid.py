@@ -169,7 +169,7 @@ class MockOpenID:
             return self.client_refusal
         query = self._codes.get(form["code"]) if self.reuses_codes else self._codes.pop(form["code"], None)
         verifier = form.get("code_verifier")
-        challenge = verifier and urlsafe_b64encode(sha256(verifier.encode()).digest()).decode().rstrip("=")
+        challenge = verifier and urlsafe_b64encode(sha256(verifier.encode()).digest(), padded=False).decode()
         if not query or (query["redirect_uri"], query.get("code_challenge")) != (form["redirect_uri"], challenge):
             return 400, {"error": "invalid_grant"}
         return 200, {"id_token": self.id_token(nonce=query["nonce"]), "access_token": "access"}

@@ -39,7 +39,7 @@ _INTEGER_RANGES = {
 #: So many unknown keys of a file get a hint, which takes time.
 _HINTS_MAX = 20
 #: The result for a value that is null or invalid.
-_OMIT = object()
+_OMIT = sentinel("_OMIT")
 #: A number that a reference gives. A leading zero is refused, since HCL would read it as octal.
 _NUMBER = re.compile(r"[-+]?(0|[1-9][0-9]{0,29})(?P<fraction>(\.[0-9]+)?([eE][-+]?[0-9]{1,2})?)")
 

@@ -5,6 +5,7 @@ The choice of a service's addresses by the weights of its instances, for C{dns_c
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable
+from itertools import batched
 from math import floor
 from typing import NamedTuple
 
@@ -113,8 +114,8 @@ class Weigher:
     ) -> Steps[WeightedHosts]:
         datacenter = rr.datacenter_of(self._settings, lookup)
         host_weights: dict[bytes | Name, int] = {}
-        for start in range(0, len(instances), STEP_INSTANCES):
-            for instance in rr.usable(instances[start : start + STEP_INSTANCES], lookup.port):
+        for batch in batched(instances, STEP_INSTANCES, strict=False):
+            for instance in rr.usable(batch, lookup.port):
                 host, _ = rr.instance_host(self._settings, instance, datacenter, question)
                 target = rr.host_name(host) if isinstance(host, str) else rr.has_type(host, question.type) and host
                 if target:

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from heapq import merge
-from itertools import islice
+from itertools import batched, islice
 from math import inf
 from operator import itemgetter
 from random import Random
@@ -45,9 +45,7 @@ type _Visible[R] = Callable[[Authorizer, R], bool]
 
 def in_steps[R](rows: Iterable[R]) -> Iterator[list[R]]:
     """Split rows into lists of L{STEP_ROWS}, one for each step."""
-    rest = iter(rows)
-    while batch := [*islice(rest, STEP_ROWS)]:
-        yield batch
+    return map(list, batched(rows, STEP_ROWS, strict=False))
 
 
 def gather[R](rows: Iterable[R]) -> Steps[list[R]]:
@@ -71,8 +69,8 @@ def sort_rows[R](rows: list[R], key: Callable[[R], SupportsRichComparison]) -> S
     if len(rows) <= _SORTED_ROWS:
         return sorted(rows, key=key)
     runs = []
-    for start in range(0, len(rows), _SORTED_ROWS):
-        runs.append(sorted(rows[start : start + _SORTED_ROWS], key=key))
+    for batch in batched(rows, _SORTED_ROWS, strict=False):
+        runs.append(sorted(batch, key=key))
         yield
     return (yield from gather(merge(*runs, key=key)))
 

@@ -26,7 +26,8 @@ CHECK_SECONDS = 2.0
 PAUSE_SECONDS_PER_TOKEN = 0.0002
 
 #: Permissions that are not a decision: the token could not be resolved yet, or it is refused.
-_UNKNOWN, _REFUSED = object(), object()
+_UNKNOWN = sentinel("_UNKNOWN")
+_REFUSED = sentinel("_REFUSED")
 
 
 class _Token:

@@ -6,10 +6,9 @@ Gossip continues if a file cannot be written: the error is logged, and the file 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Iterable
-from typing import Any
+from collections.abc import Callable, Iterable
 
-from twisted.internet.defer import Deferred, inlineCallbacks
+from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.logger import Logger
 
@@ -54,14 +53,13 @@ class SnapshotFile:
         self.earlier_members: set[str] = set()
         self._expiry: IDelayedCall | None = None
 
-    @inlineCallbacks
-    def open(self) -> Generator[Deferred[Any], Any]:
+    async def open(self) -> None:
         """
         Read the file into C{state}, if there is one.
 
-        @return: a Deferred that fails with L{DiskFailed<txconsul.errors.DiskFailed>} if the file cannot be read.
+        @raise DiskFailed: the file cannot be read.
         """
-        lines = yield self._journal.read(LINE_BYTES_MAX)
+        lines = await self._journal.read(LINE_BYTES_MAX)
         for problem in self.state.replay(lines or ()):
             _log.warn("gossip snapshot {path}: {problem}", path=self._journal.path, problem=problem)
         self._append(b"")
@@ -154,17 +152,16 @@ class KeyringFile:
         self._ring: Keyring | None = None
         self._journal = Journal(path, clock, worker, self._contents, files=files)
 
-    @inlineCallbacks
-    def open(self, configured: Keyring | None) -> Generator[Deferred[Any], Any, Keyring]:
+    async def open(self, configured: Keyring | None) -> Keyring:
         """
         Read the keys. An existing file is used instead of C{configured}, as the keys may have changed since. Otherwise
         the file is created from C{configured}.
 
-        @return: a Deferred of the L{Keyring}. It fails with L{BadKey} if the file is invalid or there are no keys, and
-            with L{DiskFailed<txconsul.errors.DiskFailed>} if it cannot be read.
+        @raise BadKey: the file is invalid, or there are no keys.
+        @raise DiskFailed: it cannot be read.
         """
         path = self._journal.path
-        pieces = yield self._journal.read(KEYRING_BYTES_MAX + 1)
+        pieces = await self._journal.read(KEYRING_BYTES_MAX + 1)
         if pieces is None:
             if configured is None:
                 raise BadKey(f"there is no keyring {path}")

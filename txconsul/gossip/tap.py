@@ -10,12 +10,12 @@ from __future__ import annotations
 import socket
 import sys
 from base64 import b64decode
-from collections.abc import Callable, Generator, Sequence
+from collections.abc import Callable, Sequence
 from ipaddress import ip_address
 from typing import Any
 
 from twisted.application.service import IService, Service
-from twisted.internet.defer import Deferred, inlineCallbacks
+from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 from twisted.python.usage import Options as UsageOptions
@@ -157,7 +157,7 @@ class PoolService(Service):
         self._worker = worker
         self._status = status
         self._joins = joins
-        self._retry = Alarm(network.clock, self._join)
+        self._retry = Alarm(network.clock, lambda: Deferred.fromCoroutine(self._join()))
 
     def startService(self) -> None:
         super().startService()
@@ -166,8 +166,7 @@ class PoolService(Service):
         opening.addCallbacks(lambda _: self._on_opened(), self._on_open_failed)
         opening.addErrback(lambda failure: _log.failure("gossip cannot join", failure))
 
-    @inlineCallbacks
-    def stopService(self) -> Generator[Deferred[None]]:
+    def stopService(self) -> Deferred[None]:
         """
         See L{Service}.
 
@@ -175,26 +174,28 @@ class PoolService(Service):
         """
         super().stopService()
         self._retry.cancel()
+        return Deferred.fromCoroutine(self._stop())
+
+    async def _stop(self) -> None:
         if self.pool.node is not None:
-            yield self.pool.leave()
-        yield self.pool.stopService()
-        yield self._worker.close()
+            await self.pool.leave()
+        await self.pool.stopService()
+        await self._worker.close()
 
     def _on_opened(self) -> Deferred[None]:
         _log.info("{name} is at {address}", name=printable(self.pool.name), address=join_address(*self.pool.address))
         self._status().started()
-        return self._join()
+        return Deferred.fromCoroutine(self._join())
 
     def _on_open_failed(self, failure: Failure) -> None:
         _log.error("gossip cannot start: {error}", error=printable(error_text(failure)))
         self._status().fail(failure.getErrorMessage())
 
-    @inlineCallbacks
-    def _join(self) -> Generator[Deferred[None]]:
+    async def _join(self) -> None:
         """Try the addresses one after the other until one is joined."""
         for host, port in self._joins:
             try:
-                yield self.pool.join(host, port)
+                await self.pool.join(host, port)
             except JoinFailed as error:
                 _log.warn("{peer} cannot be joined: {error}", peer=join_address(host, port), error=printable(error))
             else:

@@ -13,7 +13,7 @@ from __future__ import annotations
 import typing
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Hashable, Iterator, Sequence
-from itertools import chain, compress
+from itertools import batched, chain, compress
 from math import nan
 from typing import NamedTuple
 
@@ -564,8 +564,7 @@ class Replicator[Item](Replication):
     async def _without_unreadable(self, unlisted: list[Item]) -> list[Item]:
         """Leave out the records that the token cannot read, since they may still exist."""
         deleted: list[Item] = []
-        for start in range(0, len(unlisted), REQUESTS_AT_ONCE):
-            records = unlisted[start : start + REQUESTS_AT_ONCE]
+        for records in batched(unlisted, REQUESTS_AT_ONCE, strict=False):
             deleted += compress(records, await self._type.readable(records))
         return deleted
 
@@ -599,8 +598,7 @@ class Replicator[Item](Replication):
         if not changes:
             raise reason
         failures: list[Failure] = []
-        for start in range(0, len(changes), REQUESTS_AT_ONCE):
-            batch = changes[start : start + REQUESTS_AT_ONCE]
+        for batch in batched(changes, REQUESTS_AT_ONCE, strict=False):
             proposed = [self._server.term.propose(*change, REPLICATION) for change in batch]
             results = await DeferredList(proposed, consumeErrors=True)
             failures += [result for _, result in results if isinstance(result, Failure)]

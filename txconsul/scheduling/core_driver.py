@@ -20,7 +20,7 @@ from txconsul.scheduling.alarm import Alarm
 
 #: The return value of an output function that cannot carry out its output yet. This output and all later ones wait for
 #: L{Driver.resume}.
-HOLD = object()
+HOLD = sentinel("HOLD")
 
 
 class Core(typing.Protocol):

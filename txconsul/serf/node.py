@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from ipaddress import ip_address
+from itertools import batched
 from random import Random
 
 from txconsul.records.catalog.coordinates import Position
@@ -393,9 +394,9 @@ class SerfNode:
             return ""
         first_with: dict[str, Member] = {}
         sharing_ids: dict[str, Member] = {}
-        for start in range(0, len(entries), STEP_ENTRIES):
+        for batch in batched(entries, STEP_ENTRIES, strict=False):
             yield
-            members = [self._member_of_entry(entry) for entry in entries[start : start + STEP_ENTRIES]]
+            members = [self._member_of_entry(entry) for entry in batch]
             if refusal := self._refuse(members):
                 return refusal
             for member in members:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
-from itertools import islice
+from itertools import batched
 from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
@@ -61,9 +61,8 @@ class SwimDelegate(SwimHooks):
         for start in range(0, len(left_members), STEP_ENTRIES):
             names = left_members[start : start + STEP_ENTRIES]
             yield PushPullState(left_members=names, status_l_times={name: times.pop(name, 0) for name in names})
-        remaining_times = iter(times.items())
-        while batch := dict(islice(remaining_times, _STEP_TIMES)):
-            yield PushPullState(status_l_times=batch)
+        for batch in batched(times.items(), _STEP_TIMES, strict=False):
+            yield PushPullState(status_l_times=dict(batch))
 
     def broadcasts(self, overhead: int, room: int) -> list[bytes]:
         """

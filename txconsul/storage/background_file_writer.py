@@ -8,9 +8,9 @@ A failed write is logged and repeated. The whole file is written then, because i
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Generator
+from collections.abc import Callable
 
-from twisted.internet.defer import Deferred, inlineCallbacks, succeed
+from twisted.internet.defer import Deferred, succeed
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.logger import Logger
 from twisted.python.failure import Failure
@@ -106,21 +106,23 @@ class Journal:
             self._write()
         return done
 
-    @inlineCallbacks
-    def close(self) -> Generator[Deferred[str] | Deferred[None], object]:
+    def close(self) -> Deferred[None]:
         """
         Write what is pending, and nothing more.
 
         @return: a Deferred firing when that is done or has failed.
         """
+        return Deferred.fromCoroutine(self._close())
+
+    async def _close(self) -> None:
         if self._closed:
             return
         self._closed = True
-        yield self.flush()
+        await self.flush()
         if self._call is not None:
             self._call.cancel()
             self._call = None
-        yield self._worker.run(self._release)
+        await self._worker.run(self._release)
 
     # ---- scheduling ----
 

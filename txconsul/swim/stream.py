@@ -11,6 +11,7 @@ Source: docs/internals/wire/gossip.md, section 2.3.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import batched
 from typing import Any, NamedTuple
 
 import msgpack
@@ -93,8 +94,8 @@ def _pieces(message: StreamMessage) -> Iterator[bytes]:
         header = PushPullHeader(join=message.join, nodes=len(message.nodes), user_state_len=len(message.user_state))
         yield bytes([SwimMessageKind.PUSH_PULL]) + gomsgpack.encode(header)
         to_wire: Callable[[Any], object] = gomsgpack.to_wire(NodeState)
-        for start in range(0, len(message.nodes), STEP_ENTRIES):
-            yield b"".join(map(gomsgpack.pack, map(to_wire, message.nodes[start : start + STEP_ENTRIES])))
+        for nodes in batched(message.nodes, STEP_ENTRIES, strict=False):
+            yield b"".join(map(gomsgpack.pack, map(to_wire, nodes)))
         yield message.user_state
     elif type(message) is User:
         yield (

@@ -199,5 +199,5 @@ def _read_scalar(kind: str, value: Any) -> object:
     if kind == "Duration" and isinstance(value, str) and _DURATION.fullmatch(value):
         return value
     if kind == "bytes" and isinstance(value, str):
-        return b64encode(parsed(urlsafe_b64decode, value + "==")).decode()
+        return b64encode(parsed(urlsafe_b64decode, value)).decode()
     return None

@@ -24,7 +24,7 @@ from txconsul.testing import MemoryCluster
 from txconsul.watches.plan import parse
 
 #: A field that is not written here, because the servers set it, or because it is not valid beside the others.
-LEFT_OUT = object()
+LEFT_OUT = sentinel("LEFT_OUT")
 #: The fields that cannot have just any value: by name, or by record and name.
 VALUES = {
     **dict.fromkeys(["CreateIndex", "ModifyIndex", "PeerName", "Partition", "SidecarService", "Token"], LEFT_OUT),

@@ -11,7 +11,7 @@ from random import Random
 from typing import Any
 
 from twisted.internet import reactor
-from twisted.internet.defer import Deferred, fail, inlineCallbacks
+from twisted.internet.defer import Deferred, fail
 from twisted.internet.task import Clock
 from twisted.logger import Logger, formatEvent
 from twisted.trial.unittest import TestCase
@@ -54,10 +54,9 @@ class PoolsTestCase(TestCase):
         self.joined: list[str] = []
         self.ids = count(1)
 
-    @inlineCallbacks
-    def tearDown(self) -> Any:
+    async def tearDown(self) -> None:
         for pools in self.all:
-            yield pools.stopService()
+            await pools.stopService()
 
     def make(self, name: str, directory: str = "", keys: Any = None, **values: Any) -> Pools:
         """Return the pools of a server with this configuration, which are not open yet."""
@@ -79,12 +78,11 @@ class PoolsTestCase(TestCase):
         self.all.append(pools)
         return pools
 
-    @inlineCallbacks
-    def open(self, name: str, directory: str = "", **values: Any) -> Any:
+    async def open(self, name: str, directory: str = "", **values: Any) -> Any:
         """Open pools. @return: a Deferred of them."""
         pools = self.make(name, directory, **values)
         pools.startService()
-        yield pools.when_open()
+        await pools.when_open()
         return pools
 
     def directory(self) -> str:
@@ -103,41 +101,38 @@ def known(pool: GossipPool | None) -> dict[str, MemberStatus]:
 class PoolsTests(PoolsTestCase):
     """The pools of agents."""
 
-    @inlineCallbacks
-    def test_federation(self) -> Any:
+    async def test_federation(self) -> None:
         """Servers that join the LAN pool are also joined to one WAN pool; a client is only in the LAN pool."""
-        one = yield self.open("one")
-        two = yield self.open("two")
-        three = yield self.open("three", server=False)
+        one = await self.open("one")
+        two = await self.open("two")
+        three = await self.open("three", server=False)
         self.assertIsNone(three.wan)
         for pools in (two, three):
-            yield pools.lan.join(*one.lan.address)
+            await pools.lan.join(*one.lan.address)
         alive = MemberStatus.ALIVE
         for pools in self.all:
-            yield eventually(lambda pools=pools: known(pools.lan) == {"one": alive, "two": alive, "three": alive})  # type: ignore[misc]
+            await eventually(lambda pools=pools: known(pools.lan) == {"one": alive, "two": alive, "three": alive})  # type: ignore[misc]
         for pools in (one, two):
-            yield eventually(lambda pools=pools: known(pools.wan) == {"one.dc1": alive, "two.dc1": alive})  # type: ignore[misc]
+            await eventually(lambda pools=pools: known(pools.wan) == {"one.dc1": alive, "two.dc1": alive})  # type: ignore[misc]
         self.assertEqual([one["Name"] for one in members_of(three.lan)], ["one", "three", "two"])
         self.assertEqual(member_of(three.lan)["Tags"]["role"], "node")
 
-    @inlineCallbacks
-    def test_datacenters(self) -> Any:
+    async def test_datacenters(self) -> None:
         """Servers of two datacenters share one WAN pool, and are refused in each other's LAN pool."""
-        one = yield self.open("one")
-        two = yield self.open("two", datacenter="dc2")
-        error = yield self.assertFailure(two.lan.join(*one.lan.address), JoinFailed)
+        one = await self.open("one")
+        two = await self.open("two", datacenter="dc2")
+        error = await self.assertFailure(two.lan.join(*one.lan.address), JoinFailed)
         self.assertIn("Member 'one' part of wrong datacenter 'dc1'", str(error))
-        yield two.wan.join(*one.wan.address)
+        await two.wan.join(*one.wan.address)
         names = {"one.dc1": MemberStatus.ALIVE, "two.dc2": MemberStatus.ALIVE}
         for pools in (one, two):
-            yield eventually(lambda pools=pools: known(pools.wan) == names)  # type: ignore[misc]
+            await eventually(lambda pools=pools: known(pools.wan) == names)  # type: ignore[misc]
         self.assertEqual([known(one.lan), known(two.lan)], [{"one": MemberStatus.ALIVE}, {"two": MemberStatus.ALIVE}])
 
-    @inlineCallbacks
-    def test_listeners(self) -> Any:
+    async def test_listeners(self) -> None:
         """Each listener gets the events of every pool; an exception in one does not affect the others."""
-        one = yield self.open("one", ports={"serf_wan": -1})
-        two = yield self.open("two", ports={"serf_wan": -1})
+        one = await self.open("one", ports={"serf_wan": -1})
+        two = await self.open("two", ports={"serf_wan": -1})
         self.assertIsNone(one.wan)
         heard: list[Any] = []
 
@@ -146,86 +141,80 @@ class PoolsTests(PoolsTestCase):
 
         one.listen(fail)
         one.listen(lambda pool, event: heard.append((pool, event)))
-        yield two.lan.join(*one.lan.address)
+        await two.lan.join(*one.lan.address)
         two.lan.do(lambda node, now: node.event("deploy", b"1", now))
-        yield eventually(lambda: any(isinstance(event, UserEventReceived) for _, event in heard))
+        await eventually(lambda: any(isinstance(event, UserEventReceived) for _, event in heard))
         self.assertIn(
             (one.lan, EventKind.JOIN, "two"),
             [(pool, event.kind, event.member.name) for pool, event in heard if isinstance(event, MemberEvent)],
         )
         self.assertEqual(len(self.flushLoggedErrors(ValueError)), len(heard))
 
-    @inlineCallbacks
-    def test_cannotListen(self) -> Any:
+    async def test_cannotListen(self) -> None:
         """
         If the WAN pool's port is in use, the start fails with L{PoolClosed}, and the message names the pool and its
         address.
         """
-        one = yield self.open("one")
+        one = await self.open("one")
         host, port = one.wan.address
         late = self.make("two", serf_wan=host)
         late.startService()
-        yield eventually(lambda: bool(self.failures))
+        await eventually(lambda: bool(self.failures))
         error = self.failures.pop().value
         self.assertIsInstance(error, PoolClosed)
         self.assertIn(f"Failed to start the WAN gossip pool at {host}:{port}", str(error))
 
-    @inlineCallbacks
-    def test_logsTransports(self) -> Any:
+    async def test_logsTransports(self) -> None:
         """The start's log names each pool's transport, without its options."""
         events: list[Any] = []
         self.patch(Pools, "_log", Logger(observer=events.append))
-        yield self.open("one", transports={"wan": "websocket password=secret"})
+        await self.open("one", transports={"wan": "websocket password=secret"})
         self.assertEqual(
             [formatEvent(event).partition(" pool=")[2] for event in events],
             ["LAN transport=direct", "WAN transport=websocket"],
         )
 
-    @inlineCallbacks
-    def test_stoppedAtOnce(self) -> Any:
+    async def test_stoppedAtOnce(self) -> None:
         """
         Stopping the pools while they are opening reports no failure, and leaves their address free for other pools.
         """
         pools = self.make("one")
         pools.startService()
-        yield pools.stopService()
+        await pools.stopService()
         again = self.make("two", bind_addr=pools.lan.address[0]) if pools.lan.node else None
         if again is not None:
             again.startService()
-            yield again.when_open()
+            await again.when_open()
         self.assertEqual(self.failures, [])
 
-    @inlineCallbacks
-    def test_networks(self) -> Any:
+    async def test_networks(self) -> None:
         """An agent that joins from outside C{serf_lan_allowed_cidrs} does not become a member of the pool."""
-        one = yield self.open("one", serf_lan_allowed_cidrs=["10.0.0.0/8"])
-        two = yield self.open("two")
-        yield two.lan.join(*one.lan.address)
+        one = await self.open("one", serf_lan_allowed_cidrs=["10.0.0.0/8"])
+        two = await self.open("two")
+        await two.lan.join(*one.lan.address)
         self.assertEqual(known(one.lan), {"one": MemberStatus.ALIVE})
 
-    @inlineCallbacks
-    def test_rejoins(self) -> Any:
+    async def test_rejoins(self) -> None:
         """A restarted agent rejoins its pools by its snapshot files."""
-        one = yield self.open("one")
+        one = await self.open("one")
         directory = self.directory()
-        two = yield self.open("two", directory)
-        yield two.lan.join(*one.lan.address)
-        yield eventually(lambda: len(known(two.wan)) == len(known(two.lan)) == 2)
+        two = await self.open("two", directory)
+        await two.lan.join(*one.lan.address)
+        await eventually(lambda: len(known(two.wan)) == len(known(two.lan)) == 2)
         host, _ = two.lan.address
-        yield two.stopService()
+        await two.stopService()
         self.assertEqual(sorted(os.listdir(directory)), ["local.snapshot", "remote.snapshot"])
         self.ids = count(2)
-        two = yield self.open("two", directory, bind_addr=host)
-        yield eventually(lambda: len(known(two.wan)) == len(known(two.lan)) == 2)
+        two = await self.open("two", directory, bind_addr=host)
+        await eventually(lambda: len(known(two.wan)) == len(known(two.lan)) == 2)
 
-    @inlineCallbacks
-    def test_incarnations(self) -> Any:
+    async def test_incarnations(self) -> None:
         """A restarted server begins above its last incarnation in both pools."""
         directory = self.directory()
-        first = yield self.open("one", directory)
+        first = await self.open("one", directory)
         first.add_tags({"one": "more"})
-        yield first.stopService()
-        second = yield self.open("one", directory)
+        await first.stopService()
+        second = await self.open("one", directory)
         incarnations = [pool.core.swim.me.incarnation for run in (first, second) for pool in (run.lan, run.wan)]
         self.assertEqual(incarnations, [2, 2, 3, 3])
 
@@ -233,31 +222,29 @@ class PoolsTests(PoolsTestCase):
 class JoiningTests(PoolsTestCase):
     """An operator's commands."""
 
-    @inlineCallbacks
-    def test_join(self) -> Any:
+    async def test_join(self) -> None:
         """
         A join without a port uses the pool's default port and returns the number of addresses that worked. If none
         works, the error names the address and the cause. Only a LAN join calls the C{joined} callback.
         """
-        one = yield self.open("one")
-        two = yield self.open("two", datacenter="dc2")
+        one = await self.open("one")
+        two = await self.open("two", datacenter="dc2")
         host = one.lan.address[0]
-        error = yield self.assertFailure(two.join([host]), CannotJoin)
+        error = await self.assertFailure(two.join([host]), CannotJoin)
         self.assertEqual(
             str(error),
             f"1 error occurred:\n\t* Failed to join {host}:8301: Member 'one' part of wrong datacenter 'dc1'\n\n",
         )
-        count = yield two.join([host, f"{host}:1", f"{host}:8302"], wan=True)
+        count = await two.join([host, f"{host}:1", f"{host}:8302"], wan=True)
         self.assertEqual(self.joined, [])  # which is only called for the LAN pool
-        yield two.join([two.lan.address[0]])
+        await two.join([two.lan.address[0]])
         self.assertEqual(self.joined, [two.lan.name])
         self.assertEqual(count, 2)
-        yield eventually(lambda: len(known(one.wan)) == len(known(two.wan)) == 2)
-        error = yield self.assertFailure(two.join([f"{host}:1"], wan=True), CannotJoin)
+        await eventually(lambda: len(known(one.wan)) == len(known(two.wan)) == 2)
+        error = await self.assertFailure(two.join([f"{host}:1"], wan=True), CannotJoin)
         self.assertIn(f"Failed to join {host}:1: dial tcp {host}:1: connect: connection refused", str(error))
 
-    @inlineCallbacks
-    def test_noWAN(self) -> Any:
+    async def test_noWAN(self) -> None:
         """
         At a client agent, or a server with the WAN port disabled, a WAN join raises L{InvalidRequest} with the reason.
         There are no server coordinates and no WAN statistics.
@@ -266,70 +253,66 @@ class JoiningTests(PoolsTestCase):
             ({"server": False}, "Must be a server to join WAN cluster"),
             ({"ports": {"serf_wan": -1}}, "WAN Federation is disabled"),
         ):
-            pools = yield self.open("one", **values)
-            error = yield self.assertFailure(pools.join(["127.0.0.1"], wan=True), InvalidRequest)
+            pools = await self.open("one", **values)
+            error = await self.assertFailure(pools.join(["127.0.0.1"], wan=True), InvalidRequest)
             self.assertEqual(str(error), why)
             self.assertEqual(pools.server_coordinates(), [])
             self.assertEqual(list(pools.stats()), ["serf_lan"])
 
-    @inlineCallbacks
-    def test_forceLeave(self) -> Any:
+    async def test_forceLeave(self) -> None:
         """
         C{force_leave} with C{wan} marks a failed server as left in the WAN pool only, and with C{prune} deletes it from
         both pools. An unknown name raises L{InvalidRequest}.
         """
-        one = yield self.open("one")
-        two = yield self.open("two")
-        yield two.join([one.lan.address[0]])
-        yield eventually(lambda: len(known(one.wan)) == len(known(one.lan)) == 2)
-        yield two.stopService()
+        one = await self.open("one")
+        two = await self.open("two")
+        await two.join([one.lan.address[0]])
+        await eventually(lambda: len(known(one.wan)) == len(known(one.lan)) == 2)
+        await two.stopService()
         failed = MemberStatus.FAILED
-        yield eventually(lambda: known(one.wan).get("two.dc1") is known(one.lan).get("two") is failed)
+        await eventually(lambda: known(one.wan).get("two.dc1") is known(one.lan).get("two") is failed)
         self.assertEqual(one.stats()["serf_lan"]["failed"], "1")
-        yield one.force_leave("two.dc1", wan=True)
+        await one.force_leave("two.dc1", wan=True)
         self.assertEqual((known(one.wan)["two.dc1"], known(one.lan)["two"]), (MemberStatus.LEFT, failed))
         removal = one.force_leave("two", prune=True)
         self.assertIs(type(removal), Deferred)  # so that the door waits for it
-        yield removal
+        await removal
         self.assertEqual(
             (known(one.wan), known(one.lan)), ({"one.dc1": MemberStatus.ALIVE}, {"one": MemberStatus.ALIVE})
         )
         for name, wan, shown in (("two", False, "two"), ("TWO", False, "TWO"), ("two.dc1", True, ""), ("", False, "")):
             error = self.assertRaises(InvalidRequest, one.force_leave, name, wan=wan)
             self.assertEqual(str(error), f"agent: No node found with name '{shown}'")
-        yield one.force_leave("ONE")  # in another letter case: an intent that matches no member
+        await one.force_leave("ONE")  # in another letter case: an intent that matches no member
 
-    @inlineCallbacks
-    def test_clientForceLeaves(self) -> Any:
+    async def test_clientForceLeaves(self) -> None:
         """At a client agent, C{force_leave} raises L{InvalidRequest} for the WAN pool, and works for the LAN pool."""
-        pools = yield self.open("one", server=False)
+        pools = await self.open("one", server=False)
         error = self.assertRaises(InvalidRequest, pools.force_leave, "two", wan=True)
         self.assertEqual(str(error), "Must be a server to force-leave a node from the WAN cluster")
-        yield pools.force_leave("one")
+        await pools.force_leave("one")
 
-    @inlineCallbacks
-    def test_places(self) -> Any:
+    async def test_places(self) -> None:
         """The coordinates of all datacenters' servers are listed with their names, unless they have left."""
-        one = yield self.open("one")
-        two = yield self.open("two", datacenter="dc2")
+        one = await self.open("one")
+        two = await self.open("two", datacenter="dc2")
         self.assertEqual(one.server_coordinates()[0].coordinates, (Coordinate(coord=ORIGIN, node="one"),))
-        yield two.join([one.lan.address[0]], wan=True)
-        yield eventually(lambda: len(one.server_coordinates()) == 2)
+        await two.join([one.lan.address[0]], wan=True)
+        await eventually(lambda: len(one.server_coordinates()) == 2)
         found = one.server_coordinates()
         self.assertEqual(
             [(it.area_id, it.datacenter, len(it.coordinates or ())) for it in found],
             [("wan", "dc1", 1), ("wan", "dc2", 1)],
         )
         self.assertEqual(one.position, one.lan.core.vivaldi.position)
-        yield Deferred.fromCoroutine(two.leave())
-        yield eventually(lambda: len(one.server_coordinates()) == 1)
+        await Deferred.fromCoroutine(two.leave())
+        await eventually(lambda: len(one.server_coordinates()) == 1)
 
 
 class MetricsTests(PoolsTestCase):
     """The metrics of pools."""
 
-    @inlineCallbacks
-    def test_measured(self) -> Any:
+    async def test_measured(self) -> None:
         """Members, events and packets are counted for each pool, and queues are measured."""
         clock = Clock()
         one, two = self.make("one"), self.make("two", server=False)
@@ -339,27 +322,26 @@ class MetricsTests(PoolsTestCase):
         self.assertEqual([gauge.value for gauge in measuring.gauges()], [0, 0])
         for pools in (one, two):
             pools.startService()
-            yield pools.when_open()
-        yield two.join([one.lan.address[0]])
+            await pools.when_open()
+        await two.join([one.lan.address[0]])
         two.lan.do(lambda node, now: node.event("deploy", b"", now))
         counted: dict[str, float] = {}
-        yield eventually(lambda: counted.update(self.counted(metrics)) or counted.get("serf.events lan") == 1)  # type: ignore[func-returns-value]
+        await eventually(lambda: counted.update(self.counted(metrics)) or counted.get("serf.events lan") == 1)  # type: ignore[func-returns-value]
         self.assertEqual((counted["serf.member.join lan"], counted["serf.member.join wan"]), (2, 1))
         for name in ("udp.sent", "udp.received", "tcp.sent", "tcp.accept", "msg.alive", "gossip"):
             self.assertGreater(counted[f"memberlist.{name} lan"], 0, name)
         self.assertEqual(counted["serf.events.deploy lan"], 1)
-        yield eventually(lambda: self.counted(metrics).get("memberlist.probeNode lan", 0) > 0)
+        await eventually(lambda: self.counted(metrics).get("memberlist.probeNode lan", 0) > 0)
         gauges = {(it.name, dict(it.labels).get("node_state")): it.value for it in measuring.gauges()}
         self.assertEqual((gauges["members.servers", None], gauges["members.clients", None]), (1, 1))
         self.assertEqual(gauges["memberlist.node.instances", "dead"], 0)
         clock.advance(QUEUE_SECONDS)
         self.assertIn("serf.queue.Intent lan", self.counted(metrics))
         self.assertIn("memberlist.queue.broadcasts lan", self.counted(metrics))
-        yield measuring.stopService()
+        measuring.stopService()
         self.assertEqual(clock.getDelayedCalls(), [])
 
-    @inlineCallbacks
-    def test_flapping(self) -> Any:
+    def test_flapping(self) -> None:
         """
         C{serf.member.flap} counts a member that rejoins within a minute after it failed, but not one that rejoins later
         or after a leave.
@@ -374,7 +356,6 @@ class MetricsTests(PoolsTestCase):
             pools.lan.on_event(MemberEvent(EventKind.JOIN, member))
             flaps.append(self.counted(metrics)["serf.member.flap lan"])
         self.assertEqual(flaps, [1, 1, 1])
-        yield None
 
     def counted(self, metrics: Metrics) -> dict[str, float]:
         """Return the counters by name and network."""
@@ -414,21 +395,20 @@ class LeavingTests(PoolsTestCase):
         group: Any = Group() if pools._configuration.server else None
         return GracefulLeave(pools._configuration, pools, clock, lambda: done.append("ended"), group), done
 
-    @inlineCallbacks
-    def test_server(self) -> Any:
+    async def test_server(self) -> None:
         """
         A server transfers its leadership, leaves its pools, finishes requests, and is removed; a second call does not
         repeat this.
         """
-        one = yield self.open("one")
-        two = yield self.open("two")
-        yield two.join([one.lan.address[0]])
-        yield eventually(lambda: len(known(two.wan)) == 2)
+        one = await self.open("one")
+        two = await self.open("two")
+        await two.join([one.lan.address[0]])
+        await eventually(lambda: len(known(two.wan)) == 2)
         clock = Clock()
         leaving, done = self.leaving(two, clock)
         first, second = leaving.leave(), leaving.leave()
-        yield eventually(lambda: bool(clock.getDelayedCalls()))
-        yield eventually(lambda: known(one.wan)["two.dc1"] is known(one.lan)["two"] is MemberStatus.LEFT)
+        await eventually(lambda: bool(clock.getDelayedCalls()))
+        await eventually(lambda: known(one.wan)["two.dc1"] is known(one.lan)["two"] is MemberStatus.LEFT)
         clock.advance(4.9)
         self.assertEqual(done, ["handed over"])
         clock.advance(0.1)
@@ -437,15 +417,14 @@ class LeavingTests(PoolsTestCase):
         clock.advance(0)
         self.assertEqual(done, ["handed over", "removed", "ended"])
 
-    @inlineCallbacks
-    def test_client(self) -> Any:
+    async def test_client(self) -> None:
         """
         A client agent's leave finishes without the steps of a server: no transfer of leadership and no wait for
         removal.
         """
-        pools = yield self.open("one", server=False)
+        pools = await self.open("one", server=False)
         leaving, done = self.leaving(pools, Clock())
-        yield leaving.leave()
+        await leaving.leave()
         self.assertEqual(done, [])
 
     def test_signals(self) -> None:
@@ -475,10 +454,9 @@ class LeavingTests(PoolsTestCase):
                     self.successResultOf(left)
             self.assertEqual(tuple(found), wanted)
 
-    @inlineCallbacks
-    def test_fails(self) -> Any:
+    async def test_fails(self) -> None:
         """If leaving fails, the agent still stops."""
-        pools = yield self.open("one")
+        pools = await self.open("one")
         clock = Clock()
         leaving, done = self.leaving(pools, clock, fail(ValueError("no")))
         self.assertIn("after an error", self.successResultOf(leaving.leave()))
@@ -490,64 +468,59 @@ class LeavingTests(PoolsTestCase):
 class EncryptionTests(PoolsTestCase):
     """C{encrypt}, and the keyring files."""
 
-    @inlineCallbacks
-    def test_keys(self) -> Any:
+    async def test_keys(self) -> None:
         """Pools with the same key can join; with another one, or none, they cannot."""
-        one = yield self.open("one", encrypt=KEY, disable_keyring_file=True)
-        two = yield self.open("two", encrypt=KEY)
-        yield two.lan.join(*one.lan.address)
-        yield eventually(lambda: len(known(one.wan)) == len(known(one.lan)) == 2)
+        one = await self.open("one", encrypt=KEY, disable_keyring_file=True)
+        two = await self.open("two", encrypt=KEY)
+        await two.lan.join(*one.lan.address)
+        await eventually(lambda: len(known(one.wan)) == len(known(one.lan)) == 2)
         for name, key in (("three", OTHER_KEY), ("four", "")):
-            other = yield self.open(name, encrypt=key)
-            yield self.assertFailure(other.lan.join(*one.lan.address), JoinFailed)
+            other = await self.open(name, encrypt=key)
+            await self.assertFailure(other.lan.join(*one.lan.address), JoinFailed)
 
-    @inlineCallbacks
-    def test_givenKeys(self) -> Any:
+    async def test_givenKeys(self) -> None:
         """
         Gossip keys that are passed to the pools take precedence over the keyring files. C{replace_keys} changes them in
         open pools, and other members see a C{ring} tag with the digest of the new keys.
         """
         directory = self.directory()
-        yield (yield self.open("one", directory, encrypt=OTHER_KEY)).stopService()
-        one = yield self.open("one", directory, keys=([KEY], [OTHER_KEY]))
-        two = yield self.open("two", server=False, keys=([KEY], []))
-        yield two.lan.join(*one.lan.address)
+        await (await self.open("one", directory, encrypt=OTHER_KEY)).stopService()
+        one = await self.open("one", directory, keys=([KEY], [OTHER_KEY]))
+        two = await self.open("two", server=False, keys=([KEY], []))
+        await two.lan.join(*one.lan.address)
         one.add_tags({"version": "2"})
         one.replace_keys([KEY, OTHER_KEY], [KEY])
         self.assertEqual((len(one.lan.keyring.keys), one.wan.keyring.keys), (2, [bytes([1]) * 32]))
         expected = {"version": "2", "ring": ring_digest([KEY, OTHER_KEY])}.items()
-        yield eventually(lambda: expected <= two.lan.core.members.get("one").tags.items())
+        await eventually(lambda: expected <= two.lan.core.members.get("one").tags.items())
 
-    @inlineCallbacks
-    def test_files(self) -> Any:
+    async def test_files(self) -> None:
         """The first start stores the key; after that, the file is used, also without C{encrypt}."""
         directory = self.directory()
-        pools = yield self.open("one", directory, encrypt=KEY)
-        yield pools.stopService()
+        pools = await self.open("one", directory, encrypt=KEY)
+        await pools.stopService()
         for name in ("local", "remote"):
             with open(os.path.join(directory, f"{name}.keyring"), "rb") as file:
                 self.assertEqual(read_keyring(file.read()).keys, [bytes([1]) * 32])
         for encrypt in (KEY, ""):
-            pools = yield self.open("one", directory, encrypt=encrypt)
+            pools = await self.open("one", directory, encrypt=encrypt)
             self.assertEqual(pools.lan.keyring.keys, [bytes([1]) * 32])
-            yield pools.stopService()
+            await pools.stopService()
 
-    @inlineCallbacks
-    def test_noFiles(self) -> Any:
+    async def test_noFiles(self) -> None:
         """With C{disable_keyring_file}, the configured key is used, and nothing is stored."""
         directory = self.directory()
-        pools = yield self.open("one", directory, encrypt=OTHER_KEY, disable_keyring_file=True)
-        yield pools.stopService()
+        pools = await self.open("one", directory, encrypt=OTHER_KEY, disable_keyring_file=True)
+        await pools.stopService()
         self.assertNotIn("local.keyring", os.listdir(directory))
 
-    @inlineCallbacks
-    def test_damagedFile(self) -> Any:
+    async def test_damagedFile(self) -> None:
         """A keyring file without valid keys stops the start, and is named."""
         directory = self.directory()
         with open(os.path.join(directory, "local.keyring"), "w", encoding="utf-8") as file:
             file.write("[]")
         self.make("one", directory).startService()
-        yield eventually(lambda: bool(self.failures))
+        await eventually(lambda: bool(self.failures))
         error = str(self.failures.pop().value)
         self.assertIn("local.keyring", error)
         self.assertIn("no keys", error)

@@ -9,7 +9,6 @@ from typing import Any
 from cryptography.hazmat.primitives import serialization
 from OpenSSL import SSL
 from twisted.internet import reactor
-from twisted.internet.defer import inlineCallbacks
 from twisted.internet.protocol import Factory
 from twisted.internet.ssl import Certificate, CertificateOptions, PrivateCertificate, trustRootFromCertificates
 from twisted.internet.task import Clock
@@ -115,22 +114,21 @@ class OptionTests(Files):
 class ConversationTests(Files, TestCase):
     """HTTPS over the default network."""
 
-    @inlineCallbacks
-    def ask(self, client: Any, **options: Any) -> Any:
+    async def ask(self, client: Any, **options: Any) -> Any:
         """Send one request for a large answer, and return the received data."""
         network = DirectNetwork(reactor)
         factory = HTTPFactory(lambda request: HTTPResponse(200, b"", b"a" * 1_000_000), network.clock)
         wrapped = wrap(self.made(**options), factory, network.clock)
-        port = yield network.listen("tcp:0:interface=127.0.0.1", wrapped)
+        port = await network.listen("tcp:0:interface=127.0.0.1", wrapped)
         self.addCleanup(port.stopListening)
-        protocol = yield network.connect(
+        protocol = await network.connect(
             f"tcp:127.0.0.1:{port.getHost().port}",
             TLSMemoryBIOFactory(client, True, Factory.forProtocol(Collector), network.clock),
         )
         inner = protocol.wrappedProtocol
         inner.transport.write(b"GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n")
-        data = yield inner.ended
-        yield factory.stop(5.0)
+        data = await inner.ended
+        await factory.stop(5.0)
         return data
 
     def client(self, certificate: Any = None, **options: Any) -> CertificateOptions:
@@ -142,21 +140,19 @@ class ConversationTests(Files, TestCase):
             trustRoot=trustRootFromCertificates([Certificate.loadPEM(certificate_pem(CA[0]))]), **options
         )
 
-    @inlineCallbacks
-    def test_answer(self) -> Any:
+    async def test_answer(self) -> None:
         """A client gets its answer whole."""
-        data = yield self.ask(self.client())
+        data = await self.ask(self.client())
         self.assertTrue(data.startswith(b"HTTP/1.1 200 OK\r\n"))
         self.assertEqual(len(data.partition(b"\r\n\r\n")[2]), 1_000_000)
 
-    @inlineCallbacks
-    def test_verifyIncoming(self) -> Any:
+    async def test_verifyIncoming(self) -> None:
         """With C{verify_incoming}, only clients with a certificate of the authority are served."""
         options = {"verify_incoming": True, "ca_file": self.write(certificate_pem(CA[0]))}
-        data = yield self.ask(self.client(CLIENT), **options)
+        data = await self.ask(self.client(CLIENT), **options)
         self.assertTrue(data.startswith(b"HTTP/1.1 200 OK\r\n"))
         for other in (None, STRANGER):
-            data = yield self.ask(self.client(other), **options)
+            data = await self.ask(self.client(other), **options)
             self.assertEqual(data, b"")
         self.flushLoggedErrors(SSL.Error)
 

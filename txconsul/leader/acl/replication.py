@@ -13,6 +13,7 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from dataclasses import replace as replace_kind
 from functools import partial
+from itertools import batched
 from math import inf
 from operator import attrgetter
 from typing import Any
@@ -326,8 +327,7 @@ class _ReplicatedACLs[Item: acl.ACLPolicy | acl.ACLRole | acl.ACLToken]:
 def _batches[Item: acl.ACLPolicy | acl.ACLRole | acl.ACLToken](
     items: Sequence[Item], size: int = 0
 ) -> list[Sequence[Item]]:
-    size = size or BATCH
-    return [items[start : start + size] for start in range(0, len(items), size)]
+    return list(batched(items, size or BATCH, strict=False))
 
 
 class _ACLReplicator[Item: acl.ACLPolicy | acl.ACLRole | acl.ACLToken](Replicator[Item]):

@@ -126,7 +126,7 @@ class Invitations:
         ):
             raise invalid_request(problem)
         await self._make_room()
-        secret = urlsafe_b64encode(writer.entropy(32)).decode().rstrip("=")
+        secret = urlsafe_b64encode(writer.entropy(32), padded=False).decode()
         stored = StoredInvitation(
             id=new_id(writer),
             hash=hash_secret(secret),

@@ -7,6 +7,7 @@ service by both names may also write its checks.
 
 from __future__ import annotations
 
+from itertools import batched
 from typing import TYPE_CHECKING
 
 from twisted.internet.defer import Deferred, DeferredList
@@ -62,8 +63,8 @@ async def _update(server: ServerContext, keys: list[Pair]) -> None:
         if attempt:
             await deferLater(server.clock, PAUSE_SECONDS)
         postponed = []
-        for start in range(0, len(keys), BATCH_COMMANDS):
-            stored = {key: tables.checks.rows.get(key) for key in keys[start : start + BATCH_COMMANDS]}
+        for batch in batched(keys, BATCH_COMMANDS, strict=False):
+            stored = {key: tables.checks.rows.get(key) for key in batch}
             checks = {key: check for key, check in stored.items() if check and needs_update(tables, check)}
             unsafe = _changing_session_checks(server, checks)
             postponed += unsafe

@@ -23,7 +23,7 @@ _CIPHER_NONCE = bytes(12)
 
 
 def _encode(data: bytes) -> str:
-    return urlsafe_b64encode(data).rstrip(b"=").decode()
+    return urlsafe_b64encode(data, padded=False).decode()
 
 
 def _derive(key: bytes, purpose: bytes, id: str) -> bytes:
@@ -40,7 +40,7 @@ def encrypt_state(key: bytes, login: PendingLogin, client_nonce: str) -> str:
 def decrypt_state(key: bytes, state: str, client_nonce: str) -> PendingLogin | None:
     """Return the login that an OAuth state holds, or None if it was not made with this key and client nonce."""
     try:
-        data = urlsafe_b64decode(state + "==")
+        data = urlsafe_b64decode(state)
         id = str(UUID(bytes=data[:_ID_BYTES]))
         fields = AESGCM(_derive(key, b"state", id)).decrypt(_CIPHER_NONCE, data[_ID_BYTES:], _to_bytes(client_nonce))
     except ValueError, InvalidTag:

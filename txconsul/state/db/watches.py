@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import typing
 from collections.abc import Callable, Collection, Hashable, Iterable, Iterator
-from itertools import islice
+from itertools import batched, islice
 from operator import itemgetter
 
 from msgspec import Struct
@@ -336,7 +336,7 @@ class Watches:
         Call watches in groups, and yield after each group. Skip those that were called or cancelled in the meantime,
         which have no keys any more.
         """
-        while some := [*islice(due, WOKEN_AT_ONCE)]:
+        for some in batched(due, WOKEN_AT_ONCE, strict=False):
             self._unregister_and_call([wait for wait in some if wait.keys])
             yield
 

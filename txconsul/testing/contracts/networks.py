@@ -9,11 +9,10 @@ from __future__ import annotations
 
 import os
 import stat
-from collections.abc import Generator
 from functools import cached_property
 from typing import Any
 
-from twisted.internet.defer import Deferred, inlineCallbacks
+from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.internet.error import CannotListenError, DNSLookupError
 from twisted.internet.interfaces import IListeningPort, IProtocolFactory, IReactorTime
 from twisted.internet.protocol import DatagramProtocol, Factory
@@ -25,9 +24,6 @@ from txconsul.http.server import HTTPFactory
 from txconsul.interfaces import INetwork
 from txconsul.testing.contracts.hosts import PATIENCE_SECONDS
 from txconsul.testing.contracts.streams import Collector, Connect, Echo, StreamContract, payload
-
-#: A test for C{inlineCallbacks}.
-_Test = Generator[Deferred[Any], Any]
 
 
 class Datagrams(DatagramProtocol):
@@ -94,11 +90,8 @@ class NetworkContract(StreamContract):
 
         return [connect]
 
-    @inlineCallbacks
-    def listen(
-        self, network: INetwork, description: str, factory: IProtocolFactory
-    ) -> Generator[Deferred[IListeningPort], IListeningPort, IListeningPort]:
-        port = yield network.listen(description, factory)
+    async def listen(self, network: INetwork, description: str, factory: IProtocolFactory) -> Any:
+        port = await network.listen(description, factory)
         self.addCleanup(port.stopListening)
         return port
 
@@ -108,101 +101,93 @@ class NetworkContract(StreamContract):
         verifyObject(INetwork, network)
         self.assertIsInstance(network.clock.seconds(), float)
 
-    @inlineCallbacks
-    def test_echo(self) -> _Test:
+    async def test_echo(self) -> None:
         """Data is transmitted in both directions, and the connection ends when either side closes it."""
         network = self.make_network()
-        port = yield self.listen(network, "tcp:0:interface=127.0.0.1", Factory.forProtocol(Echo))
+        port = await self.listen(network, "tcp:0:interface=127.0.0.1", Factory.forProtocol(Echo))
         verifyObject(IListeningPort, port)
         address = port.getHost()
-        client = yield network.connect(f"tcp:127.0.0.1:{address.port}", Factory.forProtocol(Collector))
+        client = await network.connect(f"tcp:127.0.0.1:{address.port}", Factory.forProtocol(Collector))
         big = payload(3_000_000)
         client.transport.write(big)
         client.transport.write(b"bye")
-        data = yield client.ended
+        data = await client.ended
         self.assertEqual(data, big + b"bye")
 
-    @inlineCallbacks
-    def test_resolve(self) -> _Test:
+    async def test_resolve(self) -> None:
         """A name is resolved to an address, an address to itself, and an invalid name gives an error."""
         network = self.make_network()
         for name, expected in (("10.0.0.1", ("10.0.0.1",)), ("::1", ("::1",)), ("localhost", ("127.0.0.1", "::1"))):
-            address = yield network.resolve(name)
+            address = await network.resolve(name)
             self.assertIn(address, expected)
-        yield self.assertFailure(network.resolve("no..name"), DNSLookupError)
+        await self.assertFailure(network.resolve("no..name"), DNSLookupError)
 
-    @inlineCallbacks
-    def test_resolveAll(self) -> _Test:
+    async def test_resolveAll(self) -> None:
         """All addresses of a name are found, without duplicates."""
         network = self.make_network()
         for name, possible in (("10.0.0.1", {"10.0.0.1"}), ("::1", {"::1"}), ("localhost", {"127.0.0.1", "::1"})):
-            addresses = yield network.resolve_all(name)
+            addresses = await network.resolve_all(name)
             self.assertLessEqual(set(addresses), possible)
             self.assertEqual(len(set(addresses)), len(addresses))
             self.assertTrue(addresses)
         for name in ("no..name", "no\0name", "", "n" * 64):
-            yield self.assertFailure(network.resolve_all(name), DNSLookupError)
+            await self.assertFailure(network.resolve_all(name), DNSLookupError)
 
-    @inlineCallbacks
-    def test_datagrams(self) -> _Test:
+    async def test_datagrams(self) -> None:
         """Datagrams are sent and received, with the address of the other side; the largest is received completely."""
         network = self.make_network()
         echo, sender = EchoDatagrams(), Datagrams()
-        echo_port = yield network.datagrams("udp:0:interface=127.0.0.1", echo)
+        echo_port = await network.datagrams("udp:0:interface=127.0.0.1", echo)
         self.addCleanup(echo_port.stopListening)
         verifyObject(IListeningPort, echo_port)
         destination = ("127.0.0.1", echo_port.getHost().port)
-        sender_port = yield network.datagrams("udp:0:interface=127.0.0.1", sender)
+        sender_port = await network.datagrams("udp:0:interface=127.0.0.1", sender)
         self.addCleanup(sender_port.stopListening)
         for data in (b"a", b"b" * 65000):
             sender.transport.write(data, destination)
-            received = yield sender.next()
+            received = await sender.next()
             self.assertEqual(received, (data, destination))
         sender.transport.write(b"c", ("127.0.0.1", sender_port.getHost().port))
-        received = yield sender.next()
+        received = await sender.next()
         self.assertEqual(received[1][1], sender_port.getHost().port)
 
-    @inlineCallbacks
-    def test_datagramsRefused(self) -> _Test:
+    async def test_datagramsRefused(self) -> None:
         """After C{connect} to a closed port, the receiver is notified; an open one works."""
         network = self.make_network()
-        closed = yield network.datagrams("udp:0:interface=127.0.0.1", Datagrams())
+        closed = await network.datagrams("udp:0:interface=127.0.0.1", Datagrams())
         closed_port = closed.getHost().port
-        yield closed.stopListening()
+        await maybeDeferred(closed.stopListening)
         sender = Datagrams()
-        port = yield network.datagrams("udp:0:interface=127.0.0.1", sender)
+        port = await network.datagrams("udp:0:interface=127.0.0.1", sender)
         self.addCleanup(port.stopListening)
         sender.transport.write(b"a", ("127.0.0.1", closed_port))
-        yield self.turn(network)
+        await self.turn(network)
         self.assertFalse(sender.refused.called)
         sender.transport.connect("127.0.0.1", closed_port)
         sender.transport.write(b"a", None)
-        yield sender.refused
+        await sender.refused
 
-    @inlineCallbacks
-    def test_datagramsTaken(self) -> _Test:
+    async def test_datagramsTaken(self) -> None:
         """A port that is in use, and an invalid description, are refused."""
         network = self.make_network()
-        port = yield network.datagrams("udp:0:interface=127.0.0.1", Datagrams())
+        port = await network.datagrams("udp:0:interface=127.0.0.1", Datagrams())
         self.addCleanup(port.stopListening)
         taken = f"udp:{port.getHost().port}:interface=127.0.0.1"
-        yield self.assertFailure(network.datagrams(taken, Datagrams()), CannotListenError)
+        await self.assertFailure(network.datagrams(taken, Datagrams()), CannotListenError)
         for wrong in ("tcp:1", "udp", "udp:x"):
-            yield self.assertFailure(network.datagrams(wrong, Datagrams()), ValueError)
+            await self.assertFailure(network.datagrams(wrong, Datagrams()), ValueError)
 
-    @inlineCallbacks
-    def test_taken(self) -> _Test:
+    async def test_taken(self) -> None:
         """A port that is in use is refused with its number."""
         network = self.make_network()
-        port = yield self.listen(network, "tcp:0:interface=127.0.0.1", Factory.forProtocol(Echo))
+        port = await self.listen(network, "tcp:0:interface=127.0.0.1", Factory.forProtocol(Echo))
         number = port.getHost().port
-        error = yield self.assertFailure(
+        error = await self.assertFailure(
             network.listen(f"tcp:{number}:interface=127.0.0.1", Factory.forProtocol(Echo)), CannotListenError
         )
         self.assertIn(str(number), str(error))
 
-    @inlineCallbacks
-    def test_http(self) -> _Test:
+    async def test_http(self) -> None:
         """HTTP connections work: responses, a large body with flow control, and an error for a large request."""
         network = self.make_network()
         large = payload(1_000_000)
@@ -210,23 +195,23 @@ class NetworkContract(StreamContract):
             lambda request: HTTPResponse(200, b"", large if request.target == b"/large" else request.body),
             network.clock,
         )
-        port = yield self.listen(network, "tcp:0:interface=127.0.0.1", factory)
+        port = await self.listen(network, "tcp:0:interface=127.0.0.1", factory)
         destination = f"tcp:host=127.0.0.1:port={port.getHost().port}"
-        client = yield network.connect(destination, Factory.forProtocol(Collector))
+        client = await network.connect(destination, Factory.forProtocol(Collector))
         client.transport.write(b"PUT / HTTP/1.1\r\nHost: a\r\nContent-Length: 2\r\n\r\nab")
         client.transport.write(b"GET /large HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n")
-        data = yield client.ended
+        data = await client.ended
         self.assertTrue(data.startswith(b"HTTP/1.1 200 OK\r\n"))
         self.assertIn(b"\r\n\r\nabHTTP/1.1", data)
         self.assertTrue(data.endswith(large))
-        client = yield network.connect(destination, Factory.forProtocol(Collector))
+        client = await network.connect(destination, Factory.forProtocol(Collector))
         client.transport.write(b"PUT / HTTP/1.1\r\nHost: a\r\nContent-Length: 2000000\r\n\r\n" + b"a" * 2_000_000)
         while b"\r\n" not in client.data:
-            yield self.turn(network)
+            await self.turn(network)
         self.assertTrue(client.data.startswith(b"HTTP/1.1 413 "))
         client.transport.loseConnection()
-        yield client.ended
-        yield factory.stop(5.0)
+        await client.ended
+        await factory.stop(5.0)
 
     def turn(self, network: INetwork) -> Deferred[None]:
         """Wait for one turn of the network's reactor."""
@@ -236,16 +221,15 @@ class NetworkContract(StreamContract):
 class SocketContract(NetworkContract):
     """Additional tests for networks with real sockets."""
 
-    @inlineCallbacks
-    def test_unix(self) -> _Test:
+    async def test_unix(self) -> None:
         """A Unix socket has the given mode, and is deleted when it is closed."""
         network = self.make_network()
         path = os.path.relpath(self.mktemp())
-        port = yield network.listen(f"unix:{path}:mode=600", Factory.forProtocol(Echo))
+        port = await network.listen(f"unix:{path}:mode=600", Factory.forProtocol(Echo))
         self.assertEqual(stat.S_IMODE(os.stat(path).st_mode), 0o600)
-        client = yield network.connect(f"unix:path={path}", Factory.forProtocol(Collector))
+        client = await network.connect(f"unix:path={path}", Factory.forProtocol(Collector))
         client.transport.write(b"bye")
-        data = yield client.ended
+        data = await client.ended
         self.assertEqual(data, b"bye")
-        yield port.stopListening()
+        await maybeDeferred(port.stopListening)
         self.assertFalse(os.path.exists(path))

@@ -8,6 +8,7 @@ Source: Consul's documentation of transparent proxy; Envoy's API reference.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from itertools import batched
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -163,8 +164,8 @@ def _direct_filter(out: Output, service: str, connect_timeout: int) -> Message:
 def _chains(out: Output, last_filter: Message, addresses: Sequence[str], ports: Sequence[int]) -> Steps[list[Message]]:
     """The filter chains for some addresses: for any port, and for each of these."""
     ranges: list[Message] = []
-    for start in range(0, len(addresses), _RANGES_PER_STEP):
-        ranges += [prebuilt("CidrRange", cidr) for cidr in prefix_ranges(addresses[start : start + _RANGES_PER_STEP])]
+    for batch in batched(addresses, _RANGES_PER_STEP, strict=False):
+        ranges += [prebuilt("CidrRange", cidr) for cidr in prefix_ranges(batch)]
         yield
     chains: list[Message] = []
     for port in (None, *ports):

@@ -51,10 +51,11 @@ def run(call: Call) -> int:
 
       For a WSGI application, such as one of Flask, add --interface wsgi.
     """
-    service = _text(call.required_flag("service"))
-    instance: dict[str, Any] = {name: _text(call.flags[name]) for name in ("address", "id", "check")}
-    tags, meta, expose = ([*map(_text, call.flags[name] or ())] for name in ("tag", "meta", "expose"))
+    service = call.required_flag("service")
+    instance: dict[str, Any] = {name: call.flags[name] for name in ("address", "id", "check")}
+    tags, meta, expose = (list(call.flags[name] or ()) for name in ("tag", "meta", "expose"))
     instance.update(tags=tags, expose=expose, expose_port=call.flags["expose-port"])
+    require_utf8([service, meta, instance])
     pairs = [text.partition("=") for text in meta]
     if not all(name and equals for name, equals, _ in pairs):
         raise Failed("-meta needs KEY=VALUE")
@@ -77,10 +78,3 @@ def run(call: Call) -> int:
     except SystemExit as end:
         return end.code if isinstance(end.code, int) else int(end.code is not None)
     return 0
-
-
-def _text(word: str) -> str:
-    """Read a flag as UTF-8, since this command does not run in Python's UTF-8 mode. @raise Failed: it is not."""
-    text = os.fsencode(word).decode("utf-8", "surrogateescape")
-    require_utf8(text)
-    return text

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Iterable
 from contextlib import suppress
+from itertools import batched
 from typing import Any, NamedTuple
 
 from txconsul.cli.api_client import APIClient, APIResponse, Content, StatusError
@@ -60,8 +61,7 @@ class DatacenterClient:
     def denied(self, permissions: Iterable[NeededPermission]) -> set[NeededPermission]:
         """Return those of some permissions that the token lacks."""
         asked, denied = sorted(set(permissions)), set()
-        for start in range(0, len(asked), _PERMISSIONS_MAX):
-            batch = asked[start : start + _PERMISSIONS_MAX]
+        for batch in batched(asked, _PERMISSIONS_MAX, strict=False):
             body = [{"Access": one.access, "Resource": one.resource, "Segment": one.name} for one in batch]
             answers = self.request("POST", "/v1/internal/acl/authorize", json.dumps(body).encode()).objects()
             denied |= {one for one, answer in zip(batch, answers, strict=True) if not answer["Allow"]}
