@@ -121,8 +121,8 @@ class ReportTests(SynchronousTestCase):
         """A failed client is named only to a token that may read its node. All are counted."""
         self.members.server, self.members.pools.lan.core.members = None, {}
         self.members.history.failed_clients = dict.fromkeys("ab", pack_time(0))
-        fields = self.members.state(Mock(authorizer=permitted("node:read:b"), servers=()))
-        self.assertEqual(([one.node for one in fields["failed_clients"]], fields["failed_client_count"]), (["b"], 2))
+        report = self.members.state(Mock(authorizer=permitted("node:read:b"), servers=()))
+        self.assertEqual(([one.node for one in report.failed_clients], report.failed_client_count), (["b"], 2))
 
     def test_jobs(self):
         """A job's error is shown only to a token with all permissions that the job's area needs."""
