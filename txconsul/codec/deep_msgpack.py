@@ -39,8 +39,6 @@ type Data = bytes | bytearray | memoryview
 
 def nests_deeper(data: Data, depth: int) -> bool:
     """Return whether the first value of some data has more than C{depth} levels. This one is quick."""
-    if len(data) <= depth:
-        return False
     unpacker = msgpack.Unpacker(max_buffer_size=len(data) + _LIBRARY_DEPTH)
     unpacker.feed(b"\x91" * (_LIBRARY_DEPTH - depth))  # lists around it, which use up the library's other levels
     unpacker.feed(data)

@@ -16,6 +16,7 @@ import msgspec
 
 from txconsul.codec import gomsgpack
 from txconsul.codec.deep_msgpack import nests_deeper
+from txconsul.codec.gomsgpack import DEPTH_MAX
 from txconsul.records.field_declarations import Field, Kind, Shape, fields_of
 
 
@@ -37,16 +38,23 @@ def encode(shape: Shape, value: object) -> bytes:
 
 
 @cache
-def decoder(shape: Shape) -> Callable[[bytes | memoryview | msgspec.Raw], Any]:
-    """The function that decodes a value of a declared type. It raises L{BadMessage<gomsgpack.BadMessage>}."""
+def decoder(shape: Shape, *, may_be_deep: bool = False) -> Callable[[bytes | memoryview | msgspec.Raw], Any]:
+    """
+    The function that decodes a value of a declared type. It raises L{BadMessage<gomsgpack.BadMessage>}.
+
+    @param may_be_deep: whether a value without a type may have any depth, and its deep parts must stay encoded.
+    """
     decode_strictly = msgspec.msgpack.Decoder(_python_type(shape)).decode
 
     def decode(data: bytes | memoryview | msgspec.Raw) -> object:
         try:
-            try:
-                return decode_strictly(data)
-            except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
-                return gomsgpack.decoder(shape)(gomsgpack.unpack(memoryview(data), any_depth=True))
+            # Each level takes a byte.
+            if not (may_be_deep and len(data) > DEPTH_MAX and nests_deeper(memoryview(data), DEPTH_MAX)):
+                try:
+                    return decode_strictly(data)
+                except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
+                    pass
+            return gomsgpack.decoder(shape)(gomsgpack.unpack(memoryview(data), any_depth=True))
         except RecursionError:  # a record may contain one of its own class
             raise gomsgpack.BadMessage("malformed msgpack: nested too deeply") from None
 
@@ -56,14 +64,7 @@ def decoder(shape: Shape) -> Callable[[bytes | memoryview | msgspec.Raw], Any]:
 @cache
 def decoder_of_both(shape: Shape) -> Callable[[bytes | memoryview], Any]:
     """As L{decoder}, for data that may be in Consul's format. There, a value without a type may have any depth."""
-    decode = decoder(shape)
-
-    def decode_with_deep_parts(data: bytes | memoryview) -> object:
-        if nests_deeper(data, gomsgpack.DEPTH_MAX):
-            return gomsgpack.decoder(shape)(gomsgpack.unpack(data, any_depth=True))
-        return decode(data)
-
-    return decode_with_deep_parts if has_untyped_values(shape) else decode
+    return decoder(shape, may_be_deep=has_untyped_values(shape))
 
 
 def has_untyped_values(shape: Shape) -> bool:

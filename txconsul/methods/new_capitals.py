@@ -9,6 +9,7 @@ letter would be one object at some servers and two at others. Unicode never chan
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
 from typing import TYPE_CHECKING
 from unicodedata import category
 
@@ -43,21 +44,17 @@ def refuse_new_capitals(*names: str) -> None:
                 )
 
 
-def validate_node_name(store: Store, name: str) -> None:
-    """Check the name of a node, unless it is stored."""
-    if not name.isascii() and store.catalog.node(name)[1] is None:
-        refuse_new_capitals(name)
-
-
-def validate_service_names(store: Store, node: str, service: NodeService) -> None:
-    """Check the ID and the name of an instance, unless it is stored with them."""
-    if not (service.id.isascii() and service.service.isascii()):
-        stored = store.catalog.service(node, service.id)
+def validate_new_names(
+    store: Store, node: str, service: NodeService | None = None, checks: Iterable[HealthCheck] = ()
+) -> None:
+    """Check the names that a write adds to the catalog. Those that are stored can be written again."""
+    catalog = store.catalog
+    if not node.isascii() and catalog.node(node)[1] is None:
+        refuse_new_capitals(node)
+    if service is not None and not (service.id.isascii() and service.service.isascii()):
+        stored = catalog.service(node, service.id)
         if stored is None or stored.service != service.service:
             refuse_new_capitals(service.id, service.service)
-
-
-def validate_check_id(store: Store, check: HealthCheck) -> None:
-    """Check the ID of a check, unless it is stored."""
-    if not check.check_id.isascii() and store.catalog.check(check.node, check.check_id) is None:
-        refuse_new_capitals(check.check_id)
+    for check in checks:
+        if not check.check_id.isascii() and catalog.check(node, check.check_id) is None:
+            refuse_new_capitals(check.check_id)

@@ -29,7 +29,7 @@ from txconsul.methods.catalog.registration import (
 from txconsul.methods.kv.keys import STORING_VERBS, WRITE_VERBS, check_verb
 from txconsul.methods.mesh import envoy_customizations
 from txconsul.methods.mixed_servers import NamedPorts, may_compare_all_fields
-from txconsul.methods.new_capitals import validate_check_id, validate_node_name, validate_service_names
+from txconsul.methods.new_capitals import validate_new_names
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.command import Command
 from txconsul.records.txn import (
@@ -146,7 +146,7 @@ def _prepare_node(store: Store, op: TxnNodeOp, write_context: _WriteContext) -> 
     if op.verb in _DELETIONS:
         permissions.require_node(op.node.node)
     else:
-        validate_node_name(store, op.node.node)
+        validate_new_names(store, op.node.node)
         permissions.require_node_update(op.node)
     stored = store.tables.nodes.rows.get(op.node.node.lower())
     has_locality = op.node.locality is not None or (stored is not None and stored.locality is not None)
@@ -169,7 +169,7 @@ def _prepare_service(
         permissions.require_stored_service(op.node, service.id)
         named_ports.note_deletion(op.node, service.id)
     else:
-        validate_service_names(store, op.node, service)
+        validate_new_names(store, op.node, service)
         permissions.require_service(op.node, service)
         envoy_customizations.require_in_catalog(store, leader, authorizer, op.node, service)
         service = named_ports.service_to_propose(op.node, service)
@@ -184,7 +184,7 @@ def _prepare_check(store: Store, op: TxnCheckOp, permissions: WritePermissions) 
     refuse_peer("apply", op.check.peer_name)
     check = prepare_check(op.check, op.check.node)
     if op.verb not in _DELETIONS:
-        validate_check_id(store, check)
+        validate_new_names(store, check.node, checks=[check])
     permissions.require_check(check)
     return msgspec.structs.replace(op, check=check)
 

@@ -159,7 +159,7 @@ class RequestForm:
         """
         fields = _require_map(unpack(body))
         request = self._decoder(fields)
-        if self._has_untyped_values and nests_deeper(body, DEPTH_MAX):
+        if self._has_untyped_values and len(body) > DEPTH_MAX and nests_deeper(body, DEPTH_MAX):
             refuse_deep_parts(request)
         if self.has_options:
             options = _read_options(fields)

@@ -12,6 +12,7 @@ from functools import cache, partial
 from itertools import chain, islice
 from typing import Any
 
+import msgpack
 from msgspec.structs import replace
 
 from txconsul.codec import typed_msgpack
@@ -95,7 +96,16 @@ def _values(body: bytes) -> Iterator[bytes]:
 
     @raise BadMessage: a value is malformed, or more are requested than there are.
     """
-    yield from split([_content(body)])
+    content, start = _content(body), 0
+    unpacker = msgpack.Unpacker(read_size=len(content) + 1, max_buffer_size=len(content) + 1)
+    unpacker.feed(content)
+    try:
+        while True:
+            unpacker.skip()
+            yield content[start : (start := unpacker.tell())]
+    except ValueError, msgpack.UnpackException:  # the rest is malformed, or too deep for the library
+        pass
+    yield from split([content[start:]])
     raise BadMessage("malformed msgpack: a value is missing")
 
 
