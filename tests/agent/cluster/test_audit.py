@@ -206,6 +206,17 @@ class AuditTests(SynchronousTestCase):
             self.assertIn(f"/v1/acl/token/{OTHER[:8]}...", text)
             self.assertEqual([line for line in text.splitlines() if OTHER[9:] in line], [])
 
+    def test_secretInHistorySearch(self) -> None:
+        """A secret by which the history is searched is neither in the audit log nor in the agent's own log."""
+        cluster = self.start(log_level="debug", ui_config={"enabled": True})
+        paths, queries = ("/v1/txconsul/history", "/ui/dc1/history"), ("by=", "by=%20", "kind=token&name=")
+        with capturedLogs() as logged:
+            for path, query in product(paths, queries):
+                cluster["server1"].ask("GET", f"{path}?{query}{OTHER}&limit=1", b"", {"X-Consul-Token": ROOT})
+        for text in ("\n".join(map(formatEvent, logged)), json.dumps(self.events(cluster))):
+            self.assertIn(f"by={OTHER[:8]}...&limit=1", text)
+            self.assertEqual([line for line in text.splitlines() if OTHER[9:] in line], [])
+
     def test_accessor(self) -> None:
         """The event of a successful request about a token has that token's whole accessor ID."""
         cluster, root = self.start(), {"X-Consul-Token": ROOT}
