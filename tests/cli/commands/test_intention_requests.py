@@ -93,6 +93,13 @@ class CheckTests(EntryTestCase):
         self.ask("PUT", "/v1/config", {"Kind": "mesh", "HTTP": {"Incoming": rules}})
         self.assertChecks(["-path=/v1/a%2Fb"], 1, "escaped slash")
 
+    def test_credential(self):
+        """The permission that decides is shown without the value of a header that is a credential."""
+        self.begin(
+            [{"Action": "deny", "HTTP": {"Header": [{"Name": "X-Api-Key", "Exact": "hunter2", "Invert": True}]}}]
+        )
+        self.assertChecks(["-header=X-Api-Key: guess"], 1, '"Exact": "<hidden>"')
+
     def test_jwtOfPermission(self):
         """The check fails only for requests whose verdict depends on a JWT."""
         self.begin([PERMISSIONS[0], {**PERMISSIONS[1], "JWT": JWT}, PERMISSIONS[2]])

@@ -16,6 +16,8 @@ from txconsul.codec.json import from_json
 from txconsul.connect.spiffe import ServiceID
 from txconsul.errors import BadRequest
 from txconsul.records.config_entry.mesh import MeshConfigEntry, RequestNormalizationMeshConfig
+from txconsul.records.hidden_fields import hide
+from txconsul.records.history import INTENTIONS
 from txconsul.records.mesh.intentions import Intention
 from txconsul.xds.builders.rbac import denial_reason
 
@@ -117,7 +119,7 @@ class _Check(NamedTuple):
             return self.verdict([{**intention, "Permissions": permissions[: last + 1]}]) is not None
 
         position = bisect_left(range(len(permissions)), True, key=decides)
-        text = json.dumps(permissions[position], ensure_ascii=False)
+        text = json.dumps(hide(INTENTIONS, permissions[position]), ensure_ascii=False)
         return RequestVerdict(is_allowed, f"Permission {position + 1} of {_pair(intention)} decides: {text}")
 
 
