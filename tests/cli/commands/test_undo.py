@@ -84,10 +84,12 @@ class EntryTests(UndoTestCase):
         self.command(2, "undo", index)
 
     def test_set(self):
-        """The undo of an object of a set warns that the next C{apply} stops."""
+        """The undo of an object of a set warns that the next C{apply} stops, but only if the files differ."""
         self.patch(undo_outcomes, "find_sets", lambda client, kind, objects: ["shop"])
         for index in self.change("config", defaults("web")), self.change("kv/a"):
-            self.assertRegex(self.command(0, "undo", index), '"shop".*"txconsul apply" will stop')
+            self.assertRegex(
+                self.command(0, "undo", index), '"shop".*If the result differs.*"txconsul apply" will stop'
+            )
 
 
 class IntentionTests(UndoTestCase):
@@ -128,6 +130,19 @@ class IntentionTests(UndoTestCase):
 
 
 class ACLTests(UndoTestCase):
+    def test_builtIn(self):
+        """A dry run refuses the creation of the objects that servers do not delete."""
+        created = [row for row in self.rows() if row["ID"].startswith("00000000-0000-0000-0000-")]
+        self.assertEqual(len(created), 3)
+        for row in created:
+            self.assertIn("built-in", self.command(1, "undo", "-dry-run", row["Index"]))
+
+    def test_ownToken(self):
+        """A dry run refuses the creation of the caller's token, which only another token can delete."""
+        secret, _ = self.admin("deploy")
+        self.assertIn("another token", self.command(1, "undo", "-dry-run", self.last(), token=secret))
+        self.command(0, "undo", "-dry-run", self.last())
+
     def test_linkToDeletedPolicy(self):
         """A token that was changed while its policy was deleted has it again when both changes are undone."""
         policy = self.write("acl/policy", {"Name": "shop"})["ID"]

@@ -10,7 +10,10 @@ from txconsul.cli.commands.history.undo_outcomes import ChangedSince, cannot_und
 from txconsul.cli.commands.history_requests import OMISSIONS, Row, read_changes
 from txconsul.cli.http_flags import HTTP_WRITE_FLAGS
 from txconsul.language.go.flags import BOOL, Flag
+from txconsul.records.acl.builtin_policies import ANONYMOUS, BUILTIN_POLICIES
 from txconsul.records.history import KEY
+
+_BUILT_IN = {("token", ANONYMOUS), *(("policy", id) for id in BUILTIN_POLICIES)}
 
 
 @command(Flag("dry-run", BOOL, "Only show what would be written."), *HTTP_WRITE_FLAGS, arguments=1)
@@ -81,5 +84,7 @@ def _refuse_if_final(rows: list[Row]) -> None:
         raise cannot_undo("the history keeps no auth method's Config. Create the auth method again")
     if row["Kind"] == "auth-method" and row["Action"] == "create":
         raise cannot_undo('that would also delete binding rules and tokens. Use "txconsul acl auth-method delete"')
+    if row["Action"] == "create" and (row["Kind"], row["ID"]) in _BUILT_IN:
+        raise cannot_undo(f"the built-in {row['Kind']} cannot be deleted")
     if row["Kind"] != KEY and len(rows) > 1:
         raise cannot_undo("it has written several objects")

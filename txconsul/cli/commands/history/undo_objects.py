@@ -45,6 +45,8 @@ def undo_object(call: Call, client: APIClient, row: Row) -> bool:
         raise cannot_undo("the object has a secret that neither the history nor the API shows. Write the object again")
     if intentions:
         wanted = intentions.whole(wanted)
+    if kind == "token" and wanted is None and _own_accessor(client) == row["ID"]:
+        raise cannot_undo("a token cannot delete itself. Use another token")
     action = "Delete" if wanted is None else "Update" if target.content else "Create"
     call.print_lines([f"{action} {title}", *difference_lines(kind, shown, before and hide(kind, before))])
     warn_of_sets(call, client, kind, [row["Before"], row["After"], target.content])
@@ -53,6 +55,15 @@ def undo_object(call: Call, client: APIClient, row: Row) -> bool:
     elif not target.write(wanted):
         raise ChangedSince(f"The {title} has changed just now. Nothing was written.")
     return True
+
+
+def _own_accessor(client: APIClient) -> str:
+    """Return the accessor ID of the caller's token; empty if the datacenter has no copy of it yet."""
+    response = client.call("GET", "/v1/acl/token/self", allowed=(200, 403, 404))
+    if response.status != 200:
+        response.read()
+        return ""
+    return str(response.fields()["AccessorID"])
 
 
 def _loses_secret(row: Row) -> bool:

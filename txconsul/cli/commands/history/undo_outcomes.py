@@ -22,6 +22,6 @@ def warn_of_sets(call: Call, client: APIClient, kind: str, objects: Iterable[Con
     """Warn if C{apply} manages any of some objects."""
     for name in find_sets(client, kind, objects):
         call.print_error(
-            f'Warning: the set "{name}" has what this undo changes. That is a change by hand, so the next'
-            ' "txconsul apply" will stop. Change the files of the set too.'
+            f'Warning: the set "{name}" has what this undo changes. If the result differs from the files of the set,'
+            ' change them too, or the next "txconsul apply" will stop.'
         )
