@@ -11,7 +11,7 @@ from simulation.agents_tls import openssl_time
 from tests.agent.cluster.secured import ROOT, acl, ask
 from txconsul.agent.lifecycle.parts import basic
 from txconsul.door.dispatcher import Door
-from txconsul.door.forwarding import CACHE_SOURCE
+from txconsul.door.forwarding.to_server import CACHE_SOURCE
 from txconsul.records.query import FromAgent
 from txconsul.testing import MemoryCluster
 from txconsul.testing.memory_agent import BEGAN_UTC

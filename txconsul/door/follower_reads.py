@@ -15,7 +15,7 @@ from twisted.internet.defer import Deferred
 from txconsul.door.authorizer import TokenUnresolved
 from txconsul.door.blocking_query import Unfinished
 from txconsul.door.door_context import NextHop
-from txconsul.door.forwarding import Forwarding
+from txconsul.door.forwarding.to_server import Forwarding
 from txconsul.door.method_registry import AnyMethod, Read, ServerMethod
 from txconsul.door.read_responses import ReadResponse
 from txconsul.door.request_routing import place

@@ -27,7 +27,7 @@ from txconsul.basics.sized_cache import Budget, SizedCache
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.door.blocking_query import wait_seconds
 from txconsul.door.door_context import NextHop, RequestForwarder
-from txconsul.door.forwarding import CACHE_SOURCE
+from txconsul.door.forwarding.to_server import CACHE_SOURCE
 from txconsul.gossip.pool import GossipPool
 from txconsul.methods.catalog.reads import health_service_nodes
 from txconsul.metrics.jobs import NoJob

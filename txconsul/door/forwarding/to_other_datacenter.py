@@ -1,7 +1,7 @@
 """
 Prepares a request that is forwarded to another datacenter, which would refuse a local token.
 
-L{txconsul.door.forwarding} sends it, and L{txconsul.rpc.router} selects the server that gets it.
+L{txconsul.door.forwarding.to_server} sends it, and L{txconsul.rpc.router} selects the server that gets it.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """
 The door's part for requests that another server must run: send them, and repeat them where that is safe.
 
-L{txconsul.door.forwarding_to_datacenter} has what differs if that server is in another datacenter.
+L{txconsul.door.forwarding.to_other_datacenter} has what differs if that server is in another datacenter.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from twisted.python.failure import Failure
 
 from txconsul.door.door_context import DoorContext, NextHop
-from txconsul.door.forwarding_to_datacenter import for_other_datacenter, name_local_token
+from txconsul.door.forwarding.to_other_datacenter import for_other_datacenter, name_local_token
 from txconsul.door.method_registry import AnyMethod, Read
 from txconsul.door.read_responses import ReadResponse
 from txconsul.door.retries import Hold, Retry, blocking_seconds, is_read, may_repeat

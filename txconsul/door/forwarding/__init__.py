@@ -1,0 +1,1 @@
+"""Requests that another server must run: the leader, any server, or one of another datacenter."""
