@@ -109,6 +109,11 @@ class MuchDeeperTests(CommittedTests):
 
     DEPTH = 5000
 
+    def test_history(self):
+        """The history has a row for the entry instead of a gap."""
+        (row,) = self.leader.ask("GET", "/v1/txconsul/history?kind=proxy-defaults&content=true").json()["Changes"]
+        self.assertEqual((row["Action"], row["Omitted"]), ("create", "too-large"))
+
 
 class RequestTests(SynchronousTestCase):
     def test_limit(self):

@@ -21,7 +21,7 @@ from txconsul.state.acl.links import refresh_links
 from txconsul.state.db.table import Change
 from txconsul.state.db.uuid_keys import digits
 from txconsul.state.history.authors import NAME_CHARACTERS_MAX, ChangeAuthor
-from txconsul.state.history.rows import RecordedChange
+from txconsul.state.history.rows import CONTENT_BYTES_MAX, RecordedChange
 from txconsul.state.schema.tables import Tables
 from txconsul.steps import Steps
 
@@ -29,6 +29,7 @@ from txconsul.steps import Steps
 _DERIVED_KIND = "bound-api-gateway"
 #: Items of a list that are searched for credentials in one step.
 _STEP_ITEMS = 100
+_TOO_LARGE = CONTENT_BYTES_MAX + 1
 
 
 class ChangedObject(msgspec.Struct, frozen=True):
@@ -108,6 +109,16 @@ def _deleted_links(tables: Tables, record: ACLToken | ACLRole) -> dict[str, list
 
 def row_of(changed: ChangedObject) -> Steps[RecordedChange | None]:
     """Return the row of an object; None if only fields have changed that servers set."""
+    try:
+        return (yield from _row_with_content(changed))
+    except RecursionError:  # a leader that runs Consul commits values of any depth; they count as too large
+        kind = changed.kind
+        action = "create" if changed.before is None else "delete" if changed.after is None else "update"
+        id = _id_of(kind, changed.after or changed.before)
+        return RecordedChange(changed.index, changed.time, kind, action, id, id, changed.author, "", b"", _TOO_LARGE)
+
+
+def _row_with_content(changed: ChangedObject) -> Steps[RecordedChange | None]:
     kind = changed.kind
     old, new = (yield from _content(kind, changed.before)), (yield from _content(kind, changed.after))
     if old == new:
