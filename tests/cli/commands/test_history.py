@@ -34,6 +34,34 @@ class ListingTests(HistoryTestCase):
         rows = json.loads(self.command(0, "history", "-format=json", f"-by={accessor[:8]}"))
         self.assertEqual([row["Name"] for row in rows], ["web"])
 
+    def test_secretAsAuthor(self):
+        """A search by a token's secret finds nothing, and says why."""
+        deploy, _ = self.admin("deploy")
+        self.write("config", defaults("web"), deploy)
+        self.assertIn("not its secret", self.command(0, "history", f"-by={deploy}"))
+
+    def test_otherDatacenters(self):
+        """A search by author names the datacenters, if there are several."""
+        search, exchange = ("history", f"-by={self.admin('deploy')[1]}"), self.exchange
+        self.assertNotIn("-datacenter", self.command(0, *search))
+        self.exchange = lambda request: (
+            APIResponse(200, {}, BytesIO(b'["dc1", "dc2"]')) if "catalog" in request.target else exchange(request)
+        )
+        self.assertIn("-datacenter: dc1, dc2", self.command(0, *search))
+
+    def test_prefixWithoutSlash(self):
+        """A search for a folder of keys without its slash says how to name a prefix."""
+        self.write("kv/shop/a")
+        self.assertIn('end the name with "/"', self.command(0, "history", "key", "shop"))
+
+    def test_withoutToken(self):
+        """Each command that finds no change without a token names that as a possible cause."""
+        self.write("kv/a", b"old")
+        self.write("kv/a", b"new")
+        index = self.last("kind=key")
+        for words in (0, "history"), (1, "undo", index), (1, "kv", "restore", f"-before={index}", "a"):
+            self.assertIn("no token was given", self.command(*words, token=""))
+
     def test_controlCharacters(self):
         """Control characters in names and values do not reach the terminal, and begin no line."""
         token, _ = self.admin("a\x1b[2J\n7 forged")

@@ -6,7 +6,7 @@ from contextlib import suppress
 from typing import Any
 
 from txconsul.cli.api_client import APIClient, StatusError
-from txconsul.cli.command_call import Call, Failed
+from txconsul.cli.command_call import NO_TOKEN, Call, Failed
 from txconsul.errors import TxconsulError
 from txconsul.language.duration import parse_duration
 from txconsul.language.go.time import format_time, pack_time, parse_time
@@ -44,6 +44,12 @@ def read_changes(client: APIClient, **params: str) -> Iterator[Row]:
         if not fields["Next"]:
             return
         params["before"] = str(fields["Next"])
+
+
+def warn_without_token(call: Call, client: APIClient) -> None:
+    """Warn if changes may be missing for lack of a token. Servers do not tell that to an anonymous caller."""
+    if client.lacks_token and not client.has_hidden_results:
+        call.print_error(NO_TOKEN)
 
 
 def time_flag(call: Call, flag: str) -> str:

@@ -1,11 +1,19 @@
 """C{txconsul history}: list who has changed what."""
 
+from contextlib import suppress
 from itertools import islice
 
-from txconsul.cli.api_client import ApiError
+from txconsul.cli.api_client import APIClient, ApiError
 from txconsul.cli.command_call import FORMAT_FLAG, Call, command, failing
 from txconsul.cli.commands.history.differences import difference_lines
-from txconsul.cli.commands.history_requests import OMISSIONS, Row, read_changes, short_time, time_flag
+from txconsul.cli.commands.history_requests import (
+    OMISSIONS,
+    Row,
+    read_changes,
+    short_time,
+    time_flag,
+    warn_without_token,
+)
 from txconsul.cli.http_flags import HTTP_FLAGS
 from txconsul.cli.kv_requests import strip_slash
 from txconsul.cli.tables import table
@@ -60,12 +68,30 @@ def run(call: Call) -> None:
         _print_table(call, rows, shows_kinds=not kind)
     else:
         call.print_error("No such changes are recorded.")
+    if not rows:
+        warn_without_token(call, client)
+        if call.flags["by"]:
+            call.print_error("-by takes the accessor ID of a token, not its secret.")
+        if kind.lower() == KEY and selection.get("name"):
+            call.print_error('For all keys with a prefix, end the name with "/".')
+    if call.flags["by"] and not call.flags["datacenter"]:
+        _name_datacenters(call, client)
     if has_more:
         call.print_error(f"There are more than {limit} changes. -limit=0 shows all.")
     if client.has_hidden_results:
         call.print_error(client.hidden_results_warning("changes of objects that the token may not read are left out"))
     if any(row["Author"]["Type"] == "replication" for row in rows):
         call.print_error("The authors of replicated changes are in the history of their source: add -datacenter.")
+
+
+def _name_datacenters(call: Call, client: APIClient) -> None:
+    """Say that a token may have made further changes elsewhere, such as a local token for an intruder."""
+    with suppress(ApiError):
+        if len(names := client.call("GET", "/v1/catalog/datacenters").json()) > 1:
+            call.print_error(
+                "Each datacenter records its own keys, local tokens and auth methods."
+                f" Search each with -datacenter: {', '.join(names)}"
+            )
 
 
 def _print_table(call: Call, rows: list[Row], shows_kinds: bool) -> None:

@@ -7,7 +7,7 @@ from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.commands.history.undo_keys import undo_keys
 from txconsul.cli.commands.history.undo_objects import undo_object
 from txconsul.cli.commands.history.undo_outcomes import ChangedSince, cannot_undo
-from txconsul.cli.commands.history_requests import OMISSIONS, Row, read_changes
+from txconsul.cli.commands.history_requests import OMISSIONS, Row, read_changes, warn_without_token
 from txconsul.cli.http_flags import HTTP_WRITE_FLAGS
 from txconsul.language.go.flags import BOOL, Flag
 from txconsul.records.acl.builtin_policies import ANONYMOUS, BUILTIN_POLICIES
@@ -35,7 +35,7 @@ def run(call: Call) -> int:
     client, index = call.client(), int(call.rest[0])
     try:
         with failing("Error! The change is not undone", ApiError):
-            rows = _changes_at(client, index)
+            rows = _changes_at(call, client, index)
             _refuse_if_final(rows)
             has_written = (
                 undo_keys(call, client, rows) if rows[0]["Kind"] == KEY else undo_object(call, client, rows[0])
@@ -50,7 +50,7 @@ def run(call: Call) -> int:
     return 0
 
 
-def _changes_at(client: APIClient, index: int) -> list[Row]:
+def _changes_at(call: Call, client: APIClient, index: int) -> list[Row]:
     """Return the changes of one log entry, at least one."""
     span = {"after": str(index - 1), "before": str(index + 1), "content": "true"}
     rows, of_keys = [row for row in read_changes(client, **span) if row["Action"] != "gap"], ""
@@ -64,6 +64,7 @@ def _changes_at(client: APIClient, index: int) -> list[Row]:
     if rows and rows[0]["Action"] == "gap":
         rows, of_keys = [], f" Those of keys are missing up to there: {rows[0]['Name']}."
     if not rows:
+        warn_without_token(call, client)
         raise Failed(f"Error! The history has no change with the index {index}.{of_keys}")
     return rows
 
