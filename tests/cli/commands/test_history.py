@@ -62,6 +62,12 @@ class ListingTests(HistoryTestCase):
         for words in (0, "history"), (1, "undo", index), (1, "kv", "restore", f"-before={index}", "a"):
             self.assertIn("no token was given", self.command(*words, token=""))
 
+    def test_hintsAfterRestore(self):
+        """The row of a restore does not count as a change that was found."""
+        self.write("snapshot", self.ask("GET", "snapshot").body)
+        self.assertIn("no token was given", self.command(0, "history", token=""))
+        self.assertIn('end the name with "/"', self.command(0, "history", "key", "shop"))
+
     def test_controlCharacters(self):
         """Control characters in names and values do not reach the terminal, and begin no line."""
         token, _ = self.admin("a\x1b[2J\n7 forged")

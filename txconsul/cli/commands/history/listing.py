@@ -68,8 +68,8 @@ def run(call: Call) -> None:
         _print_table(call, rows, shows_kinds=not kind)
     else:
         call.print_error("No such changes are recorded.")
-    if not rows:
-        warn_without_token(call, client)
+    warn_without_token(call, client)
+    if all(row["Action"] in ("gap", "restore") for row in rows):  # these are listed although nothing matches
         if call.flags["by"]:
             call.print_error("-by takes the accessor ID of a token, not its secret.")
         if kind.lower() == KEY and selection.get("name"):
