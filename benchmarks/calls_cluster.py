@@ -14,7 +14,7 @@ from twisted.internet.protocol import DatagramProtocol, Factory, Protocol
 from benchmarks.agents import DNS_PORT
 from benchmarks.routes_cluster import Cluster, Exchange, Writer, agent_settings
 from benchmarks.xds_streams import GRPC_PORT
-from txconsul.methods.all_methods import METHODS
+from txconsul.api.methods.all_methods import METHODS
 from txconsul.net.memory import PERFECT
 from txconsul.testing import MemoryCluster
 from txconsul.testing.cache_disk import CacheDisk

@@ -34,7 +34,7 @@ from txconsul.agent.lifecycle.startup_validation import load_and_validate
 from txconsul.agent.server.stores import on_disk
 from txconsul.configuration.flags import agent_flags
 from txconsul.net.direct import DirectNetwork
-from txconsul.process.own_process import monotonic
+from txconsul.system.process.own_process import monotonic
 
 #: A client agent chooses a new server every two to three minutes.
 SPREADING_SECONDS = 240.0

@@ -38,15 +38,15 @@ def serve(first: int, count: int, total: int, options: argparse.Namespace) -> No
     from twisted.internet.stdio import StandardIO
     from twisted.protocols.basic import LineReceiver
 
-    from txconsul.agent.garbage_collector import GarbageCollector, configure_collector
+    from txconsul.agent.memory.garbage_collector import GarbageCollector, configure_collector
     from txconsul.gossip.pool import GossipPool
     from txconsul.net.direct import DirectNetwork
-    from txconsul.process.plugin_loading import TRANSPORTS
     from txconsul.serf.messages import MemberStatus
     from txconsul.serf.outputs import EventKind
     from txconsul.serf.settings import Settings
     from txconsul.swim.keyring import Keyring
     from txconsul.swim.timing import LAN
+    from txconsul.system.process.plugin_loading import TRANSPORTS
     from txconsul.testing.contracts.transports import server_context
 
     reactor: Any = installed

@@ -47,8 +47,8 @@ BODY = (
 def factory(kind: str, reactor: Any) -> Any:
     """The protocol factory of one kind of server."""
     if kind != "web":
-        from txconsul.http.response import HTTPResponse
-        from txconsul.http.server import HTTPFactory
+        from txconsul.net.http_server.response import HTTPResponse
+        from txconsul.net.http_server.server import HTTPFactory
 
         head = "".join(f"{name}: {value}\r\n" for name, value in HEAD.items()).encode()
         return HTTPFactory(lambda request: HTTPResponse(200, head, BODY), reactor, connections_per_client_max=0)

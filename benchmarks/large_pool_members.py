@@ -18,10 +18,10 @@ from uuid import UUID
 
 from msgspec.structs import replace
 
+from txconsul.basics.steps import finish
 from txconsul.serf import messages as serf
 from txconsul.serf.coordinate import ORIGIN
 from txconsul.serf.tags import write_tags
-from txconsul.steps import finish
 from txconsul.swim import messages as swim
 from txconsul.swim.broadcasts import Broadcasts
 from txconsul.swim.keyring import Keyring

@@ -35,8 +35,8 @@ from benchmarks.agents import DNS_PORT, HTTP_PORT, address
 from benchmarks.report import ABOVE_LIMIT, print_header, print_row
 from benchmarks.startup import build
 from benchmarks.timed_agent import TimedAgent
+from txconsul.basics.steps import finish
 from txconsul.serf.tags import write_tags
-from txconsul.steps import finish
 from txconsul.swim.messages import NodeState
 from txconsul.swim.packet import Wrapping
 from txconsul.swim.stream import PushPull, write_stream

@@ -18,7 +18,7 @@ from benchmarks.agents import DEADLINE_SECONDS, DNS_PORT, HTTP_PORT
 from benchmarks.lifelike import BATCH, set_instance, set_key, set_node
 from benchmarks.secured import HTTPS_PORT, Connection, Datacenter, RequestFailed, wait_for
 from benchmarks.xds_streams import GRPC_PORT
-from tests.api.route_samples import AGENT_DATA, DATA, RULES, Request, path, signing_variables
+from tests.api.http.route_samples import AGENT_DATA, DATA, RULES, Request, path, signing_variables
 
 CONNECTIONS = 8
 #: The instances of each service that fills the catalog.

@@ -13,8 +13,8 @@ from benchmarks.lifelike import dns_query, set_check
 from benchmarks.routes_cluster import CONNECTIONS, INSTANCES, Client, Cluster, Operation, Writer, run_all
 from benchmarks.secured import READ_CATALOG, RequestFailed
 from benchmarks.xds_streams import GRPC_PORT, SidecarProtocol
-from tests.api.route_samples import SAMPLES, Sample
-from txconsul.http.server import HALF_CLOSED_SECONDS_MAX
+from tests.api.http.route_samples import SAMPLES, Sample
+from txconsul.net.http_server.server import HALF_CLOSED_SECONDS_MAX
 
 #: Blocking queries that are open at once.
 WATCHES = 1000

@@ -108,7 +108,7 @@ def _public_records() -> list[tuple[Any, str, object]]:
 
 _NO_GET = r"[\w.]*(cache|cached|blocks|heads)\.get\(.*\)", "None"
 _NO_PUT = r"self\.\w+\.(put|offer|pop)\(.*", "pass"
-_PARSE_HEAD, _INSTANCES = ".http.parser:Rules.parse_head", ".state.catalog.instance_cache:InstanceCache"
+_PARSE_HEAD, _INSTANCES = ".net.http_server.parser:Rules.parse_head", ".state.catalog.instance_cache:InstanceCache"
 _TOKENS, _TAGS = ".door.token_resolver:StateTokenResolver", ".state.schema.service_tags:ServiceTags"
 
 #: A file that is not listed here loses its C{lru_cache} functions.
@@ -119,31 +119,33 @@ SWITCHES = {
     "http_headers": Switch([_edit(_PARSE_HEAD, *_NO_GET, r"if .* <= CACHED_\w+", "if False")]),
     "http_heads": Switch([
         _edit(_PARSE_HEAD, "size <= CACHED_HEAD_BYTES_MAX", "False"),
-        _edit(".http.parser:RequestReader._start_request", *_NO_GET),
+        _edit(".net.http_server.parser:RequestReader._start_request", *_NO_GET),
     ]),
     "http_calls": Switch([
         _edit(
-            ".api.request_resolver:RequestResolver.resolve", *_NO_GET, r"(?s)if is_short and verb.*",
+            ".api.http.request_resolver:RequestResolver.resolve", *_NO_GET, r"(?s)if is_short and verb.*",
             "if resolved.context is _NO_TOKEN: resolved.context = context\n        return resolved",
         ),
     ]),
     "http_bodies": Switch([
         _edit(name, r"call\.cached_body", "None, b''", r"[\w.]*cache_body\(.*", "pass")
-        for name in (".api.responses:cached_json_response", ".api.kv.keys:_render_entry")
+        for name in (".api.http.responses:cached_json_response", ".api.http.kv.keys:_render_entry")
     ]),
-    "http_gzip": Switch([_edit(".api.responses:Compressor.compress", r"self._cache.get\(body\)", "None", *_NO_PUT)]),
+    "http_gzip": Switch([
+        _edit(".api.http.responses:Compressor.compress", r"self._cache.get\(body\)", "None", *_NO_PUT)
+    ]),
     "instances": Switch([_empty("instances")]),
     "dns": Switch([
-        _edit(".dns.server:DNSServer.respond", r"self.cache.get\(question\)", "None"),
+        _edit(".api.dns.server:DNSServer.respond", r"self.cache.get\(question\)", "None"),
         _edit(
-            ".dns.server:DNSServer._on_instances", r"(?s)entry = self.cache.get.*",
+            ".api.dns.server:DNSServer._on_instances", r"(?s)entry = self.cache.get.*",
             "found = self._responder.addresses(query.decoded, subject.lookup, result.value)\n"
             "    response = found and found.encode(query.question, query.form)\n"
             "    return response or self._make_response(query, subject, result.value, None)",
         ),
     ]),
     "subscriptions": Switch([]),
-    "results": Switch([lambda: [(_find(".rpc_api.forwarder"), "cached_reply", {}.get)]]),
+    "results": Switch([lambda: [(_find(".api.rpc.forwarder"), "cached_reply", {}.get)]]),
     "views": Switch([_edit(".door.cached_reads:Views.read", "endpoint.view_index is not None", "False")]),
     "query_selections": Switch([_edit(".door.instance_selection:Selections.select", *_NO_GET, *_NO_PUT)]),
     "acl_tokens": Switch([_edit(f"{_TOKENS}.authorizer", *_NO_GET), _edit(f"{_TOKENS}._resolve", *_NO_PUT)]),
@@ -179,13 +181,13 @@ SWITCHES = {
         [_body(".records.filter:filter_for", "return compile_filter(expression, record)")],
         ".records.filter:compile_filter",
     ),
-    "dns/authoritative_responses.py": Switch(
-        [_edit(".dns.authoritative_responses:Responder.addresses", "_cached_layout", "_layout")],
-        ".dns.authoritative_responses:Responder._layout",
+    "api/dns/authoritative_responses.py": Switch(
+        [_edit(".api.dns.authoritative_responses:Responder.addresses", "_cached_layout", "_layout")],
+        ".api.dns.authoritative_responses:Responder._layout",
     ),
-    "api/audit_log.py": Switch([
-        lambda: _unwrapped("api/audit_log.py"),
-        _edit(".api.audit_log:AuditLog._start_operation", "self._cached_request_json .* else ", ""),
+    "api/http/audit_log.py": Switch([
+        lambda: _unwrapped("api/http/audit_log.py"),
+        _edit(".api.http.audit_log:AuditLog._start_operation", "self._cached_request_json .* else ", ""),
     ]),
     "state/query_template.py": Switch(
         [_body(".state.query_template:QueryTemplate.render", "return self._render(name, segment)")],

@@ -25,12 +25,12 @@ from typing import Any
 import msgpack
 from OpenSSL import SSL
 
+from txconsul.api.rpc.subscribe_events import PATH, decode_event, encode_request
 from txconsul.door.retries import FIRST_PAUSE_SHARE
 from txconsul.errors import NoLeader
-from txconsul.http2.header_compression import encode_headers
+from txconsul.net.http2.header_compression import encode_headers
 from txconsul.net.tls.curves import limit_curves
 from txconsul.records.catalog.requests import ServiceSpecificRequest
-from txconsul.rpc_api.subscribe_events import PATH, decode_event, encode_request
 
 SERVER_PORT = 8300
 #: The first bytes of connections.

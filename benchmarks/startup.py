@@ -21,7 +21,7 @@ from typing import Any
 
 from benchmarks.agents import ROOT, memory_mb
 from benchmarks.report import print_header, print_row
-from txconsul.codec import gomsgpack
+from txconsul.records.codec import gomsgpack
 from txconsul.records.command import Command
 from txconsul.records.kv.keys import DirEntry, KVSRequest
 from txconsul.records.raft.log import Configuration, Entry, Server

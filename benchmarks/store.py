@@ -13,7 +13,7 @@ from collections.abc import Callable
 from time import process_time
 
 from benchmarks.report import print_header, print_row
-from txconsul.codec.gomsgpack import encode
+from txconsul.records.codec.gomsgpack import encode
 from txconsul.records.command import Command
 from txconsul.records.kv.keys import DirEntry, KVSRequest
 from txconsul.state.db.watches import kv_key, kv_prefix

@@ -14,15 +14,15 @@ from http_reference.parameters import PARAMETERS
 from http_reference.permissions import PERMISSION_NOTES
 from http_reference.schemas import JSON, Schemas
 from txconsul import __version__
-from txconsul.api.actions import Action
-from txconsul.api.agent.readiness import readiness_routes
-from txconsul.api.route_definition import render_id, render_nothing, render_true
-from txconsul.api.route_table import ROUTES_WITH_ACL
+from txconsul.api.http.actions import Action
+from txconsul.api.http.agent.readiness import readiness_routes
+from txconsul.api.http.route_definition import render_id, render_nothing, render_true
+from txconsul.api.http.route_table import ROUTES_WITH_ACL
+from txconsul.api.ui.files import web_routes
+from txconsul.basics.steps import Steps
 from txconsul.door.long_reads import Rows
 from txconsul.door.method_registry import METHODS, AgentResponse, Read, Rule
 from txconsul.door.read_responses import ReadResponse
-from txconsul.steps import Steps
-from txconsul.ui.files import web_routes
 
 ROUTES = {
     route.path.decode(): route for route in (*web_routes("/", "", ""), *ROUTES_WITH_ACL, *readiness_routes(Deferred))

@@ -9,9 +9,9 @@ from typing import Any
 
 from http_reference.permissions import CANDIDATES, Permissions, rules_for
 from http_reference.schemas import JSON
-from tests.api.route_samples import SAMPLES, Request, Sample, path
-from tests.api.sample_server import SECURED_SAMPLES, SINGLE_SERVER_SAMPLES, SampleServer
-from txconsul.net.http.response import Response
+from tests.api.http.route_samples import SAMPLES, Request, Sample, path
+from tests.api.http.sample_server import SECURED_SAMPLES, SINGLE_SERVER_SAMPLES, SampleServer
+from txconsul.net.http_client.response import Response
 
 #: What an example shows of a list, an object, a string and a text.
 _ITEMS_MAX, _FIELDS_MAX, _CHARACTERS_MAX, _TEXT_MAX = 2, 30, 70, 500

@@ -1,4 +1,4 @@
-"""Makes JSON schemas from records and type hints, by the rules of L{txconsul.codec.json}."""
+"""Makes JSON schemas from records and type hints, by the rules of L{txconsul.records.codec.json}."""
 
 from __future__ import annotations
 

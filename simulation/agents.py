@@ -27,7 +27,7 @@ from simulation.invariants import InvariantViolated
 from simulation.members import datacenter_of, missing_members
 from simulation.reads.read_check import check_reads
 from txconsul.errors import DiskFailed, DiskFull
-from txconsul.net.http.http1 import Response
+from txconsul.net.http_client.http1 import Response
 from txconsul.testing.linearizability import History, Undecided, check
 from txconsul.testing.memory_agent import MemoryAgent
 from txconsul.testing.memory_cluster import MemoryCluster

@@ -19,7 +19,7 @@ from twisted.internet.task import deferLater
 from twisted.python.failure import Failure
 
 from simulation.invariants import InvariantViolated
-from txconsul.net.http.http1 import Response
+from txconsul.net.http_client.http1 import Response
 from txconsul.testing.linearizability import History, Model
 from txconsul.testing.memory_agent import Body
 
@@ -65,7 +65,7 @@ class TargetAgent(typing.Protocol):
         """Whether it is a server."""
 
     def request(self, method: str, target: str, body: Body = b"") -> Deferred[Response]:
-        """Send an HTTP request. See L{request<txconsul.net.http.client.request>}."""
+        """Send an HTTP request. See L{request<txconsul.net.http_client.client.request>}."""
 
 
 class ClientWorld(typing.Protocol):

@@ -21,7 +21,7 @@ from twisted.internet.protocol import Factory
 
 from simulation.agents_clients import DATACENTER, ClientWorld, Lost, WorkloadClient
 from simulation.invariants import InvariantViolated
-from txconsul.net.http.http1 import HTTPClientProtocol
+from txconsul.net.http_client.http1 import HTTPClientProtocol
 from txconsul.records.kv.keys import DirEntry, KVSRequest
 from txconsul.records.raft.log import Entry, EntryType
 from txconsul.state.commands import decode_command

@@ -12,9 +12,9 @@ from tempfile import mkdtemp
 
 from cryptography import x509
 
-from txconsul.connect import signing
-from txconsul.connect.certificate_parsing import PrivateKey, read_certificate
-from txconsul.connect.spiffe import AuthorityID
+from txconsul.connect.ca import signing
+from txconsul.connect.ca.certificate_parsing import PrivateKey, read_certificate
+from txconsul.connect.ca.spiffe import AuthorityID
 from txconsul.testing.memory_agent import BEGAN_UTC
 
 _DAY, _HOUR = 86400.0, 3600.0

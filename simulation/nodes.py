@@ -20,7 +20,7 @@ from simulation.invariants import InvariantViolated
 from simulation.reads.read_check import check_reads
 from simulation.slow_snapshots import slow_snapshots
 from txconsul.errors import TxconsulError
-from txconsul.net.http.http1 import Response
+from txconsul.net.http_client.http1 import Response
 from txconsul.testing.memory_agent import Body, MemoryAgent
 from txconsul.testing.memory_cluster import MemoryCluster
 

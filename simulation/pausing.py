@@ -10,7 +10,7 @@ from __future__ import annotations
 from contextlib import AbstractContextManager
 from unittest.mock import patch
 
-from txconsul.scheduling.time_slices import TimeSlicer
+from txconsul.system.scheduling.time_slices import TimeSlicer
 
 #: The pause after a step. Messages arrive within a few of them.
 GAP_SECONDS = 0.0002

@@ -21,8 +21,8 @@ from simulation.raft_faults import Faults
 from simulation.raft_full_disks import FullDisks
 from simulation.server import SimulatedServer
 from simulation.state_machine import ListMachine
-from txconsul.consensus import Consensus, SnapshotPolicy
 from txconsul.raft.messages import InstallSnapshot, Message
+from txconsul.raft.runner import Consensus, SnapshotPolicy
 from txconsul.raft.timing import Timing
 from txconsul.records.raft.log import Configuration, Server
 from txconsul.rpc.raft.responder import SILENCE_SECONDS

@@ -14,15 +14,15 @@ from simulation import invariants
 from simulation.invariants import InvariantViolated
 from simulation.network import Transport
 from simulation.state_machine import ListMachine, Place
-from txconsul.consensus import Consensus, Observer, SnapshotPolicy
 from txconsul.errors import DiskFailed, DiskFull, LeadershipLost, TxconsulError
 from txconsul.language.go.time import pack_time
 from txconsul.raft.messages import AppendEntries, Message, PreVoteReply, RequestVote, Role, VoteReply
+from txconsul.raft.runner import Consensus, Observer, SnapshotPolicy
 from txconsul.raft.timing import Timing
 from txconsul.records.raft.log import Configuration, Entry, EntryType
-from txconsul.scheduling.time_slices import TimeSlicer
 from txconsul.storage.disk_thread import Inline
 from txconsul.storage.memory import MemoryDisk, MemoryLogStore, MemorySnapshotStore, MemoryStableStore
+from txconsul.system.scheduling.time_slices import TimeSlicer
 from txconsul.testing.clock import ProcessClock
 
 if TYPE_CHECKING:

@@ -15,8 +15,8 @@ from unittest.mock import patch
 from twisted.internet.defer import Deferred
 from twisted.internet.task import deferLater
 
-from txconsul.consensus.snapshots import Snapshots, Swap
 from txconsul.interfaces import ISnapshotSink
+from txconsul.raft.runner.snapshots import Snapshots, Swap
 
 #: Writing or loading a snapshot takes up to one of these times.
 SECONDS = (0.0, 2.0, 5.0, 5.0)

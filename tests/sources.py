@@ -18,9 +18,31 @@ def modules() -> dict[str, Path]:
     return found
 
 
+#: The subpackages that have a layer, and so rules, of their own.
+NESTED = (
+    "api.dns",
+    "api.http",
+    "api.methods",
+    "api.rpc",
+    "api.ui",
+    "basics.caching",
+    "cli.proxy",
+    "connect.envoy",
+    "net.grpc",
+    "net.http2",
+    "net.http_server",
+    "raft.runner",
+    "records.watches",
+    "system.process",
+    "system.scheduling",
+    "system.throttled_log",
+)
+
+
 def package(module: str) -> str:
     """The package below C{txconsul} that a module is in, or C{simulation}; empty for C{txconsul} itself."""
-    return module.removeprefix("txconsul").lstrip(".").partition(".")[0]
+    names = module.removeprefix("txconsul").lstrip(".").split(".")
+    return both if (both := ".".join(names[:2])) in NESTED else names[0]
 
 
 CONTRIB = ROOT / "contrib"

@@ -27,7 +27,7 @@ OWN_STAGES = ("browser", "interop", "mesh", "real", "released")
 #: The folders that the suite C{agents} leaves out to save time. Their subjects hardly depend on the size of data.
 SMALL_DATA = (
     *("agent/auto_config", "agent/certificates", "agent/secure", "leader/secure"),
-    *("providers", "proxy", "rules", "testing", "transports"),
+    *("providers", "cli/proxy", "rules", "testing", "transports"),
 )
 
 

@@ -35,7 +35,7 @@ from txconsul.embedding import AgentService, _looks_secured
 from txconsul.errors import ConfigurationError, TxconsulError, Unavailable
 from txconsul.interfaces import ITransportProvider
 from txconsul.net.direct import DirectNetwork
-from txconsul.net.http.client import request
+from txconsul.net.http_client.client import request
 from txconsul.storage.directory import DataDirectory
 from txconsul.testing.contracts.streams import Collector
 from txconsul.testing.free_ports import FreePorts

@@ -12,7 +12,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.cli.invoking import invoke
 from txconsul.cli.api_client import APIClient, APIRequest, APIResponse
-from txconsul.net.http.agent_settings import ClientSettings
+from txconsul.net.http_client.agent_settings import ClientSettings
 from txconsul.testing import MemoryCluster
 
 PAGE = Path(__file__).resolve().parent.parent / "docs" / "keys.md"

@@ -14,7 +14,7 @@ from http_reference.pages import make_index, make_pages
 from http_reference.parameters import PARAMETERS
 from http_reference.permissions import PERMISSION_NOTES
 from tests import ROOT, slow
-from txconsul.api.kv.extensions import WRITE
+from txconsul.api.http.kv.extensions import WRITE
 
 #: Parameters of all routes, other spellings, and those of Consul Enterprise.
 NOT_LISTED = {"token", "pretty", "datacenter", "seperator", "ns", "partition", "segment", "sg", "sameness-group"}
@@ -41,7 +41,7 @@ class ReferenceTests(SynchronousTestCase):
 
     def test_everyParameter(self) -> None:
         """Each parameter that the source of the routes reads is listed, and each description is used."""
-        source = "".join(path.read_text() for path in (ROOT / "txconsul" / "api").rglob("*.py"))
+        source = "".join(path.read_text() for path in (ROOT / "txconsul" / "api" / "http").rglob("*.py"))
         read = set(re.findall(r'(?:\b(?:target|query)\.(?:get|has|is_on)\(|\(target, )"([\w-]+)"', source))
         read |= set(re.findall(r'"([\w-]+)" in (?:target\.)?query', source))
         operations = [operation for verbs in self.document["paths"].values() for operation in verbs.values()]

@@ -14,7 +14,7 @@ from txconsul.agent.snapshots.schedule import Archiving
 from txconsul.agent.snapshots.storage import Directory
 from txconsul.agent.timeline.merging import merge
 from txconsul.language.go.time import pack_time, unpack_time
-from txconsul.net.http.http1 import HTTPClientProtocol
+from txconsul.net.http_client.http1 import HTTPClientProtocol
 from txconsul.records.operator.timeline import RESTORE, ServerTimeline, TimelineEvent
 from txconsul.serf.members import Member, MemberStates
 from txconsul.serf.messages import MemberStatus

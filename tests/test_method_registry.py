@@ -6,9 +6,9 @@ from inspect import unwrap
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from txconsul.api.methods.kv import keys
 from txconsul.door.method_registry import METHODS, call_method
 from txconsul.errors import PermissionDenied
-from txconsul.methods.kv import keys
 from txconsul.records.query import Context
 
 

@@ -54,8 +54,8 @@ class SelectionTests(SynchronousTestCase):
     def test_changed(self) -> None:
         """A changed file selects the tests of its package, but none with a stage of their own."""
         for changed, expected in (
-            ("txconsul/raft/any.py", modules_in(Path("tests/raft"))),
-            ("txconsul/raft/without_tests/any.py", modules_in(Path("tests/raft"))),
+            ("txconsul/swim/any.py", modules_in(Path("tests/swim"))),
+            ("txconsul/swim/new/any.py", modules_in(Path("tests/swim"))),
             ("simulation/zones/world.py", modules_in(Path("tests/simulation"))),
             ("txconsul/tap.py", {Path("tests/test_tap.py")}),
             ("tests/test_tap.py", {Path("tests/test_tap.py")}),
@@ -107,7 +107,7 @@ class TinyThresholdTests(SynchronousTestCase):
     def test_modules(self) -> None:
         """C{modules_importing} includes the tests in C{tests/agent/cluster}, but not those in C{tests/raft}."""
         folders = {path.parent.as_posix() for path in modules_importing("MemoryCluster")}
-        self.assertEqual(folders & {"tests/agent/cluster", "tests/raft"}, {"tests/agent/cluster"})
+        self.assertEqual(folders & {"tests/agent/cluster", "tests/swim"}, {"tests/agent/cluster"})
 
 
 class StageTests(SynchronousTestCase):

@@ -43,12 +43,12 @@ from txconsul.interfaces import INetwork
 from txconsul.language.go.flags import FlagError, HelpRequested
 from txconsul.language.host_port import join_address
 from txconsul.net.direct import DirectNetwork
-from txconsul.net.interfaces import global_reactor
 from txconsul.net.nested_reactor import NestedReactor
-from txconsul.process import plugin_loading as plugin_kinds
-from txconsul.process.own_process import stop_once
-from txconsul.process.twistd_support import give_to_user, process_status
 from txconsul.system.ports import PortReservation
+from txconsul.system.process import plugin_loading as plugin_kinds
+from txconsul.system.process.own_process import stop_once
+from txconsul.system.process.twistd_support import give_to_user, process_status
+from txconsul.system.reactor_types import global_reactor
 
 __all__ = ["AgentService", "make_agent"]
 

@@ -20,7 +20,7 @@ from simulation.datacenters.federation import (
 )
 from simulation.datacenters.troubles import Trouble
 from simulation.invariants import InvariantViolated
-from txconsul.dns import message
+from txconsul.api.dns import message
 from txconsul.net.memory.ports import DatagramPort
 from txconsul.testing.memory_agent import Body, MemoryAgent
 

@@ -14,7 +14,7 @@ from simulation.agents_kv_replication import COPYING, REPLICATION
 from simulation.agents_tls import tls_configuration
 from simulation.invariants import InvariantViolated
 from simulation.members import datacenter_of, missing_members
-from txconsul.net.http.http1 import Response
+from txconsul.net.http_client.http1 import Response
 from txconsul.testing.memory_agent import Body, MemoryAgent
 from txconsul.testing.memory_cluster import MemoryCluster
 

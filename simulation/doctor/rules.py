@@ -22,7 +22,7 @@ from twisted.python.failure import Failure
 from simulation.doctor.places import FaultPlace
 from simulation.invariants import InvariantViolated
 from simulation.members import datacenter_of
-from txconsul.net.http.http1 import Response
+from txconsul.net.http_client.http1 import Response
 from txconsul.testing.memory_agent import MemoryAgent
 from txconsul.testing.memory_cluster import MemoryCluster
 

@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from simulation.invariants import InvariantViolated
 from simulation.links.scenario import MANAGEMENT, TOKEN_TTL, LinkScenario, names
 from simulation.links.watchers import LinkWatchers
-from txconsul.net.http.http1 import Response
+from txconsul.net.http_client.http1 import Response
 from txconsul.testing.memory_agent import MemoryAgent
 
 #: Seconds from the first request until one succeeds, and from a change until all watchers have it.

@@ -6,8 +6,8 @@ from itertools import combinations
 
 from simulation.invariants import InvariantViolated
 from simulation.links.scenario import MANAGEMENT, LinkScenario, names
-from txconsul.consensus import Consensus
 from txconsul.net.memory.link import LinkQueue
+from txconsul.raft.runner import Consensus
 from txconsul.testing.memory_agent import MemoryAgent
 
 #: Mbit/s and seconds of a round trip. A simulated connection's window can fill each of these links.

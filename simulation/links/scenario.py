@@ -9,7 +9,7 @@ from random import Random
 from simulation.agents import ACL_CONFIGURATION, TOKEN
 from simulation.agents_tls import tls_configuration
 from simulation.invariants import InvariantViolated
-from txconsul.net.http.http1 import Response
+from txconsul.net.http_client.http1 import Response
 from txconsul.testing.memory_agent import Body, MemoryAgent
 from txconsul.testing.memory_cluster import MemoryCluster
 

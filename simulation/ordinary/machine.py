@@ -16,8 +16,8 @@ from txconsul.agent.lifecycle.startup import open_agent
 from txconsul.agent.unsupported_settings import check
 from txconsul.configuration import AgentConfiguration, HostInfo, agent_flags, load
 from txconsul.errors import TxconsulError
-from txconsul.net.http.client import request
-from txconsul.net.http.http1 import Response
+from txconsul.net.http_client.client import request
+from txconsul.net.http_client.http1 import Response
 from txconsul.net.memory import MemoryNetwork, Wire
 from txconsul.testing.clock import ProcessClock
 from txconsul.testing.memory_agent import FILES, Body, MemoryAgent

@@ -17,7 +17,7 @@ from simulation.invariants import InvariantViolated
 from simulation.ordinary.disks import SimulatedDisks
 from simulation.ordinary.machine import OrdinaryMachine, WireWithNames
 from simulation.secured.deployment import TimeIsUp
-from txconsul.net.http.http1 import Response
+from txconsul.net.http_client.http1 import Response
 from txconsul.testing.memory_agent import Body
 from txconsul.testing.memory_cluster import MemoryCluster
 

@@ -8,9 +8,9 @@ from typing import Any
 from cryptography import x509
 from zope.interface import implementer
 
-from txconsul.connect import signing
-from txconsul.connect.certificate_parsing import PrivateKey, read_certificate
-from txconsul.connect.spiffe import AuthorityID
+from txconsul.connect.ca import signing
+from txconsul.connect.ca.certificate_parsing import PrivateKey, read_certificate
+from txconsul.connect.ca.spiffe import AuthorityID
 from txconsul.interfaces import ICAProviderFactory, IExternalCAProvider
 from txconsul.providers.ca_context import CAContext
 

@@ -13,9 +13,9 @@ from simulation.agents_tls import present_offset, tls_configuration
 from simulation.invariants import InvariantViolated
 from simulation.outages.authority import SimulatedCAService
 from simulation.outages.envoy import GRPC_PORT
-from txconsul.connect import signing
+from txconsul.connect.ca import signing
 from txconsul.errors import TxconsulError
-from txconsul.net.http.http1 import Response
+from txconsul.net.http_client.http1 import Response
 from txconsul.testing.cache_disk import CacheDisk
 from txconsul.testing.memory_agent import BEGAN_UTC, Body, MemoryAgent
 from txconsul.testing.memory_cluster import MemoryCluster

@@ -9,11 +9,7 @@ from twisted.internet.interfaces import IDelayedCall
 from twisted.internet.protocol import Factory
 from twisted.python.failure import Failure
 
-from txconsul.grpc.client import SingleCall
-from txconsul.grpc.framing import CallFailed
-from txconsul.grpc.server import StatusCode
-from txconsul.testing.memory_cluster import MemoryCluster
-from txconsul.xds.envoy_protobuf import (
+from txconsul.connect.envoy.envoy_protobuf import (
     CLUSTER,
     ENDPOINT,
     LISTENER,
@@ -23,6 +19,10 @@ from txconsul.xds.envoy_protobuf import (
     encode_message,
     split_fields,
 )
+from txconsul.net.grpc.client import SingleCall
+from txconsul.net.grpc.framing import CallFailed
+from txconsul.net.grpc.server import StatusCode
+from txconsul.testing.memory_cluster import MemoryCluster
 
 GRPC_PORT = 8502
 #: The pause before a new stream.
@@ -167,11 +167,11 @@ class SimulatedEnvoy:
             self._request(SECRET, resource_names_subscribe=sorted(leaves))
 
     def next(self) -> bytes | None:
-        """See L{txconsul.grpc.framing.Conversation}."""
+        """See L{txconsul.net.grpc.framing.Conversation}."""
         return self._requests.pop(0) if self._requests else None
 
     def received(self, message: bytes) -> None:
-        """See L{txconsul.grpc.framing.Conversation}."""
+        """See L{txconsul.net.grpc.framing.Conversation}."""
         if self._call is None:
             return
         (url,), (nonce,) = (
@@ -197,7 +197,7 @@ class SimulatedEnvoy:
         self._changed(self, url)
 
     def finished(self) -> None:
-        """See L{txconsul.grpc.framing.Conversation}."""
+        """See L{txconsul.net.grpc.framing.Conversation}."""
 
     def stop(self) -> None:
-        """See L{txconsul.grpc.framing.Conversation}."""
+        """See L{txconsul.net.grpc.framing.Conversation}."""

@@ -21,11 +21,11 @@ from twisted.python.failure import Failure
 from simulation.invariants import InvariantViolated
 from simulation.outages.datacenter import EXPIRING, FRIEND, SECRETS, OutageDatacenter
 from simulation.outages.envoy import SimulatedEnvoy
-from txconsul.dns import message
-from txconsul.net.http.http1 import Response
+from txconsul.api.dns import message
+from txconsul.connect.envoy.envoy_protobuf import ENDPOINT, LISTENER, SECRET
+from txconsul.net.http_client.http1 import Response
 from txconsul.net.memory.ports import DatagramPort
 from txconsul.testing.memory_agent import Body
-from txconsul.xds.envoy_protobuf import ENDPOINT, LISTENER, SECRET
 
 #: Reads that need a leader. Proxies read the same data from the cache.
 _UNCACHED_READS = (

@@ -30,8 +30,8 @@ from simulation.outages.datacenter import (
     choose,
 )
 from simulation.outages.machine import SimulatedMachine
-from txconsul.agent.mesh.leaf_certificates import IN_USE_SECONDS
-from txconsul.net.http.http1 import Response
+from txconsul.agent.cache.leaves.leaf_certificates import IN_USE_SECONDS
+from txconsul.net.http_client.http1 import Response
 from txconsul.testing.memory_agent import MemoryAgent
 
 #: The weights of what happens before an outage, of the disk's state meanwhile, of outages, and of restarts.

@@ -16,10 +16,10 @@ from functools import wraps
 from typing import Any
 
 from simulation.reads.recording import Recording
+from txconsul.api.methods.all_methods import METHODS
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.method_registry import Read
 from txconsul.errors import TxconsulError
-from txconsul.methods.all_methods import METHODS
 from txconsul.state.store import Store
 
 #: Reads of a state with more rows are not checked, since they would take much longer.

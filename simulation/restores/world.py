@@ -19,8 +19,8 @@ from twisted.python.failure import Failure
 from simulation.failure_report import Transcript, as_violation, logged_failures
 from simulation.invariants import InvariantViolated
 from simulation.outages.datacenter import choose
-from txconsul.connect.signing import new_key
-from txconsul.net.http.http1 import Response
+from txconsul.connect.ca.signing import new_key
+from txconsul.net.http_client.http1 import Response
 from txconsul.testing.memory_agent import Body, MemoryAgent
 from txconsul.testing.memory_cluster import MemoryCluster
 

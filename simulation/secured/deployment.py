@@ -13,7 +13,7 @@ from simulation.failure_report import Transcript, as_violation
 from simulation.invariants import InvariantViolated
 from simulation.members import datacenter_of, missing_members, suspected_members
 from txconsul.agent.secure.secured_agent import SecuredAgent
-from txconsul.net.http.http1 import Response
+from txconsul.net.http_client.http1 import Response
 from txconsul.serf.messages import MemberStatus
 from txconsul.testing.memory_agent import BEGAN_UTC, Body, MemoryAgent
 from txconsul.testing.memory_cluster import MemoryCluster

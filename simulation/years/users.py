@@ -8,7 +8,7 @@ from itertools import count
 from simulation.members import datacenter_of
 from simulation.secured.deployment import SecuredDeployment
 from simulation.years.proxies import LEAF, SimulatedSidecar, verification_error
-from txconsul.net.http.http1 import Response
+from txconsul.net.http_client.http1 import Response
 from txconsul.testing.memory_agent import MemoryAgent
 
 

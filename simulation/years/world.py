@@ -20,7 +20,7 @@ from simulation.outages.datacenter import choose
 from simulation.secured.deployment import DATACENTERS, DAY, SecuredDeployment, TimeIsUp, secured_of
 from simulation.years.proxies import verification_error
 from simulation.years.users import FederationUsers
-from txconsul.net.http.http1 import Response
+from txconsul.net.http_client.http1 import Response
 from txconsul.testing.memory_agent import MemoryAgent
 
 HOUR, YEAR = 3600.0, 365 * DAY

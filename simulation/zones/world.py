@@ -15,7 +15,7 @@ from simulation.doctor.rules import DoctorRules
 from simulation.failure_report import Transcript, logged_failures
 from simulation.invariants import InvariantViolated
 from simulation.slow_snapshots import slow_snapshots
-from txconsul.net.http.http1 import Response
+from txconsul.net.http_client.http1 import Response
 from txconsul.records.raft.log import Suffrage
 from txconsul.testing.memory_agent import Body, MemoryAgent
 from txconsul.testing.memory_cluster import MemoryCluster

@@ -7,11 +7,11 @@ from typing import Any
 
 import msgspec
 
-from tests.methods.serving import Served
-from txconsul.agent.requests.agent_cache import AgentCache
-from txconsul.agent.requests.cache_settings import CACHED
+from tests.api.methods.serving import Served
+from txconsul.agent.cache.agent_cache import AgentCache
+from txconsul.agent.cache.cache_settings import CACHED
+from txconsul.basics.caching.entry import FetchLimits
 from txconsul.basics.sized_cache import Budget
-from txconsul.caching.entry import FetchLimits
 from txconsul.records.catalog.nodes import RegisterRequest
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.query import Context, QueryOptions

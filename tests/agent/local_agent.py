@@ -8,7 +8,7 @@ from typing import Any
 
 from twisted.internet.defer import Deferred
 
-from tests.methods.serving import Served
+from tests.api.methods.serving import Served
 from txconsul.agent.checks.check_types import CheckEnvironment
 from txconsul.agent.checks.output_limits import OutputTail
 from txconsul.agent.local.antientropy import AntiEntropy
@@ -20,13 +20,13 @@ from txconsul.agent.local.running_checks import CheckLimits, RunningChecks
 from txconsul.door.agent_context import AgentContext
 from txconsul.metrics.entrances import Entrance
 from txconsul.net.dialing import OutgoingTLS
-from txconsul.process.child_processes import CannotStartProgram
 from txconsul.records.catalog.nodes import RegisterRequest
 from txconsul.records.catalog.requests import NodeSpecificRequest
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.health import PASSING, SERF_HEALTH, HealthCheck
 from txconsul.records.operator.entrances import CHECKS
 from txconsul.storage.file_writer import FileWriter
+from txconsul.system.process.child_processes import CannotStartProgram
 
 NODE = RegisterRequest(datacenter="dc1", node="a", address="127.0.0.1", id="00000000-0000-0000-0000-00000000000a")
 

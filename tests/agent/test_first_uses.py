@@ -13,10 +13,10 @@ from twisted.internet import reactor
 from twisted.trial.unittest import TestCase
 
 from tests.waiting import DEADLINE_SECONDS
+from txconsul.agent.cache.streaming import health_streams
 from txconsul.agent.mesh import envoy_api
-from txconsul.agent.streaming import health_streams
-from txconsul.net.unix_sender import UnixSender
 from txconsul.storage import disk_thread
+from txconsul.system.unix_sender import UnixSender
 from txconsul.testing import MemoryCluster
 
 NO_THREAD, NO_FILE = RuntimeError("can't start new thread"), OSError(errno.EMFILE, "Too many open files")

@@ -5,8 +5,8 @@ from __future__ import annotations
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.agent import full_collection
-from txconsul.agent.full_collection import FullCollections
+from txconsul.agent.memory import full_collection
+from txconsul.agent.memory.full_collection import FullCollections
 
 
 class ScheduleTests(SynchronousTestCase):

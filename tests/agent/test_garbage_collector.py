@@ -12,8 +12,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 import twisted
 from tests import slow
-from txconsul.agent import garbage_collector
-from txconsul.agent.garbage_collector import (
+from txconsul.agent.memory import garbage_collector
+from txconsul.agent.memory.garbage_collector import (
     BLOCKS,
     COUNTED_MAX,
     ROWS,

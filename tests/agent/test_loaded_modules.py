@@ -12,7 +12,7 @@ from twisted.trial.unittest import SynchronousTestCase
 import txconsul
 from tests import slow
 from txconsul.agent.server.endpoint_modules import MODULES
-from txconsul.methods.all_methods import NOT_IMPORTED
+from txconsul.api.methods.all_methods import NOT_IMPORTED
 
 
 def loaded_by(*modules):
@@ -33,7 +33,13 @@ class LoadedModulesTests(SynchronousTestCase):
         """The code of servers and for Envoys, HTTP/2 and protobuf are loaded only where they are needed."""
         loaded = loaded_by("txconsul.agent.lifecycle.startup", "txconsul.agent.lifecycle.startup_validation")
         self.assertIn("txconsul.agent.client_delegate", loaded)
-        unwanted = {"txconsul.consensus", "txconsul.agent.server.server", "txconsul.xds", "hpack", "google.protobuf"}
+        unwanted = {
+            "txconsul.raft.runner",
+            "txconsul.agent.server.server",
+            "txconsul.connect.envoy",
+            "hpack",
+            "google.protobuf",
+        }
         self.assertEqual(loaded & unwanted, set())
 
     @slow
@@ -73,7 +79,7 @@ print(*sys.modules)
             "txconsul.state.schema.tables",
             "txconsul.state.store",
             "txconsul.storage.segments",
-            "txconsul.watches.plan",
+            "txconsul.records.watches.plan",
         }
         self.assertEqual(loaded & unwanted, set())
 
@@ -95,7 +101,8 @@ print(*sys.modules)
 
     def test_all_methods(self):
         """Importing the modules in C{NOT_IMPORTED} adds no RPC method to C{METHODS}."""
-        code = f"from txconsul.methods.all_methods import METHODS as m; print(len(m)); import {', '.join(NOT_IMPORTED)}"
+        code = "from txconsul.api.methods.all_methods import METHODS as m; print(len(m))\n"
+        code += f"import {', '.join(NOT_IMPORTED)}"
         before, after = output_of(f"{code}; print(len(m))").split()
         self.assertEqual(before, after)
 
@@ -128,7 +135,7 @@ print(*sys.modules)
         package = Path(txconsul.__file__).parent
         imported = {
             node.module
-            for folder in ("methods", "records/config_entry")
+            for folder in ("api/methods", "records/config_entry")
             for path in (package / folder).rglob("*.py")
             for function in ast.walk(ast.parse(path.read_text()))
             if isinstance(function, ast.FunctionDef | ast.AsyncFunctionDef)

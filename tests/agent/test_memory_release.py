@@ -3,7 +3,7 @@
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.agent.memory_release import MemoryRelease
+from txconsul.agent.memory.memory_release import MemoryRelease
 
 
 def release_times(durations, seconds):

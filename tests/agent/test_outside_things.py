@@ -166,7 +166,7 @@ ELSEWHERE = {
         agent.joining.aws agent.joining.discovery agent.joining.k8s agent.joining.provider_plugins
         agent.aws_session agent.joining.kubeconfig
     """,
-    "process/test_own_process.py": "process.own_process",
+    "system/process/test_own_process.py": "system.process.own_process",
     "agent/snapshots/test_archive_verification.py": "agent.snapshots.archive_verification",
     "interop/clouds/bucket_cases.py": "agent.snapshots.bucket",
     "agent/damage/test_reactor_thread.py": "agent.server.stores agent.server.backends storage.segment_backend",
@@ -190,7 +190,8 @@ WITHOUT_JOB = {
 }
 _REACHES_OUTSIDE = re.compile(
     r"(?<!def )(?<!class )\b(DiskThread|_?new_worker|UnixSender|LogThread|start_program|in_thread|start_call|Fetcher"
-    r"|PidFile)\(|^ *(from|import) (botocore|kubernetes)\b|net\.http\.client import|import .*\bCannotStartProgram\b",
+    r"|PidFile)\(|^ *(from|import) (botocore|kubernetes)\b"
+    r"|net\.http_client\.client import|import .*\bCannotStartProgram\b",
     re.MULTILINE,
 )
 

@@ -15,12 +15,12 @@ from txconsul.agent.mesh.queries import SharedWatches
 from txconsul.agent.mesh.registered_proxies import RegisteredProxies
 from txconsul.agent.mesh.xds_stream import LOGGED_QUERIES_MAX, RESUME_SECONDS
 from txconsul.connect import envoy_validation
+from txconsul.connect.envoy.builders import endpoints
+from txconsul.connect.envoy.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, ROUTE
 from txconsul.errors import Unavailable
-from txconsul.grpc.client import CallFailed, SingleCall
-from txconsul.grpc.server import StatusCode
-from txconsul.scheduling.time_slices import TimeSlicer
-from txconsul.xds.builders import endpoints
-from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, ROUTE
+from txconsul.net.grpc.client import CallFailed, SingleCall
+from txconsul.net.grpc.server import StatusCode
+from txconsul.system.scheduling.time_slices import TimeSlicer
 
 EXT_AUTHZ = {
     "Name": "builtin/ext-authz",

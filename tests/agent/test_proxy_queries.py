@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from tests.agent.cluster.memory_mesh import ACL, MeshTestCase
-from tests.xds.envoy import Envoy
-from tests.xds.snapshots import found
+from tests.connect.envoy.envoy import Envoy
+from tests.connect.envoy.snapshots import found
 from txconsul.agent.mesh.prepared_queries import POLL_SECONDS
-from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER
+from txconsul.connect.envoy.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER
 
 
 class PreparedQueryTests(MeshTestCase):

@@ -14,7 +14,7 @@ from twisted.internet.defer import Deferred
 from twisted.internet.task import Clock, deferLater
 from twisted.trial.unittest import SynchronousTestCase, TestCase
 
-from tests.methods.serving import Served
+from tests.api.methods.serving import Served
 from txconsul.agent.checks.programs import program_starter
 from txconsul.agent.remote_exec import (
     BUFFER_BYTES_MAX,
@@ -25,13 +25,13 @@ from txconsul.agent.remote_exec import (
     RemoteExec,
 )
 from txconsul.errors import LeadershipLost, PermissionDenied, RemoteError, RetryElsewhere
-from txconsul.process.child_processes import CannotStartProgram
 from txconsul.records.catalog.nodes import RegisterRequest
 from txconsul.records.event import UserEvent
 from txconsul.records.kv.keys import DirEntry, KeyRequest, KVSRequest
 from txconsul.records.kv.sessions import Session, SessionRequest
 from txconsul.records.remote_exec import OUTAGE_SECONDS, OVERDUE_SECONDS
 from txconsul.storage.disk_thread import Inline
+from txconsul.system.process.child_processes import CannotStartProgram
 
 SECOND = 1_000_000_000
 

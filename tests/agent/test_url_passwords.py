@@ -13,7 +13,7 @@ from twisted.logger import capturedLogs
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow
-from tests.api.route_samples import signing_variables
+from tests.api.http.route_samples import signing_variables
 from tests.cli.invoking import invoke
 from txconsul.agent.joining.discovery import redact_entry
 from txconsul.agent.lifecycle.startup_validation import load_and_validate

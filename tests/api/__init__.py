@@ -1,1 +1,1 @@
-"""Tests of L{txconsul.api}."""
+"""Tests of C{txconsul.api}."""

@@ -15,7 +15,7 @@ from tests.cli.invoking import answer
 from txconsul.cli.api_client import APIClient, APIRequest, APIResponse
 from txconsul.cli.commands import exec
 from txconsul.language.duration import SECOND, parse_duration
-from txconsul.net.http.agent_settings import ClientSettings
+from txconsul.net.http_client.agent_settings import ClientSettings
 
 DIRECTORY = "_rexec/s-1/"
 

@@ -9,8 +9,8 @@ from io import BytesIO
 
 from txconsul.cli.api_client import APIClient, APIRequest, APIResponse
 from txconsul.cli.dispatch import dispatch
-from txconsul.net.http.agent_settings import ClientSettings
-from txconsul.net.http.errors import TransportFailed
+from txconsul.net.http_client.agent_settings import ClientSettings
+from txconsul.net.http_client.errors import TransportFailed
 
 
 def answer(body: bytes | str = b"", status: int = 200, **headers: str) -> APIResponse:

@@ -5,12 +5,12 @@ from __future__ import annotations
 from io import BytesIO
 
 from tests.agent.local_agent import LocalAgent
-from tests.api.asking import Asking, settings
+from tests.api.http.asking import Asking, settings
 from tests.cli.invoking import Outcome, invoke
-from txconsul.api.request_dispatch import APIDispatcher
-from txconsul.api.route_table import ROUTES
+from txconsul.api.http.request_dispatch import APIDispatcher
+from txconsul.api.http.route_table import ROUTES
 from txconsul.cli.api_client import APIClient, APIRequest, APIResponse
-from txconsul.net.http.agent_settings import ClientSettings
+from txconsul.net.http_client.agent_settings import ClientSettings
 
 
 class ServedAgent:

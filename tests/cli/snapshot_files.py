@@ -9,7 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.cli.invoking import invoke
 from txconsul.cli.api_client import APIClient, APIResponse
-from txconsul.codec.gomsgpack import pack
+from txconsul.records.codec.gomsgpack import pack
 from txconsul.records.operator.snapshot import SnapshotMeta
 from txconsul.storage.snapshot_archive import write_archive
 from txconsul.testing import MemoryCluster

@@ -23,8 +23,8 @@ from tests.cli.echo_server import Handler, ServedTestCase
 from tests.cli.invoking import FakeAgent, answer
 from txconsul.cli.api_client import APIClient, ApiError, StatusError
 from txconsul.cli.transport import connect
-from txconsul.codec.apipath import api_path
-from txconsul.net.http.agent_settings import BadSettings, ClientSettings
+from txconsul.net.http_client.agent_settings import BadSettings, ClientSettings
+from txconsul.records.codec.apipath import api_path
 
 
 class RequestTests(SynchronousTestCase):

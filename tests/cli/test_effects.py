@@ -18,7 +18,7 @@ from txconsul.cli import kv_requests
 from txconsul.cli.api_client import APIClient, APIResponse
 from txconsul.cli.commands.kv import import_export
 from txconsul.client.mesh.rules import IntentionRules
-from txconsul.connect.spiffe import ServiceID
+from txconsul.connect.ca.spiffe import ServiceID
 from txconsul.testing import MemoryCluster
 
 ROOT = "5b0c9f6e-3d1a-4c57-9a42-7e8d6f1b2c30"

@@ -18,7 +18,7 @@ from txconsul.cli.api_client import APIClient, APIResponse
 from txconsul.cli.commands import watch
 from txconsul.cli.interrupts import Interrupted
 from txconsul.client import locks
-from txconsul.net.http.errors import TransportFailed
+from txconsul.net.http_client.errors import TransportFailed
 
 
 def reset(*_):

@@ -17,11 +17,11 @@ from tests.cli.other_users import can_give_files_to
 from tests.cli.snapshot_files import archive_of, state_of
 from tests.sources import modules
 from txconsul.agent.logs.file import LogFile
-from txconsul.process.own_process import PidFile
 from txconsul.records.raft.log import Entry, EntryType
 from txconsul.storage.directory import DataDirectory
 from txconsul.storage.disk_thread import Inline
 from txconsul.storage.segments import SegmentLog
+from txconsul.system.process.own_process import PidFile
 
 SNAPSHOT = archive_of(state_of())
 RESPONSES = {

@@ -10,7 +10,7 @@ from tests.cli.invoking import invoke
 from txconsul.cli.http_flags import HTTP_FLAGS
 from txconsul.client import BlockingClient
 from txconsul.language.go.flags import parse
-from txconsul.net.http.agent_settings import BadSettings, ClientSettings, read_settings
+from txconsul.net.http_client.agent_settings import BadSettings, ClientSettings, read_settings
 
 
 class SettingsTests(SynchronousTestCase):

@@ -6,8 +6,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.cli.api_client import APIRequest
 from txconsul.cli.transport import encode_request, proxy_hint
-from txconsul.net.http.agent_settings import ClientSettings
-from txconsul.net.http.errors import TransportFailed
+from txconsul.net.http_client.agent_settings import ClientSettings
+from txconsul.net.http_client.errors import TransportFailed
 
 
 def encode(method, body, **headers):

@@ -10,8 +10,8 @@ from http.server import ThreadingHTTPServer
 from tests.cli.echo_server import Handler, ServedTestCase
 from txconsul.cli import transport, watchdog
 from txconsul.cli.api_client import ApiError
-from txconsul.net.http.agent_settings import ClientSettings
-from txconsul.net.http.sockets import AgentDialer
+from txconsul.net.http_client.agent_settings import ClientSettings
+from txconsul.net.http_client.sockets import AgentDialer
 
 
 class WatchdogTests(ServedTestCase):

@@ -7,9 +7,9 @@ from datetime import timedelta
 
 from tests.client.administration import ACL, AdministrationMixin
 from tests.client.simulated import ClientTestCase, Program
+from txconsul.api.methods.history import page
 from txconsul.client import Client, ClientError
-from txconsul.methods.history import page
-from txconsul.net.http.response import Response
+from txconsul.net.http_client.response import Response
 from txconsul.testing import MemoryCluster
 
 

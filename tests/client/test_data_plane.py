@@ -10,7 +10,7 @@ from tests import slow
 from tests.client.mesh_programs import Greeter, Keeping, ProgramsTestCase
 from tests.client.simulated import ClientTestCase
 from txconsul.agent.mesh.subscription_values import SubscribedValue, SubscriptionReader
-from txconsul.api.request_dispatch import APIDispatcher
+from txconsul.api.http.request_dispatch import APIDispatcher
 from txconsul.client import Client, MeshClientEndpoint
 from txconsul.client.connection import Connection
 from txconsul.client.mesh.data_plane import UNUSED_SECONDS, UPGRADE_SECONDS, DataPlane, data_plane

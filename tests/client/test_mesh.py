@@ -17,14 +17,14 @@ from tests import slow
 from tests.agent.cluster.memory_mesh import ACL
 from tests.client.mesh_programs import Greeter, ProgramsTestCase, Recorder
 from txconsul.agent.mesh.subscription_values import WAIT_SECONDS
+from txconsul.cli.proxy.local_agent import ProxyAgent
+from txconsul.cli.proxy.proxy import BuiltinProxy
+from txconsul.cli.proxy.registration import SelfRegistration
+from txconsul.cli.proxy.settings import BuiltinProxySettings, Public, UpstreamPort
 from txconsul.client import IMeshTransport
 from txconsul.client.mesh.accepting import ADMISSION_SECONDS
 from txconsul.client.mesh.data_plane import UNUSED_SECONDS
-from txconsul.net.http.agent_settings import ClientSettings
-from txconsul.proxy.local_agent import ProxyAgent
-from txconsul.proxy.proxy import BuiltinProxy
-from txconsul.proxy.registration import SelfRegistration
-from txconsul.proxy.settings import BuiltinProxySettings, Public, UpstreamPort
+from txconsul.net.http_client.agent_settings import ClientSettings
 
 
 class WhoAmI(amp.Command):

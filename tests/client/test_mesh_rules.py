@@ -13,7 +13,7 @@ from txconsul.client.mesh.connection_requirements import Requirements
 from txconsul.client.mesh.instances import InstanceGroup
 from txconsul.client.mesh.request_matchers import JudgedRequest
 from txconsul.client.mesh.rules import IntentionRules
-from txconsul.connect.spiffe import ServiceID
+from txconsul.connect.ca.spiffe import ServiceID
 from txconsul.testing import MemoryCluster
 
 NAMES = ("web", "Web", "web.1", "webx1", "a b", "db")

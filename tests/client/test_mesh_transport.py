@@ -16,15 +16,15 @@ from twisted.trial.unittest import SynchronousTestCase
 from zope.interface import implementer
 
 from tests.net.tls.chains import CLIENT, INTERMEDIATE, SERVER, STRANGER, identity
+from txconsul.basics.steps import SLICE_SECONDS
 from txconsul.client.mesh.accepting import ADMISSION_SECONDS, AcceptingFactory
 from txconsul.client.mesh.dialing import dial_for_proxy, dial_instance
 from txconsul.client.mesh.transport import STEP_RECORDS_MAX
-from txconsul.connect.spiffe import ServiceID
+from txconsul.connect.ca.spiffe import ServiceID
 from txconsul.errors import PermissionDenied
 from txconsul.net.dialing import CannotDial, OutgoingTLS
 from txconsul.net.memory import Wire
 from txconsul.net.tls.contexts import RenewableOptions, server_options
-from txconsul.steps import SLICE_SECONDS
 
 WEB = ServiceID("example.consul", "dc1", "web")
 INSTANCE = SimpleNamespace(address="10.0.0.1", port=1, service="db", datacenter="dc1")

@@ -17,7 +17,7 @@ from tests.client.simulated import ClientTestCase, Program
 from txconsul.client import Client, Entry, Refused, ServiceEndpoint, Transaction
 from txconsul.client.reads import age_of
 from txconsul.client.web.instance_lists import InstanceLists, InstanceQuery
-from txconsul.net.http.response import Response
+from txconsul.net.http_client.response import Response
 from txconsul.testing import MemoryCluster
 
 

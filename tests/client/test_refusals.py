@@ -8,7 +8,7 @@ from tests.client.simulated import ClientTestCase
 from txconsul.client import Client, Refused
 from txconsul.client.agents.connections import AgentConnections
 from txconsul.client.mesh.polling import _instance_rows
-from txconsul.net.http.response import Response
+from txconsul.net.http_client.response import Response
 from txconsul.records.mesh.subscriptions import INSTANCES, MeshSubscription
 
 FILTERED = {"x-consul-results-filtered-by-acls": "true"}

@@ -15,7 +15,7 @@ from twisted.web.server import Site
 
 from tests.net.tls.issued import authority, certificate_pem, key_pem
 from txconsul.client import Client, Unreachable
-from txconsul.net.http.tls_files import TLSFiles
+from txconsul.net.http_client.tls_files import TLSFiles
 from txconsul.net.reactor import ReactorNetwork
 
 

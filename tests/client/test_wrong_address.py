@@ -5,7 +5,7 @@ from __future__ import annotations
 from tests.client.simulated import ClientTestCase
 from txconsul.client import Client, ClientError, Transaction
 from txconsul.client.agents.connections import AgentConnections
-from txconsul.net.http.response import Response
+from txconsul.net.http_client.response import Response
 
 LOG = "txconsul.client"
 #: All that can report that something does not exist, or that it has changed something.

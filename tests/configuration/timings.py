@@ -21,12 +21,12 @@ from tests.agent.doctor.traffic import look_up
 from txconsul.agent.auto_config.messages import InitialConfigurationRequest, encode_request
 from txconsul.agent.lifecycle.startup import log_file
 from txconsul.agent.logs.file import LogFile
+from txconsul.api.rpc.methods import AUTO_CONFIG
 from txconsul.errors import RemoteError
 from txconsul.language.duration import SECOND
 from txconsul.net.memory import MemoryNetwork
 from txconsul.rpc.dialer import Dialer, Peer
 from txconsul.rpc.one_shot_call import one_shot_call
-from txconsul.rpc_api.methods import AUTO_CONFIG
 from txconsul.testing import MemoryAgent, MemoryCluster
 from txconsul.testing.memory_agent import BEGAN_UTC, Body
 

@@ -6,9 +6,9 @@ from typing import Any
 
 from hypothesis import strategies as st
 
-from txconsul.codec.config_entry import entry_from
 from txconsul.connect.chain_targets import ChainParameters
 from txconsul.connect.compiled_chain import compile_chain
+from txconsul.records.codec.config_entry import entry_from
 from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.mesh.discovery_chain import CompiledDiscoveryChain
 

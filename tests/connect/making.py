@@ -6,9 +6,9 @@ from random import Random
 
 from cryptography import x509
 
-from txconsul.connect import signing
-from txconsul.connect.certificate_parsing import PrivateKey, read_certificate
-from txconsul.connect.spiffe import AuthorityID, SpiffeID, trust_domain
+from txconsul.connect.ca import signing
+from txconsul.connect.ca.certificate_parsing import PrivateKey, read_certificate
+from txconsul.connect.ca.spiffe import AuthorityID, SpiffeID, trust_domain
 
 CLUSTER = "11111111-2222-3333-4444-555555555555"
 TRUST = trust_domain(CLUSTER)

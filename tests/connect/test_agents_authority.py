@@ -7,9 +7,9 @@ from msgspec.structs import replace
 from OpenSSL import crypto
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.connect import agents_authority as authority
-from txconsul.connect.agents_authority import CERTIFICATE_SECONDS, EARLY_SECONDS, LINKS_MAX, fingerprint
-from txconsul.connect.certificate_parsing import read_certificate
+from txconsul.connect.ca import agents_authority as authority
+from txconsul.connect.ca.agents_authority import CERTIFICATE_SECONDS, EARLY_SECONDS, LINKS_MAX, fingerprint
+from txconsul.connect.ca.certificate_parsing import read_certificate
 
 NOW = 1_700_000_000
 SERVER_NAME = "server.dc1.consul"

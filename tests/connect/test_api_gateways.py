@@ -10,11 +10,11 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.codec.config_entry import entry_from
+from txconsul.basics.steps import finish
 from txconsul.connect.api_gateways import binding_changes
 from txconsul.errors import InvalidRequest
 from txconsul.language.go.time import pack_time
-from txconsul.steps import finish
+from txconsul.records.codec.config_entry import entry_from
 
 WEB = {"Name": "web", "Port": 80, "Protocol": "http", "Hostname": "*.example"}
 RAW = {"Name": "raw", "Port": 81, "Protocol": "tcp"}

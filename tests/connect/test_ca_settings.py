@@ -9,8 +9,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.connect.ca_settings import PROVIDERS, AuthoritySettings, BadCASettings, settings_for
-from txconsul.connect.signing import new_key
+from txconsul.connect.ca.ca_settings import PROVIDERS, AuthoritySettings, BadCASettings, settings_for
+from txconsul.connect.ca.signing import new_key
 from txconsul.errors import InvalidRequest
 from txconsul.language.duration import HOUR
 

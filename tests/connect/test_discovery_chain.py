@@ -16,9 +16,9 @@ from tests.connect.chains import (
     compiled,
 )
 from tests.counting import at_most_lines
-from txconsul.codec.config_entry import entry_from
 from txconsul.errors import InvalidRequest
 from txconsul.language.duration import SECOND
+from txconsul.records.codec.config_entry import entry_from
 from txconsul.records.mesh.discovery_chain import CompiledDiscoveryChain, DiscoveryTarget
 
 

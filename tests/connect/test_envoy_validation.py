@@ -7,11 +7,11 @@ from unittest.mock import Mock, call
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.codec.config_entry import entry_from
 from txconsul.connect import envoy_validation
 from txconsul.connect.envoy_regex import LENGTH_MAX, regex_problem
 from txconsul.connect.envoy_validation import validate_entry
 from txconsul.errors import InvalidRequest
+from txconsul.records.codec.config_entry import entry_from
 
 LOOKAHEAD = "/(?!public).*"
 

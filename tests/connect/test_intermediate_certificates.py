@@ -10,10 +10,14 @@ from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.connect.making import NOW, TRUST, authority, key, request
-from txconsul.connect import signing
-from txconsul.connect.certificate_parsing import BadCertificate, extension, read_certificate
-from txconsul.connect.intermediate_certificates import check_intermediate, is_past_half_life, read_intermediate_request
-from txconsul.connect.spiffe import AuthorityID, ServiceID
+from txconsul.connect.ca import signing
+from txconsul.connect.ca.certificate_parsing import BadCertificate, extension, read_certificate
+from txconsul.connect.ca.intermediate_certificates import (
+    check_intermediate,
+    is_past_half_life,
+    read_intermediate_request,
+)
+from txconsul.connect.ca.spiffe import AuthorityID, ServiceID
 from txconsul.errors import InvalidRequest
 
 OWN = AuthorityID(TRUST)

@@ -11,8 +11,8 @@ from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.connect.key_pairs import OWN, Key, certificate
-from txconsul.connect.certificate_parsing import BadCertificate
-from txconsul.connect.key_pair_validation import check_key_pair
+from txconsul.connect.ca.certificate_parsing import BadCertificate
+from txconsul.connect.ca.key_pair_validation import check_key_pair
 
 
 def shown(key: Key, how: PrivateFormat = PrivateFormat.PKCS8) -> str:

@@ -5,9 +5,9 @@ from random import Random
 from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.connect import known_datacenters
-from txconsul.connect.agents_authority import new_founding, new_private_key, with_new_root
-from txconsul.connect.known_datacenters import (
+from txconsul.connect.ca import known_datacenters
+from txconsul.connect.ca.agents_authority import new_founding, new_private_key, with_new_root
+from txconsul.connect.ca.known_datacenters import (
     as_secondary,
     known_datacenter,
     report_of,

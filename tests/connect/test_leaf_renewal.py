@@ -8,7 +8,7 @@ from random import Random
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.connect.leaf_renewal import Leaf, RequestLeaf
+from txconsul.connect.ca.leaf_renewal import Leaf, RequestLeaf
 
 
 class LeafTests(SynchronousTestCase):

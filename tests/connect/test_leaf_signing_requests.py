@@ -12,8 +12,8 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.connect.making import TRUST, key, request
-from txconsul.connect.leaf_signing_requests import LeafSubject, read_leaf_subject
-from txconsul.connect.spiffe import AgentID, AuthorityID, GatewayID, ServerID, ServiceID, SpiffeID
+from txconsul.connect.ca.leaf_signing_requests import LeafSubject, read_leaf_subject
+from txconsul.connect.ca.spiffe import AgentID, AuthorityID, GatewayID, ServerID, ServiceID, SpiffeID
 from txconsul.errors import InvalidRequest
 
 WEB = ServiceID(TRUST, "dc1", "web")

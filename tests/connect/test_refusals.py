@@ -13,13 +13,13 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.agent.secure.authorities import chain_of, cluster_of
 from tests.connect.making import TRUST, key, request
 from tests.leader.secure.founded import NOW, caller
-from txconsul.connect import agents_authority, known_datacenters
-from txconsul.connect.agents_authority import chain_problem, credentials_for, fingerprint, link, with_new_root
-from txconsul.connect.certificate_parsing import read_certificate, read_key
-from txconsul.connect.known_datacenters import check_authority, report_of, with_report, without_datacenter
-from txconsul.connect.leaf_signing_requests import read_leaf_subject
-from txconsul.connect.signing import certificate_builder
-from txconsul.connect.spiffe import AgentID, AuthorityID, BadSpiffeID, ServiceID, parse_spiffe_id
+from txconsul.connect.ca import agents_authority, known_datacenters
+from txconsul.connect.ca.agents_authority import chain_problem, credentials_for, fingerprint, link, with_new_root
+from txconsul.connect.ca.certificate_parsing import read_certificate, read_key
+from txconsul.connect.ca.known_datacenters import check_authority, report_of, with_report, without_datacenter
+from txconsul.connect.ca.leaf_signing_requests import read_leaf_subject
+from txconsul.connect.ca.signing import certificate_builder
+from txconsul.connect.ca.spiffe import AgentID, AuthorityID, BadSpiffeID, ServiceID, parse_spiffe_id
 from txconsul.errors import InvalidRequest
 from txconsul.records.secure.cluster import CLIENT, SERVER, KnownDatacenter
 

@@ -15,9 +15,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import vectors
 from tests.connect.making import CLUSTER, NOW, TRUST, authority, key, request
-from txconsul.codec.gomsgpack import decode, unpack_first
-from txconsul.connect import signing
-from txconsul.connect.certificate_parsing import (
+from txconsul.connect.ca import signing
+from txconsul.connect.ca.certificate_parsing import (
     BadCertificate,
     extension,
     is_consistent,
@@ -26,8 +25,9 @@ from txconsul.connect.certificate_parsing import (
     read_request,
     root_record,
 )
-from txconsul.connect.spiffe import AgentID, AuthorityID, ServiceID
+from txconsul.connect.ca.spiffe import AgentID, AuthorityID, ServiceID
 from txconsul.language.go.time import pack_time
+from txconsul.records.codec.gomsgpack import decode, unpack_first
 from txconsul.records.mesh.certificate_requests import CASignRequest, SignedResponse
 
 

@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.connect.spiffe import (
+from txconsul.connect.ca.spiffe import (
     AgentID,
     AuthorityID,
     BadSpiffeID,

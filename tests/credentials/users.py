@@ -14,11 +14,11 @@ from simulation.agents_tls import openssl_time
 from tests.agent.cluster.secured import ROOT, ask
 from tests.client.mesh_programs import Capitals, Greeter, Keeping, Recorder
 from tests.credentials.sites import HOST
+from txconsul.cli.proxy.local_agent import ProxyAgent
+from txconsul.cli.proxy.proxy import BuiltinProxy
+from txconsul.cli.proxy.settings import BuiltinProxySettings, UpstreamPort
 from txconsul.client import Client, MeshClientEndpoint, MeshServerEndpoint
-from txconsul.net.http.agent_settings import ClientSettings
-from txconsul.proxy.local_agent import ProxyAgent
-from txconsul.proxy.proxy import BuiltinProxy
-from txconsul.proxy.settings import BuiltinProxySettings, UpstreamPort
+from txconsul.net.http_client.agent_settings import ClientSettings
 
 
 class User:

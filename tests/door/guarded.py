@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from tests.methods.serving import Served
+from tests.api.methods.serving import Served
 from txconsul.door.token_resolver import StateTokenResolver
 from txconsul.records.acl.objects import ACLLink, ACLPolicy, ACLPolicyBatchSetRequest, ACLToken, ACLTokenBatchSetRequest
 from txconsul.records.command import Command

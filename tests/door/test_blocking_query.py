@@ -13,15 +13,15 @@ from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import tries
-from tests.methods.serving import Served, evaluated
+from tests.api.methods.serving import Served, evaluated
 from tests.state.acl_commands import acl_commands, uuid
 from tests.state.driving import Driven, key_op
 from tests.state.model import IDS, Model
 from tests.state.sequences import ALL_KEYS, ALL_NAMES, ALL_NODES, ALL_QUERIES, ALL_SESSIONS, COMMANDS, perform, settled
+from txconsul.api.methods.all_methods import METHODS
 from txconsul.door.authorizer import ALLOW_ALL, Authorizer
 from txconsul.door.method_registry import Read
 from txconsul.errors import TxconsulError
-from txconsul.methods.all_methods import METHODS
 from txconsul.records.acl.requests import (
     ACLAuthMethodGetRequest,
     ACLAuthMethodListRequest,

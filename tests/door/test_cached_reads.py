@@ -14,16 +14,16 @@ from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow
-from tests.methods.serving import Served, evaluated
+from tests.api.methods.serving import Served, evaluated
 from txconsul.acl.authorizer import PolicyAuthorizer
 from txconsul.acl.rules import read_rules
+from txconsul.api.methods.all_methods import METHODS
 from txconsul.basics.sized_cache import ENTRY_BYTES, Budget
 from txconsul.door.authorizer import ALLOW_ALL, Authorizer, TokenAuthorizer
 from txconsul.door.cached_reads import Views
 from txconsul.door.method_registry import Read
 from txconsul.door.read_responses import View
 from txconsul.errors import InvalidRequest, PermissionDenied
-from txconsul.methods.all_methods import METHODS
 from txconsul.records.catalog.coordinates import Coordinate, Position
 from txconsul.records.catalog.nodes import DeregisterRequest, RegisterRequest
 from txconsul.records.catalog.requests import ChecksInStateRequest, DCSpecificRequest, ServiceSpecificRequest
@@ -31,9 +31,9 @@ from txconsul.records.catalog.services import ConnectProxyConfig, NodeService
 from txconsul.records.filter import BadExpression
 from txconsul.records.health import HealthCheck
 from txconsul.records.query import Context, QueryOptions, QuerySource
-from txconsul.scheduling.time_slices import TimeSlicer
 from txconsul.state.db.watches import WOKEN_AT_ONCE
 from txconsul.state.machine import StateMachine
+from txconsul.system.scheduling.time_slices import TimeSlicer
 
 NEAR = QuerySource(datacenter="dc1", node="n2")
 NODES, SERVICES, STATES = ("n1", "n2", "N3"), ("web", "db"), ("passing", "warning", "critical")

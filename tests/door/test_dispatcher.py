@@ -8,9 +8,8 @@ from typing import Any
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.api.methods.serving import SECOND, Served
 from tests.door.key_requests import get, put
-from tests.methods.serving import SECOND, Served
-from txconsul.codec.gomsgpack import decode
 from txconsul.door.door_context import AgentStatus, NextHop
 from txconsul.door.method_registry import Rule
 from txconsul.door.read_responses import ReadResponse
@@ -27,6 +26,7 @@ from txconsul.errors import (
 from txconsul.records.catalog.nodes import DeregisterRequest, RegisterRequest
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.catalog.services import NodeService
+from txconsul.records.codec.gomsgpack import decode
 from txconsul.records.command import Command
 from txconsul.records.health import HealthCheck
 from txconsul.records.kv.keys import DirEntry, KeyListRequest, KeyRequest, KVSRequest

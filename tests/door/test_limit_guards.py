@@ -6,15 +6,15 @@ from unittest.mock import Mock
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 
-from tests.methods.acl.permitted import EndpointTestCase
+from tests.api.methods.acl.permitted import EndpointTestCase
 from txconsul.acl.shared_rate import MAINTENANCE, ORDINARY
+from txconsul.api.methods.all_methods import METHODS
 from txconsul.door import rate_limits
 from txconsul.door.limits.addresses import AddressLimits, ServerSources
 from txconsul.door.limits.exemptions import LimitExemptions
 from txconsul.door.overload.importance import ANTI_ENTROPY
 from txconsul.door.rate_limits import ClientRateLimit, RateLimiter, ServerRateLimits, TokenLookups
 from txconsul.errors import TooManyRequests
-from txconsul.methods.all_methods import METHODS
 from txconsul.metrics.metrics import Metrics
 from txconsul.records.acl.builtin_policies import ANONYMOUS, ANONYMOUS_SECRET
 from txconsul.records.acl.requests import BY_ACCESSOR, BY_SECRET

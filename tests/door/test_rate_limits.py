@@ -7,10 +7,10 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.methods.serving import Served
+from tests.api.methods.serving import Served
+from txconsul.api.methods.all_methods import METHODS
 from txconsul.door.rate_limits import ClientRateLimit, LimitedRequests, RateLimiter, ServerRateLimits, TokenLookups
 from txconsul.errors import RetryElsewhere, RetryLater, TooManyRequests
-from txconsul.methods.all_methods import METHODS
 from txconsul.metrics.metrics import Metrics
 from txconsul.records.catalog.usage import OperatorUsageRequest
 from txconsul.records.kv.keys import DirEntry, KeyRequest, KVSRequest

@@ -7,9 +7,9 @@ from typing import Any
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.api.methods.serving import Served
 from tests.door.guarded import Guarded
-from tests.methods.serving import Served
-from txconsul.methods.all_methods import METHODS
+from txconsul.api.methods.all_methods import METHODS
 from txconsul.metrics.names import METRICS
 from txconsul.records.acl.objects import ACLAuthMethod, ACLAuthMethodBatchSetRequest
 from txconsul.records.acl.requests import ACLLogoutRequest

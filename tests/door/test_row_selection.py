@@ -7,13 +7,14 @@ from types import SimpleNamespace
 from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.methods.acl.permitted import EndpointTestCase, permitted
+from tests.api.methods.acl.permitted import EndpointTestCase, permitted
+from txconsul.api.methods.all_methods import METHODS
+from txconsul.basics.steps import finish
 from txconsul.door import long_reads
 from txconsul.door.authorizer import ALLOW_ALL
 from txconsul.door.instance_selection import select
 from txconsul.door.rtt_sort import distance_of
 from txconsul.errors import PermissionDenied
-from txconsul.methods.all_methods import METHODS
 from txconsul.records.catalog.coordinates import Coordinate, CoordinateBatch
 from txconsul.records.catalog.nodes import CheckServiceNode, Node, RegisterRequest
 from txconsul.records.catalog.prepared_queries import ServiceQuery
@@ -22,7 +23,6 @@ from txconsul.records.command import Command
 from txconsul.records.health import HealthCheck
 from txconsul.records.query import QueryOptions, QuerySource
 from txconsul.serf.coordinate import ORIGIN
-from txconsul.steps import finish
 
 
 class SelectionTests(EndpointTestCase):

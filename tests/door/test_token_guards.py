@@ -5,8 +5,8 @@ from unittest.mock import Mock
 
 from twisted.internet.defer import Deferred
 
+from tests.api.methods.acl.permitted import EndpointTestCase, permitted
 from tests.door.guarded import an_id
-from tests.methods.acl.permitted import EndpointTestCase, permitted
 from txconsul.door import authorizer as authorizers
 from txconsul.door.acl_context import ACLContext
 from txconsul.door.authorizer import ALLOW_ALL, TokenAuthorizer, TokenUnresolved

@@ -7,9 +7,9 @@ from typing import Any
 from twisted.internet.defer import Deferred, succeed
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.api.methods.serving import Served
 from tests.door.guarded import Guarded, an_id
 from tests.door.key_requests import get, put
-from tests.methods.serving import Served
 from txconsul.door.authorizer import Authorizer, TokenAuthorizer
 from txconsul.door.door_context import NextHop
 from txconsul.door.token_resolver import ACLNotFound, NewTokens, RootDenied, StateTokenResolver

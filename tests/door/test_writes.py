@@ -5,7 +5,7 @@ from __future__ import annotations
 from twisted.internet.defer import CancelledError, Deferred, fail, maybeDeferred
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.methods.serving import Served
+from tests.api.methods.serving import Served
 from txconsul.errors import InvalidRequest, NoLeader
 from txconsul.language.go.time import pack_time
 from txconsul.records.catalog.nodes import RegisterRequest
@@ -16,7 +16,7 @@ from txconsul.records.kv.keys import DirEntry, KVSRequest
 from txconsul.records.kv.sessions import Session, SessionRequest
 from txconsul.records.mesh.federation import FederationState, FederationStateRequest
 from txconsul.records.query import Relayed
-from txconsul.scheduling.time_slices import TimeSlicer
+from txconsul.system.scheduling.time_slices import TimeSlicer
 
 PUT = KVSRequest(op="set", dir_ent=DirEntry(key=b"a", value=b"1"))
 

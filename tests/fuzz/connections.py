@@ -11,27 +11,27 @@ from twisted.internet.protocol import connectionDone
 from twisted.internet.task import Clock
 
 from tests.fuzz.target import SEPARATOR, Target, choice_and_rest, in_pieces, words_of
-from tests.http.connected import Application, Transport
-from tests.http.reading import READ, REFUSED, events, put
-from tests.yamux import framing
+from tests.net.http_server.connected import Application, Transport
+from tests.net.http_server.reading import READ, REFUSED, events, put
+from tests.rpc.yamux import framing
 from txconsul.agent.checks.http_connection import CheckConnection
 from txconsul.errors import BadRequest, TxconsulError
-from txconsul.grpc.channel import Channel
-from txconsul.grpc.client import SingleCall
-from txconsul.grpc.framing import frame_message
-from txconsul.grpc.metrics import GRPCClientMetrics
-from txconsul.grpc.server import GRPCServer
-from txconsul.http.http2_connection import HTTP2Connection
-from txconsul.http.response import HTTPResponse
-from txconsul.http.server import HTTPFactory
-from txconsul.http2.frames import PREFACE
-from txconsul.http2.header_compression import encode_headers
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.dialing import OutgoingTLS, TLSOptions
-from txconsul.net.http.client import HTTPRequestEncoder
-from txconsul.net.throttled_log import ThrottledLog
-from txconsul.yamux.connection import Multiplex
-from txconsul.yamux.stream import YamuxStream
+from txconsul.net.grpc.channel import Channel
+from txconsul.net.grpc.client import SingleCall
+from txconsul.net.grpc.framing import frame_message
+from txconsul.net.grpc.metrics import GRPCClientMetrics
+from txconsul.net.grpc.server import GRPCServer
+from txconsul.net.http2.frames import PREFACE
+from txconsul.net.http2.header_compression import encode_headers
+from txconsul.net.http_client.client import HTTPRequestEncoder
+from txconsul.net.http_server.http2_connection import HTTP2Connection
+from txconsul.net.http_server.response import HTTPResponse
+from txconsul.net.http_server.server import HTTPFactory
+from txconsul.rpc.yamux.connection import Multiplex
+from txconsul.rpc.yamux.stream import YamuxStream
+from txconsul.system.throttled_log import ThrottledLog
 
 _PEER = IPv4Address("TCP", "10.0.0.1", 5)
 
@@ -258,7 +258,7 @@ TARGETS = {
     "http1": Target(
         _read_http1,
         _http1_seeds,
-        ("http/parser.py", "http/body_reader.py", "http/connection.py"),
+        ("net/http_server/parser.py", "net/http_server/body_reader.py", "net/http_server/connection.py"),
         words=(
             b"\r\n",
             *words_of("HEAD Content-Length: Transfer-Encoding: chunked Expect: Connection: Host: HTTP/1.0"),
@@ -267,7 +267,7 @@ TARGETS = {
     "http2": Target(
         _read_http2,
         _http2_seeds,
-        ("http2/*.py", "grpc/framing.py", "grpc/server.py", "grpc/channel.py", "grpc/client.py"),
+        ("http2/*.py", "net/grpc/framing.py", "net/grpc/server.py", "net/grpc/channel.py", "net/grpc/client.py"),
         words=tuple(encode_headers([(name, "0")]) for name in ("grpc-status", ":status", "grpc-timeout")),
     ),
     "https": Target(_read_https, _https_seeds, ("http/http2_*.py", "http2/*.py")),

@@ -18,11 +18,11 @@ import msgspec
 from tests.fuzz.samples import responses, server
 from tests.fuzz.target import SEPARATOR, Target, choice_and_rest, in_pieces
 from txconsul.agent.stored import files, response_format
+from txconsul.basics.steps import finish
 from txconsul.errors import Corrupt
 from txconsul.records.operator.snapshot import SnapshotMeta
 from txconsul.records.raft.log import Configuration, Entry, Server
 from txconsul.state.machine import StateMachine
-from txconsul.steps import finish
 from txconsul.storage import log_segment_format as segment_format
 from txconsul.storage import snapshot_archive, stable
 from txconsul.storage.disk_thread import Inline
@@ -238,12 +238,21 @@ def _cache_seeds() -> Iterator[bytes]:
 
 TARGETS = {
     "snapshot-archive": Target(
-        _read_archive, _archive_seeds, ("storage/snapshot_archive.py", "codec/json.py"), (Corrupt,), (b"null", b"1e999")
+        _read_archive,
+        _archive_seeds,
+        ("storage/snapshot_archive.py", "records/codec/json.py"),
+        (Corrupt,),
+        (b"null", b"1e999"),
     ),
     "snapshot-state": Target(
         _read_state,
         _state_seeds,
-        ("state/snapshot_restore.py", "state/snapshot.py", "codec/gomsgpack.py", "codec/config_entry.py"),
+        (
+            "state/snapshot_restore.py",
+            "state/snapshot.py",
+            "records/codec/gomsgpack.py",
+            "records/codec/config_entry.py",
+        ),
         (Corrupt,),
     ),
     "raft-log": Target(
@@ -255,7 +264,12 @@ TARGETS = {
     "stored-cache": Target(
         _read_cache,
         _cache_seeds,
-        ("agent/stored/files.py", "agent/stored/response_format.py", "codec/msgpack_pieces.py", "rpc_api/replies.py"),
+        (
+            "agent/stored/files.py",
+            "agent/stored/response_format.py",
+            "records/codec/msgpack_pieces.py",
+            "api/rpc/replies.py",
+        ),
         (Corrupt,),
     ),
 }

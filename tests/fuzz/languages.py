@@ -18,9 +18,8 @@ from txconsul.acl.ignored_restrictions import ignored_restrictions
 from txconsul.acl.resource_types import CLUSTER_WIDE, KINDS
 from txconsul.acl.rule_parser import parse_simple_rules
 from txconsul.acl.rule_warnings import warnings_for_rules
-from txconsul.api.mesh.config_entries import decode_entry
-from txconsul.codec import gomsgpack
-from txconsul.codec import json as json_codec
+from txconsul.api.http.mesh.config_entries import decode_entry
+from txconsul.basics.steps import finish
 from txconsul.errors import BadRequest, InvalidRequest
 from txconsul.language.bexpr_grammar import BadExpression
 from txconsul.language.hcl.key_line_numbers import KeyLines
@@ -31,6 +30,8 @@ from txconsul.records.acl.objects import ACLToken
 from txconsul.records.catalog.nodes import RegisterRequest
 from txconsul.records.catalog.prepared_queries import PreparedQuery
 from txconsul.records.catalog.services import ServiceDefinition
+from txconsul.records.codec import gomsgpack
+from txconsul.records.codec import json as json_codec
 from txconsul.records.config_entry.kinds import KINDS as KINDS_OF_ENTRIES
 from txconsul.records.filter import compile_filter
 from txconsul.records.kv.sessions import Session
@@ -39,7 +40,6 @@ from txconsul.records.mesh.intentions import Intention
 from txconsul.records.secure import invitation
 from txconsul.records.secure.cluster import encode
 from txconsul.records.secure.invitation import BadInvitation, Invitation, parse_invitation
-from txconsul.steps import finish
 
 
 def _text(data: bytes) -> str:
@@ -166,7 +166,7 @@ TARGETS = {
     "json": Target(
         _read_json,
         _json_seeds,
-        ("codec/json.py", "codec/config_entry.py", "records/weak_decode.py"),
+        ("records/codec/json.py", "records/codec/config_entry.py", "records/weak_decode.py"),
         (BadRequest,),
         words_of(
             r'null true -1 1e999 1.5 18446744073709551616 [] {} [null] [{}] "\ud800" "10s" "2006-01-02T15:04:05Z"'

@@ -8,11 +8,11 @@ from functools import cache
 from itertools import islice
 from random import Random
 
-from tests.dns.fuzzing import Edge, questions
+from tests.api.dns.fuzzing import Edge, questions
 from tests.fuzz.target import SEPARATOR, Target, choice_and_rest, words_of
 from tests.swim import fuzzing
-from txconsul.dns import message
-from txconsul.steps import finish
+from txconsul.api.dns import message
+from txconsul.basics.steps import finish
 from txconsul.swim.messages import BadGossip, SwimMessageKind, read_message, write_message
 from txconsul.swim.packet import Wrapping, with_compression, with_label
 from txconsul.swim.stream import StreamReader, write_stream
@@ -105,7 +105,13 @@ TARGETS = {
     "dns": Target(
         _read_dns,
         _dns_seeds,
-        ("dns/message.py", "dns/queries.py", "dns/query_names.py", "dns/truncation.py", "dns/server.py"),
+        (
+            "api/dns/message.py",
+            "api/dns/queries.py",
+            "api/dns/query_names.py",
+            "api/dns/truncation.py",
+            "api/dns/server.py",
+        ),
         words=tuple(bytes([len(word)]) + word for word in words_of("dc peer ap ns sg port node addr _udp dc1 query")),
     ),
 }

@@ -11,17 +11,17 @@ from typing import Any
 from tests.fuzz.samples import filled, responses
 from tests.fuzz.target import Target, choice_and_rest, in_pieces
 from tests.rpc import fuzzing
-from txconsul.codec import json
-from txconsul.codec.gomsgpack import BadMessage
-from txconsul.methods.all_methods import METHODS as DECLARED
+from txconsul.api.methods.all_methods import METHODS as DECLARED
+from txconsul.api.rpc.bodies import TYPED_MARK, LongReplyForm
+from txconsul.api.rpc.methods import SERVED
+from txconsul.basics.steps import finish
 from txconsul.raft.messages import AppendEntriesReply, InstallSnapshotReply, VoteReply
+from txconsul.records.codec import json
+from txconsul.records.codec.gomsgpack import BadMessage
 from txconsul.rpc import call, frames
 from txconsul.rpc.raft.decoding import RaftHeader, RaftRequest, Requests, Responses
 from txconsul.rpc.raft.encoding import RequestEncoder, encode_error, encode_reply
 from txconsul.rpc.server_port_protocols import FirstByte
-from txconsul.rpc_api.bodies import TYPED_MARK, LongReplyForm
-from txconsul.rpc_api.methods import SERVED
-from txconsul.steps import finish
 
 _METHODS = sorted(SERVED)
 #: Connections after which the server is replaced, so that its state stays small.
@@ -169,15 +169,15 @@ TARGETS = {
     "rpc-messages": Target(
         _read_messages,
         _message_seeds,
-        ("rpc/call.py", "codec/msgpack_scanner.py", "rpc/raft/decoding.py"),
+        ("rpc/call.py", "records/codec/msgpack_scanner.py", "rpc/raft/decoding.py"),
         (BadMessage,),
     ),
     "rpc-bodies": Target(
         _read_body,
         _body_seeds,
         (
-            *("rpc_api/*bodies.py", "rpc_api/requests.py", "rpc_api/replies.py"),
-            *("codec/*msgpack.py", "codec/msgpack_pieces.py", "codec/config_entry.py"),
+            *("rpc_api/*bodies.py", "api/rpc/requests.py", "api/rpc/replies.py"),
+            *("codec/*msgpack.py", "records/codec/msgpack_pieces.py", "records/codec/config_entry.py"),
         ),
         (BadMessage,),
     ),

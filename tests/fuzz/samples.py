@@ -7,17 +7,17 @@ from functools import cache
 from random import Random
 from typing import Any
 
-from tests.methods.following import Server
-from tests.methods.read_samples import requests
+from tests.api.methods.following import Server
+from tests.api.methods.read_samples import requests
+from txconsul.api.methods.all_methods import METHODS
+from txconsul.api.rpc.methods import SERVED
+from txconsul.basics.steps import finish
 from txconsul.door.authorizer import ALLOW_ALL
 from txconsul.door.read_responses import ReadResponse
 from txconsul.errors import TxconsulError
-from txconsul.methods.all_methods import METHODS
 from txconsul.records.base import Record
 from txconsul.records.config_entry.resolver import ServiceResolverConfigEntry
 from txconsul.records.field_declarations import Kind, Shape, fields_of
-from txconsul.rpc_api.methods import SERVED
-from txconsul.steps import finish
 
 
 def filled(record: type[Record], depth: int = 2) -> Any:

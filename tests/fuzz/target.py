@@ -15,7 +15,7 @@ import msgpack
 from twisted.logger import globalLogPublisher
 
 from tests import ROOT
-from txconsul.codec.gomsgpack import pack
+from txconsul.records.codec.gomsgpack import pack
 
 #: The longest input. It has room for more levels of nesting than Python's stack.
 INPUT_BYTES_MAX = 1 << 14

@@ -12,10 +12,10 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.gossip.pools import MemoryPoolCase
 from txconsul.gossip import protocol
 from txconsul.gossip.join_turns import STALL_SECONDS, WAIT_SECONDS_MAX, JoinTurns
-from txconsul.scheduling.time_slices import TimeSlicer
 from txconsul.serf.rejoining import RejoinRule
 from txconsul.swim.outputs import StreamRequest
 from txconsul.swim.stream import PushPull
+from txconsul.system.scheduling.time_slices import TimeSlicer
 
 
 class FirstByteOnly(Protocol):

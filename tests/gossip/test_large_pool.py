@@ -10,13 +10,13 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.gossip import GossipPool, protocol
 from txconsul.net.memory import Wire
-from txconsul.scheduling.time_slices import TimeSlicer
 from txconsul.serf.outputs import UserEventReceived
 from txconsul.serf.settings import Settings
 from txconsul.swim.keyring import Keyring
 from txconsul.swim.messages import NodeState
 from txconsul.swim.stream import PushPull
 from txconsul.swim.timing import GossipTiming
+from txconsul.system.scheduling.time_slices import TimeSlicer
 
 MEMBERS = [
     NodeState(addr=bytes([10, 9, 9, 9]), incarnation=1, name=f"n{number}", port=1, vsn=bytes([1, 5, 2, 2, 5, 4]))

@@ -26,11 +26,11 @@ from twisted.trial.unittest import TestCase
 from tests.real.process import DEADLINE_SECONDS, Process, environment
 from tests.rpc.raft_peer import RaftPeer
 from tests.waiting import eventually, working_seconds
-from txconsul.codec.gomsgpack import pack
-from txconsul.codec.msgpack_scanner import stream
-from txconsul.consensus.snapshots import SnapshotPolicy
 from txconsul.net.direct import DirectNetwork
+from txconsul.raft.runner.snapshots import SnapshotPolicy
 from txconsul.raft.timing import Timing
+from txconsul.records.codec.gomsgpack import pack
+from txconsul.records.codec.msgpack_scanner import stream
 from txconsul.records.command import Command
 from txconsul.records.kv.keys import DirEntry, KVSRequest
 from txconsul.state.commands import encode_command

@@ -7,7 +7,7 @@ import shutil
 from twisted.internet.defer import Deferred
 from twisted.internet.utils import getProcessOutput
 
-from tests.dns.listening import ListeningTestCase
+from tests.api.dns.listening import ListeningTestCase
 
 
 class CookieTests(ListeningTestCase):

@@ -13,8 +13,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from http_reference.document import make_document
 from http_reference.examples import operation_of
-from tests.api.route_samples import SAMPLES, Sample
-from tests.api.sample_server import SECURED_SAMPLES, SINGLE_SERVER_SAMPLES, SampleServer
+from tests.api.http.route_samples import SAMPLES, Sample
+from tests.api.http.sample_server import SECURED_SAMPLES, SINGLE_SERVER_SAMPLES, SampleServer
 from tests.interop.discovering import DiscoveryTestCase, needs
 from tests.real.process import ROOT
 

@@ -20,11 +20,11 @@ from tests.interop.dev_vault import ROOT_TOKEN, dev_vault, unique
 from tests.mesh.harness import Application, Cluster, Response, examples
 from tests.mesh.harness.agent import new_directory
 from tests.providers.vault.chains import verify
-from txconsul.connect.certificate_parsing import authority_key_id, extension, read_certificate, uris_of
+from txconsul.connect.ca.certificate_parsing import authority_key_id, extension, read_certificate, uris_of
 from txconsul.language.hcl import values as hcl
-from txconsul.net.interfaces import global_reactor
 from txconsul.net.reactor import ReactorNetwork
-from txconsul.process.plugin_loading import CA_PROVIDERS
+from txconsul.system.process.plugin_loading import CA_PROVIDERS
+from txconsul.system.reactor_types import global_reactor
 from txconsul.testing.contracts.authorities import CAProviderContract
 
 CONFIGURATION = "/v1/connect/ca/configuration"

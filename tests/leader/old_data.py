@@ -7,7 +7,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from txconsul.codec.gomsgpack import encode, unpack
+from txconsul.records.codec.gomsgpack import encode, unpack
 from txconsul.records.command import Command
 from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry
 from txconsul.records.mesh.intentions import Intention

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import msgspec
 
-from tests.methods.serving import Served
+from tests.api.methods.serving import Served
 from txconsul.leader.cluster_identity import ClusterIdentity
 from txconsul.leader.takeover import PrimaryAgreement
 from txconsul.records.command import Command

@@ -8,8 +8,8 @@ from tests import slow
 from tests.agent.cluster.secured import acl, ask
 from tests.leader.roles import RoleLeader, identity
 from tests.leader.sources import CONFIRM, DEFAULTS, DENY, NO_MESH, SourceTestCase
+from txconsul.api.methods.operator import cluster
 from txconsul.leader.takeover import PrimaryAgreement
-from txconsul.methods.operator import cluster
 from txconsul.state.descent import extends, stored_descent
 from txconsul.testing import MemoryCluster
 

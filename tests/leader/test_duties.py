@@ -6,9 +6,9 @@ from msgspec.structs import replace
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.api.methods.serving import Served
 from tests.leader.secure.founded import server_member
-from tests.methods.serving import Served
-from txconsul.codec.config_entry import entry_from
+from txconsul.basics.steps import SLICE_SECONDS, Steps
 from txconsul.errors import DiskFull
 from txconsul.leader.cluster_initialization import FEATURES, FirstWrites, config_entries, features
 from txconsul.leader.kv.session_ttl import RETRY as SESSION_RETRY
@@ -16,12 +16,12 @@ from txconsul.leader.kv.session_ttl import SessionTTL
 from txconsul.leader.kv.tombstones import STEP_SECONDS, TTL_SECONDS, Tombstones
 from txconsul.metrics.jobs import Job
 from txconsul.records.catalog.nodes import RegisterRequest
+from txconsul.records.codec.config_entry import entry_from
 from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry
 from txconsul.records.kv.keys import DirEntry, KVSRequest
 from txconsul.records.kv.sessions import Session, SessionRequest, SessionSpecificRequest
 from txconsul.state.catalog.virtual_ips import IPV6_SWITCH
 from txconsul.state.store import Store
-from txconsul.steps import SLICE_SECONDS, Steps
 
 
 class SessionTTLTests(SynchronousTestCase):

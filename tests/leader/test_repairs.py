@@ -12,18 +12,19 @@ from msgspec.structs import replace
 from twisted.internet.defer import Deferred, succeed
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.api.methods.serving import Served
 from tests.leader.old_data import OLD_KEY_IDS, add_default_protocol, add_intentions, intention_id
-from tests.methods.serving import Served
 from tests.state.driving import Driven, rows
-from txconsul.codec.gohash import go_hash
-from txconsul.codec.gomsgpack import pack
-from txconsul.connect.ca_settings import AuthoritySettings, state_id
+from txconsul.basics.steps import finish
+from txconsul.connect.ca.ca_settings import AuthoritySettings, state_id
 from txconsul.leader.mesh import config_entry_replication
 from txconsul.leader.repair_duty import RepairDuty
 from txconsul.leader.repairs import COMMAND_ROWS, RepairCommand, apply_repairs, repairs, tokens_with_lost_rules
 from txconsul.records.acl.builtin_policies import BUILTIN_POLICIES, MANAGEMENT
 from txconsul.records.acl.objects import ACLLink, ACLToken
 from txconsul.records.catalog.services import ConnectProxyConfig, NodeService, ServiceConnect
+from txconsul.records.codec.gohash import go_hash
+from txconsul.records.codec.gomsgpack import pack
 from txconsul.records.command import Command
 from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.config_entry.intentions import ServiceIntentionsConfigEntry, SourceIntention
@@ -36,7 +37,6 @@ from txconsul.records.mesh.virtual_ip import PeeredServiceName, ServiceName
 from txconsul.records.operator.autopilot import SystemMetadataEntry, SystemMetadataRequest
 from txconsul.state.db import watches
 from txconsul.state.db.uuid_keys import uuid_key
-from txconsul.steps import finish
 
 
 class RepairsTestCase(SynchronousTestCase):

@@ -8,9 +8,8 @@ from msgspec.structs import replace
 from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.api.methods.serving import Served
 from tests.leader.restricting import restrict
-from tests.methods.serving import Served
-from txconsul.codec.config_entry import entry_from
 from txconsul.errors import NoPathToDatacenter
 from txconsul.leader.mesh.config_entry_replication import ReplicatedConfigEntries
 from txconsul.leader.mesh.federation_state_replication import FederationStates
@@ -23,6 +22,7 @@ from txconsul.leader.replication import (
     Replicator,
 )
 from txconsul.metrics.jobs import GRACE_SECONDS
+from txconsul.records.codec.config_entry import entry_from
 from txconsul.records.config_entry.requests import ConfigEntryRequest
 from txconsul.records.mesh.federation import FederationState, FederationStateRequest
 from txconsul.records.operator.jobs import FAILING, OK

@@ -8,19 +8,20 @@ from twisted.internet.defer import Deferred, fail
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow
+from tests.api.methods.serving import Served
 from tests.leader.roles import RoleLeader
-from tests.methods.serving import Served
-from txconsul.codec.config_entry import entry_from
+from txconsul.api.methods.catalog.registration import register
+from txconsul.api.methods.mesh.config_entries import apply
+from txconsul.basics.steps import SLICE_SECONDS
 from txconsul.door.method_registry import call_method
 from txconsul.door.server_context import RestoreUnderWay
 from txconsul.errors import DiskFull, LeadershipLost, NoLeader, NoSpaceAtOthers, NotYetWritten
 from txconsul.leader.cluster_initialization import FEATURES, RETRY_SECONDS, FirstWrites, features, origin
 from txconsul.leader.kv.session_ttl import INTERRUPTED_SECONDS, SessionTTL
 from txconsul.leader.secure.writer import SecureWriter
-from txconsul.methods.catalog.registration import register
-from txconsul.methods.mesh.config_entries import apply
 from txconsul.metrics.jobs import Job
 from txconsul.records.catalog.nodes import RegisterRequest
+from txconsul.records.codec.config_entry import entry_from
 from txconsul.records.command import Command
 from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry
 from txconsul.records.config_entry.requests import ConfigEntryRequest
@@ -28,7 +29,6 @@ from txconsul.records.kv.sessions import Session, SessionRequest, SessionSpecifi
 from txconsul.records.query import ITSELF, QueryOptions
 from txconsul.state.origin import SPARED_KEY
 from txconsul.state.store import Store
-from txconsul.steps import SLICE_SECONDS
 from txconsul.testing import MemoryCluster
 
 NODE = RegisterRequest(node="n", address="10.0.0.1")

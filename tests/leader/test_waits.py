@@ -6,7 +6,7 @@ from itertools import product
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.methods.serving import Served
+from tests.api.methods.serving import Served
 from txconsul.leader.waits import STORE_SECONDS, WRITES_MAX, ObservedWaits
 from txconsul.records.command import Command
 

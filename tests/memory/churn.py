@@ -8,8 +8,8 @@ from typing import Any
 
 from twisted.internet.defer import Deferred
 
-from tests.api.route_samples import path
-from txconsul.net.http.http1 import Response
+from tests.api.http.route_samples import path
+from txconsul.net.http_client.http1 import Response
 from txconsul.testing import MemoryAgent, MemoryCluster
 
 Workload = Callable[["Churn"], object]

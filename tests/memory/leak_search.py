@@ -16,7 +16,7 @@ from tests.memory.churn import Churn
 from tests.memory.cycles import garbage_cycles
 from tests.memory.limits import LIMITS
 from tests.memory.scenarios import Scenario
-from txconsul.agent.garbage_collector import release_failures
+from txconsul.agent.memory.garbage_collector import release_failures
 from txconsul.leader.kv import tombstones
 
 #: A difference of up to this many items is no leak. Larger ones are often none either, but timers and calls.

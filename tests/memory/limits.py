@@ -5,15 +5,15 @@ The census does not count them or their content, and fails if one exceeds its li
 """
 
 from txconsul.acl import token_uses
+from txconsul.agent.cache.leaves import leaf_certificates
 from txconsul.agent.doctor import member_history
-from txconsul.agent.mesh import leaf_certificates
 from txconsul.agent.secure import secured_agent
 from txconsul.agent.timeline import findings, load, recorder
 from txconsul.agent.tokens.remote_token_resolver import TOKENS_BYTES_MIN
 from txconsul.basics.sized_cache import ENTRY_BYTES
-from txconsul.connect import agents_authority, known_datacenters
+from txconsul.connect.ca import agents_authority, known_datacenters
+from txconsul.connect.envoy import delta
 from txconsul.metrics.instruments import LABELS_MAX
-from txconsul.net import throttled_log
 from txconsul.records import filter
 from txconsul.serf import dedup_buffer, rejoining
 from txconsul.state import store
@@ -21,7 +21,7 @@ from txconsul.state.catalog import check_history
 from txconsul.state.db import recent_changes
 from txconsul.state.history import rows as history_rows
 from txconsul.swim.broadcasts import NEWEST
-from txconsul.xds import delta
+from txconsul.system import throttled_log
 
 #: Histories drop their oldest items.
 _HISTORIES = {

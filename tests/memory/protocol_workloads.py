@@ -11,13 +11,13 @@ from twisted.internet.protocol import DatagramProtocol, Factory, Protocol
 
 from tests.agent.grpc_services import messages
 from tests.agent.grpc_services.calling import GRPCTestCase
-from tests.api.route_samples import SAMPLES, path
-from tests.dns.asking import question
+from tests.api.dns.asking import question
+from tests.api.http.route_samples import SAMPLES, path
 from tests.memory.churn import Churn
 from tests.memory.workloads import NODE, UNKNOWN
-from txconsul.codec.gomsgpack import pack
+from txconsul.api.rpc.methods import SERVED
+from txconsul.records.codec.gomsgpack import pack
 from txconsul.rpc import call
-from txconsul.rpc_api.methods import SERVED
 from txconsul.testing import MemoryAgent
 
 _NAMES = (

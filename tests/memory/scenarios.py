@@ -84,7 +84,7 @@ class Scenario(NamedTuple):
     A cluster and its workloads.
 
     @ivar has_faults: whether agents fail. Their errors may pass any coroutine, so that only
-        L{release_failures<txconsul.agent.garbage_collector.release_failures>} ends all their cycles.
+        L{release_failures<txconsul.agent.memory.garbage_collector.release_failures>} ends all their cycles.
     @ivar skips_time: whether days can be skipped. Several servers would then elect a new leader, which has none of
         the leaks of the old one.
     """

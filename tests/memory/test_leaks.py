@@ -9,12 +9,12 @@ from __future__ import annotations
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import long_search, slow, tries
-from tests.api.asking import settings
+from tests.api.http.asking import settings
 from tests.memory import scenarios
 from tests.memory.leak_search import find_leaks, running
 from tests.memory.mesh_workloads import ENTRIES
-from txconsul.api.request_dispatch import APIDispatcher
-from txconsul.api.route_table import ROUTES_WITH_ACL
+from txconsul.api.http.request_dispatch import APIDispatcher
+from txconsul.api.http.route_table import ROUTES_WITH_ACL
 from txconsul.records.config_entry.kinds import KINDS
 
 #: The routes that no workload can use again and again. Their refusals are checked all the same.

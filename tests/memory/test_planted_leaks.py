@@ -13,7 +13,7 @@ from tests.memory import leak_search
 from tests.memory.churn import Churn
 from tests.memory.cycles import garbage_cycles
 from tests.memory.scenarios import Scenario
-from txconsul.agent.garbage_collector import freeze
+from txconsul.agent.memory.garbage_collector import freeze
 from txconsul.errors import TxconsulError
 from txconsul.state import query_template
 from txconsul.testing import MemoryCluster

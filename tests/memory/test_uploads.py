@@ -9,7 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests import slow
 from tests.agent.cluster.secured import ROOT, acl, ask
 from tests.net.live_objects import count
-from txconsul.api.body_limits import SPOOL_MEMORY_BYTES, Spool
+from txconsul.api.http.body_limits import SPOOL_MEMORY_BYTES, Spool
 from txconsul.testing import MemoryCluster
 
 

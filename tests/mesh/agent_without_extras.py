@@ -2,7 +2,7 @@
 
 from txconsul.agent.mesh import envoy_api
 from txconsul.cli.main import run
-from txconsul.xds.envoy_json import NOT_INSTALLED
+from txconsul.connect.envoy.envoy_json import NOT_INSTALLED
 
 if __name__ == "__main__":
     assert hasattr(envoy_api, "load_envoy_api")

@@ -9,8 +9,8 @@ from twisted.internet.task import deferLater
 
 from txconsul.agent.mesh import xds_stream
 from txconsul.agent.mesh.queries import SharedWatches
+from txconsul.api.methods.mesh import discovery_chain
 from txconsul.cli.main import run
-from txconsul.methods.mesh import discovery_chain
 
 #: Seconds between the first results of two discovery chains.
 CHAIN_SECONDS = 0.3

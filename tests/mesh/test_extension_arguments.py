@@ -17,18 +17,18 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.connect.chains import HTTP, compiled
+from tests.connect.envoy.reading import content, envoy_reads
+from tests.connect.envoy.snapshots import configuration, found, instance, known, reach
 from tests.mesh.extension_arguments import PERCENT, Row, declared_arguments, rows
 from tests.mesh.harness.envoy import envoy_program
 from tests.mesh.wasm_module import MODULE
 from tests.real.process import ProcessTestCase, until
 from tests.waiting import DEADLINE_SECONDS
-from tests.xds.reading import content, envoy_reads
-from tests.xds.snapshots import configuration, found, instance, known, reach
-from txconsul.codec.config_entry import entry_from
+from txconsul.api.methods.mesh.entry_warnings import entry_warnings
+from txconsul.basics.steps import finish
+from txconsul.connect.envoy.envoy_protobuf import CLUSTER, LISTENER
 from txconsul.errors import InvalidRequest
-from txconsul.methods.mesh.entry_warnings import entry_warnings
-from txconsul.steps import finish
-from txconsul.xds.envoy_protobuf import CLUSTER, LISTENER
+from txconsul.records.codec.config_entry import entry_from
 
 PUBLIC = "public_listener:0.0.0.0:20000"
 #: Why a listener stays closed although the write cannot know it: names and protocols depend on the proxy.

@@ -9,14 +9,14 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from tests.dns.asking import question, show
+from tests.api.dns.asking import question, show
 from tests.mesh import slow_loading_agent
 from tests.mesh.harness import Address, Agent, Cluster, MeshTestCase, new_address
 from tests.real.process import COMMAND, until
 from tests.waiting import DEADLINE_SECONDS
 from txconsul.agent.stored.files import decode_file
 from txconsul.agent.stored.items import BYTES_MAX, secret_hash
-from txconsul.dns.message import decode
+from txconsul.api.dns.message import decode
 
 #: A client agent without a certificate of its own in its configuration.
 AUTO_ENCRYPT = {

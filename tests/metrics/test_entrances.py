@@ -6,7 +6,7 @@ from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul import errors
-from txconsul.methods.mesh.ca import SigningTooOften
+from txconsul.api.methods.mesh.ca import SigningTooOften
 from txconsul.metrics.entrances import Entrances, cause_of
 from txconsul.net.connection_limit import ClientRefusals
 from txconsul.records.operator.entrances import CONNECTIONS, FAULT, HTTP, LIMIT, NO_ROUTE, OWN_TOKEN, PROXIES, RECURSORS

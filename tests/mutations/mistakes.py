@@ -9,10 +9,6 @@ from contextlib import AbstractContextManager, contextmanager
 from typing import Any
 from unittest.mock import patch
 
-from txconsul.consensus.applier import Applier
-from txconsul.consensus.disk_writes import Durability
-from txconsul.consensus.linearizable_reads import ReadBarriers
-from txconsul.consensus.snapshot_transfer import SnapshotTransfer
 from txconsul.errors import NoLeader
 from txconsul.raft import replication
 from txconsul.raft.configuration import Membership
@@ -20,6 +16,10 @@ from txconsul.raft.core import RaftCore
 from txconsul.raft.log import RaftLog
 from txconsul.raft.messages import AppendEntriesReply
 from txconsul.raft.replication import Leadership
+from txconsul.raft.runner.applier import Applier
+from txconsul.raft.runner.disk_writes import Durability
+from txconsul.raft.runner.linearizable_reads import ReadBarriers
+from txconsul.raft.runner.snapshot_transfer import SnapshotTransfer
 
 Planting = Callable[[], AbstractContextManager[object]]
 

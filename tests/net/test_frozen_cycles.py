@@ -11,16 +11,16 @@ from tests.agent.certificates.issued import SERVER, Files
 from tests.net.live_objects import count
 from tests.rpc.connections import no_tls
 from txconsul.errors import ServerUnreachable
-from txconsul.grpc.client import SinglePing
 from txconsul.net.dialing import TLSHandshake
+from txconsul.net.grpc.client import SinglePing
 from txconsul.net.tls.client import ClientTLS
 from txconsul.rpc.dialer import Dialer, Peer
 from txconsul.rpc.frame_link import FrameLink, _ClientConnection
 from txconsul.rpc.pool import ConnectionPool
 from txconsul.rpc.server_port_protocols import FirstByte
 from txconsul.rpc.stream_link import StreamLink
+from txconsul.rpc.yamux.connection import Multiplex
 from txconsul.testing import MemoryCluster
-from txconsul.yamux.connection import Multiplex
 
 
 @slow

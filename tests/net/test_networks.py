@@ -17,12 +17,12 @@ from twisted.trial.unittest import SynchronousTestCase, TestCase
 
 from tests.net.protocols import Nobody
 from txconsul.errors import CallLost
-from txconsul.http.response import HTTPResponse
-from txconsul.http.server import HTTPFactory
 from txconsul.language.endpoint_strings import parse_description
 from txconsul.metrics.entrances import Entrances
 from txconsul.net.connection_limit import ConnectionLimit
 from txconsul.net.direct import ACCEPT_PAUSE_SECONDS, TURN_ACCEPTS_MAX, DirectNetwork, DirectPort
+from txconsul.net.http_server.response import HTTPResponse
+from txconsul.net.http_server.server import HTTPFactory
 from txconsul.net.listeners import open_listener
 from txconsul.net.memory import Wire
 from txconsul.net.poller import ReactorPoller

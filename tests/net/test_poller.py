@@ -14,8 +14,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from zope.interface.verify import verifyObject
 
 from tests.net.fake_pollers import Reactor
+from txconsul.basics.steps import SLICE_SECONDS
 from txconsul.net.poller import TURN_EVENTS_MAX, EpollPoller, ReactorPoller, poller_for
-from txconsul.steps import SLICE_SECONDS
 
 
 class Descriptor:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.net.http.request_head import encode_head
+from txconsul.net.http_client.request_head import encode_head
 
 
 class HeadTests(SynchronousTestCase):

@@ -16,9 +16,9 @@ from tests.net.fake_pollers import Poller
 from txconsul.net.stream import Stream, stalled_seconds
 from txconsul.net.tls.transport import TLSTransport
 from txconsul.rpc.frames import FrameConnection
+from txconsul.rpc.yamux.connection import WRITE_TIMEOUT, Multiplex
 from txconsul.system import IS_LINUX
 from txconsul.system.sockets import seconds_without_progress
-from txconsul.yamux.connection import WRITE_TIMEOUT, Multiplex
 
 
 class WriteTimeoutTests(SynchronousTestCase):

@@ -6,7 +6,7 @@ from twisted.internet.task import Clock
 from twisted.logger import formatEvent
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.net.throttled_log import INTERVAL, LINES_MAX, VALUE_CHARACTERS_MAX, ThrottledLog
+from txconsul.system.throttled_log import INTERVAL, LINES_MAX, VALUE_CHARACTERS_MAX, ThrottledLog
 
 
 class ThrottledLogTests(SynchronousTestCase):

@@ -13,7 +13,7 @@ from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 from tests.agent.auto_config.intro_tokens import authorization
-from tests.xds.example_entries import API, INGRESS, TERMINATING, WEB
+from tests.connect.envoy.example_entries import API, INGRESS, TERMINATING, WEB
 
 
 class Restriction(NamedTuple):

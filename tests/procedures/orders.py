@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from twisted.internet.defer import Deferred
 
-from txconsul.net.http.client import Response
+from txconsul.net.http_client.client import Response
 from txconsul.testing import MemoryCluster
 
 #: Virtual seconds that an operator waits after a step.

@@ -9,9 +9,9 @@ from cryptography import x509
 from twisted.internet.defer import Deferred, succeed
 from zope.interface import implementer
 
-from txconsul.connect import signing
-from txconsul.connect.certificate_parsing import read_certificate, read_key
-from txconsul.connect.spiffe import AuthorityID
+from txconsul.connect.ca import signing
+from txconsul.connect.ca.certificate_parsing import read_certificate, read_key
+from txconsul.connect.ca.spiffe import AuthorityID
 from txconsul.door.acl_context import LoginIdentity
 from txconsul.errors import InvalidRequest, PermissionDenied
 from txconsul.interfaces import (

@@ -17,7 +17,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.providers.jwt_keys import KEY, PUBLIC
 from txconsul.errors import InvalidRequest
-from txconsul.net.http.http1 import Response
+from txconsul.net.http_client.http1 import Response
 from txconsul.providers.auth_methods import AuthMethods
 from txconsul.providers.fetcher import ErrorResponse, Fetcher
 from txconsul.providers.jwt_claims import map_claims, map_list_claims

@@ -15,13 +15,13 @@ from zope.interface.verify import verifyObject
 from tests import vectors
 from tests.connect.making import CLUSTER, NOW, TRUST, authority, key, request
 from tests.state.driving import Driven
-from txconsul.codec.gomsgpack import decode
-from txconsul.connect.certificate_parsing import read_certificate
-from txconsul.connect.leaf_signing_requests import read_leaf_subject
-from txconsul.connect.spiffe import ServiceID
+from txconsul.connect.ca.certificate_parsing import read_certificate
+from txconsul.connect.ca.leaf_signing_requests import read_leaf_subject
+from txconsul.connect.ca.spiffe import ServiceID
 from txconsul.errors import InvalidRequest
 from txconsul.interfaces import ICAProvider
 from txconsul.providers.builtin_ca import BuiltinCA
+from txconsul.records.codec.gomsgpack import decode
 from txconsul.records.command import Command
 from txconsul.records.mesh.ca import CAConfiguration, CAConsulProviderState, CARequest
 from txconsul.storage.disk_thread import Inline

@@ -9,7 +9,6 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.providers.sample_plugins import LabelledCAFactory, PasswordFactory, returning
 from txconsul.errors import Unavailable
-from txconsul.process.plugin_loading import AUTH_METHODS, PluginKind
 from txconsul.providers.ca_context import STORED_CHARACTERS_MAX, CAStorage
 from txconsul.providers.ca_providers import WAITING_TASKS_MAX, CAPlugins, CAProviders
 from txconsul.providers.plugin_calls import PluginTimedOut
@@ -18,6 +17,7 @@ from txconsul.records.mesh.ca import CAConfiguration, CARequest
 from txconsul.state.mesh.ca import ConnectCA
 from txconsul.state.store import Store
 from txconsul.storage.disk_thread import Inline
+from txconsul.system.process.plugin_loading import AUTH_METHODS, PluginKind
 from txconsul.testing import MemoryCluster
 
 

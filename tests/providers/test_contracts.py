@@ -12,10 +12,10 @@ from twisted.trial.unittest import SynchronousTestCase, TestCase
 
 from tests.providers.jwt_keys import KEY, PUBLIC
 from tests.providers.sample_plugins import LabelledCA, LabelledCAFactory, ListFactory, PasswordFactory, crash, returning
-from txconsul.net.interfaces import global_reactor
 from txconsul.net.reactor import ReactorNetwork
-from txconsul.process.plugin_loading import AUTH_METHODS, CA_PROVIDERS, METRIC_EXPORTERS
 from txconsul.providers.fetcher import Fetcher
+from txconsul.system.process.plugin_loading import AUTH_METHODS, CA_PROVIDERS, METRIC_EXPORTERS
+from txconsul.system.reactor_types import global_reactor
 from txconsul.testing.contracts.auth_methods import AuthMethodContract
 from txconsul.testing.contracts.authorities import CAProviderContract
 from txconsul.testing.contracts.exporters import MetricExporterContract

@@ -10,8 +10,8 @@ from cryptography import x509
 from twisted.trial.unittest import TestCase
 
 from tests.extending_page import examples
-from txconsul.connect import signing
-from txconsul.connect.spiffe import AuthorityID
+from txconsul.connect.ca import signing
+from txconsul.connect.ca.spiffe import AuthorityID
 from txconsul.testing import MemoryCluster
 from txconsul.testing.contracts import CAProviderContract
 

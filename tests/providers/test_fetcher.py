@@ -7,7 +7,7 @@ from typing import Any
 from twisted.internet.protocol import Factory, Protocol
 
 from tests.agent.checks.peers import PeerCase
-from tests.net.http.forward_proxy import Proxy
+from tests.net.http_client.forward_proxy import Proxy
 from tests.net.tls.issued import CA, authority, certificate_pem, key_pem
 from txconsul.errors import InvalidRequest
 from txconsul.net.tls.certificates import pair

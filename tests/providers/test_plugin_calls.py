@@ -19,9 +19,9 @@ from zope.interface import directlyProvides
 from tests import slow
 from tests.providers.sample_plugins import crash, returning
 from tests.transports.wrappers import WrappedNetwork
-from txconsul.agent import garbage_collector
-from txconsul.agent.full_collection import UnhandledErrors
-from txconsul.agent.garbage_collector import freeze
+from txconsul.agent.memory import garbage_collector
+from txconsul.agent.memory.full_collection import UnhandledErrors
+from txconsul.agent.memory.garbage_collector import freeze
 from txconsul.errors import DiskFailed
 from txconsul.interfaces import IReservingLogStore, ISecureNetwork, ISinglePortNetwork, ITransportProvider
 from txconsul.language.endpoint_strings import escape_argument

@@ -28,7 +28,7 @@ from txconsul import interfaces as i
 from txconsul.agent.logs.formatting import text_line
 from txconsul.agent.server.backends import OpenBackend, find_backend
 from txconsul.agent.server.stores import Stores
-from txconsul.connect.spiffe import ServerID
+from txconsul.connect.ca.spiffe import ServerID
 from txconsul.errors import Corrupt, TxconsulError
 from txconsul.records.health import PASSING, CheckResult
 from txconsul.storage.backend import RaftStores

@@ -25,13 +25,13 @@ from tests.providers.sample_plugins import (
 )
 from txconsul.agent.lifecycle.startup_validation import validate_configuration
 from txconsul.configuration import agent_flags, load
-from txconsul.connect import signing
-from txconsul.connect.certificate_parsing import read_certificate
-from txconsul.connect.spiffe import AuthorityID, ServerID
+from txconsul.connect.ca import signing
+from txconsul.connect.ca.certificate_parsing import read_certificate
+from txconsul.connect.ca.spiffe import AuthorityID, ServerID
 from txconsul.errors import ConfigurationError, Unavailable
-from txconsul.net.interfaces import global_reactor
-from txconsul.process.plugin_loading import PluginKind
 from txconsul.providers.plugin_lookup import SEARCH_INTERVAL_SECONDS
+from txconsul.system.process.plugin_loading import PluginKind
+from txconsul.system.reactor_types import global_reactor
 from txconsul.testing import MemoryAgent, MemoryCluster
 
 CONFIGURATION = "/v1/connect/ca/configuration"

@@ -11,7 +11,6 @@ from typing import Any
 
 from tests.raft.disk import ListLog
 from tests.raft.wording import entries_words, entry_words, message_words, output_words
-from txconsul.codec import gomsgpack
 from txconsul.raft.core import RaftCore
 from txconsul.raft.messages import (
     AppendEntries,
@@ -29,6 +28,7 @@ from txconsul.raft.messages import (
     Truncate,
 )
 from txconsul.raft.timing import Timing
+from txconsul.records.codec import gomsgpack
 from txconsul.records.raft.log import Configuration, Entry, EntryType, Server, Suffrage
 
 #: Consul's fast setting.

@@ -6,10 +6,10 @@ from random import Random
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.codec import gomsgpack
 from txconsul.raft.core import RaftCore
 from txconsul.raft.messages import PreVoteReply, RequestPreVote, Send
 from txconsul.raft.timing import Timing
+from txconsul.records.codec import gomsgpack
 from txconsul.records.raft.log import Configuration, Entry, EntryType, Server
 from txconsul.storage.memory import MemoryDisk, MemoryLogStore
 

@@ -30,9 +30,9 @@ from simulation.agents_workloads import WORKLOADS
 from tests.real.cluster import HTTP_PORT, Cluster, ClusterAgent
 from tests.real.faults import Faults
 from txconsul.net.direct import DirectNetwork
-from txconsul.net.http.client import request
-from txconsul.net.http.http1 import Response
-from txconsul.process.own_process import monotonic
+from txconsul.net.http_client.client import request
+from txconsul.net.http_client.http1 import Response
+from txconsul.system.process.own_process import monotonic
 from txconsul.testing.linearizability import History, check
 
 #: Of each kind.

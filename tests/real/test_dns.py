@@ -5,10 +5,10 @@ from __future__ import annotations
 import json
 import socket
 
-from tests.dns.asking import question, show
+from tests.api.dns.asking import question, show
 from tests.real.process import ProcessTestCase
 from tests.waiting import DEADLINE_SECONDS
-from txconsul.dns.message import decode
+from txconsul.api.dns.message import decode
 
 
 class DNSTests(ProcessTestCase):

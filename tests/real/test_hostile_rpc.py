@@ -15,8 +15,8 @@ from contextlib import ExitStack, contextmanager
 from random import Random
 
 from tests.real.process import DEADLINE_SECONDS, ProcessTestCase
-from tests.yamux.framing import data, frame
-from txconsul.codec.gomsgpack import pack
+from tests.rpc.yamux.framing import data, frame
+from txconsul.records.codec.gomsgpack import pack
 from txconsul.rpc.call import REQUEST_BYTES_MAX, RPCRequestReader, request
 
 PORT = 8300

@@ -15,7 +15,7 @@ from unittest import SkipTest
 
 from tests.net.tls.issued import CA, CLIENT, SERVER, STRANGER, certificate_pem, key_pem
 from tests.real.process import DEADLINE_SECONDS, ProcessTestCase, environment, fetch, until
-from txconsul.http2.frames import PREFACE
+from txconsul.net.http2.frames import PREFACE
 
 REQUEST = b"GET /v1/kv/a?raw HTTP/1.1\r\nHost: x\r\n\r\n"
 

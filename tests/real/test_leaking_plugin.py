@@ -40,7 +40,7 @@ class Leaking:
 leaking = Leaking()
 """
 AGENT = """
-import sys, txconsul.__main__, txconsul.agent.full_collection as collection
+import sys, txconsul.__main__, txconsul.agent.memory.full_collection as collection
 collection.INTERVAL_SECONDS = collection.CHECK_SECONDS = {seconds}
 sys.exit(txconsul.__main__.run())
 """

@@ -18,4 +18,4 @@ class RunningClientTests(ProcessTestCase):
         loaded = set(re.findall(r"import '([\w.]+)'", process.output))
         plugins = {name for name in loaded if name.startswith("twisted.plugins.")}
         self.assertEqual(plugins, {"twisted.plugins.txconsul_transports"})
-        self.assertEqual(loaded & {"automat", "unittest", "txconsul.consensus", "txconsul.state.store"}, set())
+        self.assertEqual(loaded & {"automat", "unittest", "txconsul.raft.runner", "txconsul.state.store"}, set())

@@ -6,10 +6,10 @@ import signal
 import socket
 import ssl
 
-from tests.dns.asking import question, show
+from tests.api.dns.asking import question, show
 from tests.net.tls.issued import CA, CLIENT, SERVER, certificate_pem, key_pem
 from tests.real.process import DEADLINE_SECONDS, Process, ProcessTestCase
-from txconsul.dns.message import decode
+from txconsul.api.dns.message import decode
 
 
 class ReloadTests(ProcessTestCase):

@@ -69,7 +69,7 @@ class SignalTests(ProcessTestCase):
 
     def test_hangingThread(self):
         """An agent with a thread that never ends still exits after SIGTERM, with status 1."""
-        code = "import threading, txconsul.process.own_process; txconsul.process.own_process.EXIT_SECONDS = 2\n"
+        code = "import threading, txconsul.system.process.own_process as own; own.EXIT_SECONDS = 2\n"
         code += "threading.Thread(target=threading.Event().wait).start()\n"
         for program in PROGRAMS[:2]:
             process = self.run_after(code, program)

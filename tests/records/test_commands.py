@@ -12,7 +12,6 @@ from tests import tries
 from tests.records.ordering import in_order
 from tests.records.strategies import records
 from tests.vectors import data, load
-from txconsul.codec.gomsgpack import decode, encode, pack, unpack
 from txconsul.errors import Corrupt
 from txconsul.records.acl.objects import (
     ACLAuthMethod,
@@ -36,6 +35,7 @@ from txconsul.records.base import Record
 from txconsul.records.catalog.coordinates import Coordinate
 from txconsul.records.catalog.nodes import DeregisterRequest, RegisterRequest
 from txconsul.records.catalog.prepared_queries import PreparedQuery, PreparedQueryRequest
+from txconsul.records.codec.gomsgpack import decode, encode, pack, unpack
 from txconsul.records.command import IGNORABLE, Command
 from txconsul.records.kv.keys import DirEntry, KVSRequest, TombstoneRequest
 from txconsul.records.kv.sessions import Session, SessionRequest

@@ -7,9 +7,9 @@ from random import Random
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.codec import typed_msgpack
 from txconsul.records.catalog.nodes import CheckServiceNode, Node
 from txconsul.records.catalog.services import NodeService
+from txconsul.records.codec import typed_msgpack
 from txconsul.records.field_declarations import Kind, Shape
 from txconsul.records.health import HealthCheck
 from txconsul.records.kv.keys import DirEntry

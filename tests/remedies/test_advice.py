@@ -26,7 +26,7 @@ from tests.remedies import follows
 from tests.remedies.following import Following
 from txconsul.agent.secure.operator_parts import UnadmittedMembers
 from txconsul.agent.secure.renewal import CredentialsRenewal
-from txconsul.methods.operator import doctor
+from txconsul.api.methods.operator import doctor
 from txconsul.remedies import gossip_keys, membership
 from txconsul.state.secure import secure_state
 

@@ -16,8 +16,8 @@ from tests.cli.invoking import invoke
 from tests.remedies import follows
 from tests.remedies.data_directory_case import DataDirectoryTestCase
 from txconsul.agent.server.raft_data.progress import ProgressFile, RaftProgress
+from txconsul.api.methods.operator.doctor.warnings import WARNINGS
 from txconsul.errors import Corrupt
-from txconsul.methods.operator.doctor.warnings import WARNINGS
 from txconsul.remedies import data_directory, data_files, first_start
 from txconsul.remedies.data_directory import AgentFacts, start_empty
 from txconsul.storage.group_id import encode_group_id

@@ -9,7 +9,7 @@ from tests import slow
 from tests.agent.cluster.mesh_trust import chain_problem
 from tests.remedies import follows
 from tests.remedies.federations import FederationTestCase, command_in, primary_in
-from txconsul.connect.signing import new_key
+from txconsul.connect.ca.signing import new_key
 from txconsul.remedies import certificates, datacenters, mesh
 from txconsul.testing import MemoryCluster
 from txconsul.testing.memory_agent import BEGAN_UTC

@@ -14,7 +14,7 @@ from tests.agent.lifecycle.one_agent import OneAgentTestCase
 from tests.cli.invoking import invoke
 from tests.remedies import follows
 from txconsul.agent.tokens.agent_tokens import AgentTokens
-from txconsul.api.write_warnings import WARNING_BYTES_MAX
+from txconsul.api.http.write_warnings import WARNING_BYTES_MAX
 from txconsul.remedies import tokens as remedies
 
 #: Each kind of token, with its oldest name in the HTTP API and its attribute of L{AgentTokens}.

@@ -25,7 +25,7 @@ STEPS = re.compile(
 OTHER_PLACES = {
     "txconsul.agent.server.read_replica": "it introduces the steps of start_empty",
     "txconsul.leader.secure.removal": "a refusal names the right command",
-    "txconsul.methods.operator.doctor.wording": "findings are recognized by a command",
+    "txconsul.api.methods.operator.doctor.wording": "findings are recognized by a command",
 }
 
 

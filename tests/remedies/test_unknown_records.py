@@ -6,7 +6,7 @@ import shlex
 
 from tests.cli.snapshot_files import SnapshotCommandTestCase, archive_of, state_of
 from tests.remedies import follows
-from txconsul.codec.gomsgpack import pack
+from txconsul.records.codec.gomsgpack import pack
 from txconsul.records.command import Command
 from txconsul.remedies import unknown_records
 

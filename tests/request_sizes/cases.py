@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from tests.request_sizes import http_cases, other_cases
 from tests.request_sizes.measuring import Case
-from txconsul.api.route_table import ROUTES_WITH_ACL
+from txconsul.api.http.route_table import ROUTES_WITH_ACL
 
 
 def _route_of(target: bytes) -> str:

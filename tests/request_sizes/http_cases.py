@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from urllib.parse import quote_plus
 
-from tests.api.route_samples import SAMPLES, Sample
+from tests.api.http.route_samples import SAMPLES, Sample
 from tests.request_sizes.measuring import HTTP, TOO_LARGE, Case
 
 Shape = Callable[[int], str]

@@ -15,7 +15,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from twisted.internet.protocol import Factory, Protocol
 
 from simulation.reads import read_check
-from tests.api.route_samples import AGENT_DATA, DATA, RULES, Request
+from tests.api.http.route_samples import AGENT_DATA, DATA, RULES, Request
 from tests.counting import LineCounter
 from txconsul.testing import MemoryCluster, memory_cluster
 from txconsul.testing.clock import SimulatedClock
@@ -40,7 +40,7 @@ class Case(NamedTuple):
     @ivar sizes: ascending. They are just below the limits, a tenth of that, and above the last limit.
     @ivar make: C{(size, token) -> bytes to send}.
     @ivar outcome: C{received bytes -> a short text}; empty while the response is incomplete.
-    @ivar before: see L{tests.api.route_samples.Sample}.
+    @ivar before: see L{tests.api.http.route_samples.Sample}.
     @ivar writes: whether it may change the state.
     """
 

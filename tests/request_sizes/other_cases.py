@@ -10,14 +10,14 @@ from functools import partial
 from hpack import Encoder
 
 from tests.request_sizes.measuring import DNS, GRPC, RPC, Case
-from txconsul.codec.gomsgpack import pack
-from txconsul.http2.frames import FRAME_BYTES_MAX, PREFACE
-from txconsul.http2.header_compression import encode_headers
+from txconsul.api.rpc.methods import SERVED
+from txconsul.connect.envoy.delta import NAMES_MAX
+from txconsul.net.http2.frames import FRAME_BYTES_MAX, PREFACE
+from txconsul.net.http2.header_compression import encode_headers
+from txconsul.records.codec.gomsgpack import pack
 from txconsul.records.field_declarations import Kind, fields_of
 from txconsul.rpc import call
 from txconsul.rpc.frames import CALL, HEADER
-from txconsul.rpc_api.methods import SERVED
-from txconsul.xds.delta import NAMES_MAX
 
 # ---- DNS ----
 

@@ -9,13 +9,13 @@ from urllib.parse import quote
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.request_sizes.measuring import ROOT, RPC, Agents, Case
-from txconsul.codec.gomsgpack import BadMessage, pack
+from txconsul.api.rpc import large_requests
+from txconsul.api.rpc.config_entry_bodies import CHANGE
+from txconsul.api.rpc.large_requests import ITEMS_MAX, LARGE, check_large, find_token, is_small, needs_administration
+from txconsul.api.rpc.methods import SERVED
+from txconsul.basics.steps import finish
+from txconsul.records.codec.gomsgpack import BadMessage, pack
 from txconsul.rpc.call import request
-from txconsul.rpc_api import large_requests
-from txconsul.rpc_api.config_entry_bodies import CHANGE
-from txconsul.rpc_api.large_requests import ITEMS_MAX, LARGE, check_large, find_token, is_small, needs_administration
-from txconsul.rpc_api.methods import SERVED
-from txconsul.steps import finish
 
 TOO_LARGE_FOR_TOKEN = "A request of this size needs a permission to write."
 

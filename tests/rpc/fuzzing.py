@@ -18,8 +18,12 @@ from twisted.internet.error import ConnectionRefusedError
 from twisted.internet.protocol import Factory, Protocol, connectionDone
 from twisted.logger import LogLevel, globalLogPublisher
 
-from txconsul.codec.gomsgpack import pack
+from txconsul.api.rpc.bodies import TYPED_MARK
+from txconsul.api.rpc.methods import SERVED
+from txconsul.api.rpc.result_chunks import NO_CHUNKS
+from txconsul.api.rpc.subscribe_events import MESSAGES
 from txconsul.raft.messages import AppendEntries, InstallSnapshot, Message, RequestPreVote, RequestVote, TimeoutNow
+from txconsul.records.codec.gomsgpack import pack
 from txconsul.records.field_declarations import Kind, fields_of
 from txconsul.records.query import QueryOptions
 from txconsul.records.raft.log import Configuration, Entry
@@ -31,10 +35,6 @@ from txconsul.rpc.raft.decoding import (
 )
 from txconsul.rpc.raft.encoding import RequestEncoder
 from txconsul.rpc.server_port_protocols import FirstByte
-from txconsul.rpc_api.bodies import TYPED_MARK
-from txconsul.rpc_api.methods import SERVED
-from txconsul.rpc_api.result_chunks import NO_CHUNKS
-from txconsul.rpc_api.subscribe_events import MESSAGES
 from txconsul.testing import MemoryCluster
 
 #: Invalid values for fields.

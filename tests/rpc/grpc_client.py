@@ -9,8 +9,8 @@ from h2.events import DataReceived, PingReceived, ResponseReceived, StreamEnded,
 from twisted.internet.task import Clock
 from twisted.internet.testing import StringTransport
 
-from txconsul.grpc.server import GRPCServer, Serve
-from txconsul.net.throttled_log import ThrottledLog
+from txconsul.net.grpc.server import GRPCServer, Serve
+from txconsul.system.throttled_log import ThrottledLog
 
 
 def framed(message: bytes) -> bytes:

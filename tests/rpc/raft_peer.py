@@ -8,10 +8,10 @@ from typing import Any
 
 from twisted.internet.defer import Deferred
 
-from tests.consensus.host import WordMachine
+from tests.raft.runner.host import WordMachine
 from tests.rpc.connections import no_tls
-from txconsul.consensus import Consensus
-from txconsul.consensus.snapshots import SnapshotPolicy
+from txconsul.raft.runner import Consensus
+from txconsul.raft.runner.snapshots import SnapshotPolicy
 from txconsul.raft.timing import Timing
 from txconsul.records.raft.log import Configuration, Server
 from txconsul.rpc.dialer import Dialer

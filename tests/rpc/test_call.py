@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import vectors
-from txconsul.codec.gomsgpack import BadMessage, pack, unpack
+from txconsul.records.codec.gomsgpack import BadMessage, pack, unpack
 from txconsul.rpc.call import EMPTY, Reply, ReplyReader, RPCRequest, RPCRequestReader, reply, request
 
 

@@ -12,12 +12,12 @@ from twisted.logger import LogLevel, globalLogPublisher
 
 from tests import tries
 from tests.rpc.wire import Raw, WireCase
-from tests.yamux.framing import data, frame, frames
-from txconsul.codec.gomsgpack import BadMessage
+from tests.rpc.yamux.framing import data, frame, frames
 from txconsul.errors import TakesTooLong
+from txconsul.records.codec.gomsgpack import BadMessage
 from txconsul.rpc.call import EMPTY, Reply, ReplyReader, reply, request
-from txconsul.yamux.connection import WRITE_TIMEOUT
-from txconsul.yamux.stream import INITIAL_WINDOW
+from txconsul.rpc.yamux.connection import WRITE_TIMEOUT
+from txconsul.rpc.yamux.stream import INITIAL_WINDOW
 
 SYN, ACK, FIN, RST = 1, 2, 4, 8
 OPEN = frame(1, SYN, 1)

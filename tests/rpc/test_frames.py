@@ -11,14 +11,14 @@ from twisted.internet.defer import CancelledError, Deferred
 
 from tests.rpc.connections import disconnect
 from tests.rpc.wire import PEER, Raw, WireCase
-from txconsul.codec import gomsgpack
 from txconsul.errors import CallLost, CallTimedOut, PeerMisbehaved, RemoteError, ServerUnreachable, TakesTooLong
+from txconsul.records.codec import gomsgpack
 from txconsul.rpc import frame_server, frames
 from txconsul.rpc.frame_server import SILENT_SECONDS_MAX, serve_frames
 from txconsul.rpc.frames import BODY_BYTES_MAX, HEADER, WINDOW_STEP
 from txconsul.rpc.pool import IDLE_SECONDS, IDLE_STREAMS_MAX
 from txconsul.rpc.server_port_protocols import FirstByte
-from txconsul.yamux.connection import WRITE_TIMEOUT
+from txconsul.rpc.yamux.connection import WRITE_TIMEOUT
 
 PIECE = bytes(range(256)) * 64
 PIECES = 200
@@ -418,4 +418,4 @@ class CycleTests(FrameCase):
         gc.collect()
         # The simulated network has cycles of its own, which keep the protocol of a client.
         modules = {type(garbage).__module__.removeprefix("txconsul.") for garbage in gc.garbage}
-        self.assertEqual(modules & {"rpc.call_server", "rpc.frame_server", "rpc.link", "yamux.stream"}, set())
+        self.assertEqual(modules & {"rpc.call_server", "rpc.frame_server", "rpc.link", "rpc.yamux.stream"}, set())

@@ -8,12 +8,12 @@ from twisted.internet.defer import CancelledError, Deferred
 
 from tests.rpc.connections import disconnect
 from tests.rpc.wire import PEER, SERVER, WireCase
-from txconsul.codec.gomsgpack import unpack
 from txconsul.errors import CallLost, CallTimedOut, RemoteError, ServerUnreachable
+from txconsul.records.codec.gomsgpack import unpack
 from txconsul.rpc.dialer import Peer
 from txconsul.rpc.pool import IDLE_SECONDS, IDLE_STREAMS_MAX
-from txconsul.yamux.session import BACKLOG
-from txconsul.yamux.stream import INITIAL_WINDOW
+from txconsul.rpc.yamux.session import BACKLOG
+from txconsul.rpc.yamux.stream import INITIAL_WINDOW
 
 
 class PoolTests(WireCase):

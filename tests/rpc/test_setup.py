@@ -8,8 +8,8 @@ from twisted.internet.protocol import Protocol
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.connect import agents_authority as authority
-from txconsul.connect.signing import new_key
+from txconsul.connect.ca import agents_authority as authority
+from txconsul.connect.ca.signing import new_key
 from txconsul.errors import CallTimedOut, NoLeader, Unavailable
 from txconsul.net.dialing import factory_for
 from txconsul.net.memory import Wire

@@ -24,8 +24,8 @@ from txconsul.rpc.pool import ConnectionPool
 from txconsul.rpc.server_port_protocols import FirstByte
 from txconsul.rpc.snapshot.client import SnapshotClient
 from txconsul.rpc.snapshot.server import SnapshotServer
+from txconsul.rpc.yamux.stream import INITIAL_WINDOW
 from txconsul.storage.large_files import ScratchFile
-from txconsul.yamux.stream import INITIAL_WINDOW
 
 
 class Protected:

@@ -12,9 +12,9 @@ from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.rpc.connections import no_tls
-from txconsul.codec.gomsgpack import pack
 from txconsul.errors import UnknownMethod
 from txconsul.net.memory import MemoryNetwork, Wire
+from txconsul.records.codec.gomsgpack import pack
 from txconsul.rpc.call_server import CallServer
 from txconsul.rpc.dialer import Dialer, Peer
 from txconsul.rpc.pool import ConnectionPool

@@ -16,7 +16,7 @@ PAGE = ROOT / "docs" / "internals" / "caching.md"
 #: Code that keeps results by keys that vary. C{functools.cache} is only for types and constants.
 CACHING = re.compile(r"\bSizedCache\(|\blru_cache\(|^class \w+Cache\b(?!\(typing)|^_?CACHED_\w*MAX\b", re.MULTILINE)
 #: These are not part of an agent, or only drive a listed cache.
-OTHERS = ("client/", "cli/", "testing/", "basics/sized_cache.py", "agent/requests/agent_cache.py")
+OTHERS = ("client/", "cli/", "testing/", "basics/sized_cache.py", "agent/cache/agent_cache.py")
 
 
 class CacheListTests(SynchronousTestCase):

@@ -11,12 +11,13 @@ MAY_HIDE_ERRORS = {
     "the next step uses the path, and reports the error": """
         agent.lifecycle.auto_reload_config agent.secure.given_invitation cli.commands.debug cli.commands.login
         cli.commands.operator.export_for_consul cli.commands.tls.create cli.files configuration.own_files
-        configuration.sources configuration.validation embedding net.direct net.http.tls_files process.child_processes
+        configuration.sources configuration.validation embedding net.direct net.http_client.tls_files
+        system.process.child_processes
     """,
     "it looks for something that this user can use": """
         agent.aws_session agent.doctor.missing.files agent.lifecycle.start_remedies cli.commands.mesh.envoy
-        cli.completion_install configuration.host.info configuration.merged_values process.plugin_loading
-        system.authorities system.owners system.private_files ui.files ui.own_files
+        cli.completion_install configuration.host.info configuration.merged_values system.process.plugin_loading
+        system.authorities system.owners system.private_files api.ui.files api.ui.own_files
     """,
     "a test has made the path": "testing.contracts.networks testing.contracts.transports testing.cut_transport",
 }

@@ -38,7 +38,7 @@ COMMIT_CHANGE = re.compile(r"(?:log\.|_known_)commit [-+]?= ")
 
 #: The modules with a loop of blocking queries, and why they do not use C{follow}.
 OWN_LOOPS = {
-    "scheduling.query_loop": "it is follow",
+    "system.scheduling.query_loop": "it is follow",
     "cli": "commands do not load Twisted",
     "client": "it runs without Twisted, and raises errors to its caller",
     "simulation": "its clients check the agent from outside",
@@ -92,7 +92,9 @@ class SinglePlaceTests(SynchronousTestCase):
 
     def test_wholeBody(self):
         """No reader treats a body in parts in its own way. The audit log only passes the parts on."""
-        self.assertEqual(matching(BODY_TYPE.search), {"http.streaming", "api.audit_log"}, "use whole_body")
+        self.assertEqual(
+            matching(BODY_TYPE.search), {"net.http_server.streaming", "api.http.audit_log"}, "use whole_body"
+        )
 
     def test_commitIndex(self):
         """Only L{txconsul.raft.server_state} changes the commit index."""
@@ -103,17 +105,17 @@ class SinglePlaceTests(SynchronousTestCase):
         self.assertEqual(matching(has_growing_pause) - {"basics.backoff"}, set(), HINT)
 
     def test_follow(self):
-        """Only L{txconsul.scheduling.query_loop} repeats a blocking query, where it can be used."""
+        """Only L{txconsul.system.scheduling.query_loop} repeats a blocking query, where it can be used."""
         found = matching(has_query_loop)
         self.assertEqual({name for name in found if not {name, name.partition(".")[0]} & {*OWN_LOOPS}}, set(), HINT)
 
     def test_steps(self):
-        """Only L{txconsul.steps} declares the type of steps. The client's call is an awaitable, not steps."""
-        self.assertEqual(matching(STEPS.search), {"steps", "client.runtime.call"}, HINT)
+        """Only L{txconsul.basics.steps} declares the type of steps. The client's call is an awaitable, not steps."""
+        self.assertEqual(matching(STEPS.search), {"basics.steps", "client.runtime.call"}, HINT)
 
     def test_slice(self):
-        """Only L{txconsul.steps} has the length of a slice. The simulation pauses after each step."""
-        self.assertEqual(matching(SLICE.search), {"steps", "simulation.server"}, HINT)
+        """Only L{txconsul.basics.steps} has the length of a slice. The simulation pauses after each step."""
+        self.assertEqual(matching(SLICE.search), {"basics.steps", "simulation.server"}, HINT)
 
     def test_findsCopies(self):
         """The searches find the usual ways to write these things."""

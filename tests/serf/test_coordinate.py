@@ -7,8 +7,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import vectors
 from tests.serf.positions import POSITIONS, position
-from txconsul.codec.gomsgpack import decode, encode
 from txconsul.records.catalog.coordinates import CoordinateUpdateRequest, Position
+from txconsul.records.codec.gomsgpack import decode, encode
 from txconsul.serf.coordinate import FARTHEST, ORIGIN, closest_segment, distance, have_same_dimensions
 
 

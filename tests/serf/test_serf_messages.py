@@ -11,8 +11,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import vectors
 from tests.swim.recorded import plain
-from txconsul.codec import gomsgpack
 from txconsul.records.base import Record
+from txconsul.records.codec import gomsgpack
 from txconsul.serf.dedup_buffer import RING_SLOTS, DedupBuffer
 from txconsul.serf.lamport import LTIME_MAX, LamportClock
 from txconsul.serf.messages import (

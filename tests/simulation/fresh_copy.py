@@ -18,21 +18,21 @@ from twisted.python.failure import Failure
 
 from txconsul.agent.listeners.dns import dns_settings
 from txconsul.agent.listeners.http import http_settings
-from txconsul.api.request_dispatch import APIDispatcher
-from txconsul.api.route_table import ROUTES_WITH_ACL
+from txconsul.api.dns import message
+from txconsul.api.dns.server import DNSServer
+from txconsul.api.http.request_dispatch import APIDispatcher
+from txconsul.api.http.route_table import ROUTES_WITH_ACL
+from txconsul.api.methods.all_methods import METHODS
 from txconsul.basics.sized_cache import Budget
-from txconsul.dns import message
-from txconsul.dns.server import DNSServer
+from txconsul.basics.steps import finish
 from txconsul.door.dispatcher import Door
 from txconsul.door.instance_selection import Selections
 from txconsul.door.token_resolver import StateTokenResolver
 from txconsul.errors import NoPathToDatacenter
-from txconsul.http.request import Request
-from txconsul.methods.all_methods import METHODS
 from txconsul.metrics.metrics import Metrics
+from txconsul.net.http_server.request import Request
 from txconsul.state.snapshot_restore import load
 from txconsul.state.store import Store
-from txconsul.steps import finish
 
 FILTERED = "x-consul-results-filtered-by-acls"
 #: Fields with the time, the mode, or what only one server knows.

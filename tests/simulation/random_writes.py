@@ -1,8 +1,8 @@
-"""Random writes for L{truth}. They use the few names that the reads of L{tests.api.route_samples} ask for."""
+"""Random writes for L{truth}. They use the few names that the reads of L{tests.api.http.route_samples} ask for."""
 
 from __future__ import annotations
 
-from tests.api.route_samples import RULES
+from tests.api.http.route_samples import RULES
 
 NODES = ("one", "two", "three", "hidden", "a.b", "ext")
 #: By name: the secrets of the tokens whose permissions change. They are also their accessor IDs, with another digit.

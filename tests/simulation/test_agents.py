@@ -15,10 +15,10 @@ from simulation.seeds import simulate
 from tests import new_seeds, planted_error, slow
 from tests.simulation.planted_errors import PlantedErrorCase
 from txconsul.agent.local.antientropy import AntiEntropy
-from txconsul.consensus.read_indexes import ReadIndexes
 from txconsul.door.server_context import Term
 from txconsul.leader.kv.session_ttl import SessionTTL
 from txconsul.raft.core import RaftCore
+from txconsul.raft.runner.read_indexes import ReadIndexes
 from txconsul.records.txn import TxnRequest
 from txconsul.state.history.recorder import ChangeHistory
 from txconsul.state.kv_events import publisher as kv_event_publisher

@@ -10,8 +10,8 @@ from simulation.seeds import WORLDS, simulate
 from simulation.single_faults.expectations import EXPECTATIONS
 from simulation.single_faults.world import FAULTS, SOURCES, DoctorWorld, seed_of
 from tests import SEED_BASE, failed_seeds, long_search, planted_error, slow
-from txconsul.methods.operator.doctor import agents, diagnosis
-from txconsul.methods.operator.doctor.grouping import group_by_cause
+from txconsul.api.methods.operator.doctor import agents, diagnosis
+from txconsul.api.methods.operator.doctor.grouping import group_by_cause
 
 
 class DeclarationTests(SynchronousTestCase):

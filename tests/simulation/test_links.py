@@ -7,13 +7,13 @@ from twisted.trial.unittest import SynchronousTestCase
 from simulation.links.world import SCENARIOS
 from simulation.seeds import simulate
 from tests import new_seeds, planted_error, slow, tries
-from txconsul.agent.requests import leader_checks
-from txconsul.grpc.pings import PingTimer
+from txconsul.agent.routing import leader_checks
+from txconsul.api.rpc import health_subscriptions
+from txconsul.net.grpc.pings import PingTimer
 from txconsul.raft import window
 from txconsul.raft.replication import Leadership
 from txconsul.rpc.router import Router
 from txconsul.rpc.suspicion import ServerMonitor
-from txconsul.rpc_api import health_subscriptions
 
 
 class LinksTests(SynchronousTestCase):

@@ -16,16 +16,16 @@ from tests.simulation.planted_errors import PlantedErrorCase
 from txconsul.agent.server import delegate
 from txconsul.agent.server.raft_data.checks import RaftData
 from txconsul.agent.server.separate_clusters import SeparateClusters
-from txconsul.consensus.backlog import CommitBacklog
 from txconsul.errors import Corrupt
 from txconsul.raft.replication import Leadership
+from txconsul.raft.runner.backlog import CommitBacklog
 from txconsul.raft.slow_disk import DiskAction, DiskWatch
 from txconsul.rpc import suspicion
-from txconsul.scheduling.load_meter import Load
 from txconsul.serf import rejoining
 from txconsul.serf.rejoining import OwnCluster
 from txconsul.serf.snapshot import Snapshot
 from txconsul.storage import disk_thread
+from txconsul.system.scheduling.load_meter import Load
 
 SINGLE, THREE = OrdinarySetup("open", (1,)), OrdinarySetup("open", (3,))
 FEDERATED, SECURED = OrdinarySetup("acls", (1, 1)), OrdinarySetup("secured", (1,))

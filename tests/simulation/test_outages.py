@@ -12,8 +12,9 @@ from simulation.outages import datacenter, world
 from simulation.seeds import simulate
 from tests import long_search, new_seeds, planted_error, seeds, slow
 from tests.simulation.planted_errors import PlantedErrorCase
-from txconsul.agent.mesh import blocking_watch, leaf_certificates
-from txconsul.agent.mesh.trusted_keys import TrustedKeys
+from txconsul.agent.cache.leaves import leaf_certificates
+from txconsul.agent.cache.leaves.trusted_keys import TrustedKeys
+from txconsul.agent.mesh import blocking_watch
 from txconsul.agent.stored import files, items, lazy_writes, write_queue
 from txconsul.agent.stored.files import CacheDirectory
 from txconsul.agent.stored.item_records import ClusterMarks
@@ -21,8 +22,8 @@ from txconsul.agent.stored.items import StoredItems
 from txconsul.agent.stored.write_queue import StoredFileQueue
 from txconsul.agent.tokens.remote_token_resolver import RemoteTokenResolver
 from txconsul.basics.backoff import Backoff
-from txconsul.scheduling.query_loop import ServersBack
 from txconsul.storage.disk_thread import Inline
+from txconsul.system.scheduling.query_loop import ServersBack
 from txconsul.testing.cache_disk import CacheDisk
 from txconsul.testing.fake_disk import FakeDisk
 

@@ -6,7 +6,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from simulation import seeds
 from simulation.pausing import GAP_SECONDS
-from txconsul.scheduling.time_slices import TimeSlicer
+from txconsul.system.scheduling.time_slices import TimeSlicer
 from txconsul.testing.clock import SimulatedClock
 
 

@@ -12,8 +12,8 @@ from simulation.raft_cluster import RaftWorld
 from simulation.seeds import simulate
 from tests import ROOT, planted_error, seeds, slow
 from tests.waiting import DEADLINE_SECONDS
-from txconsul.consensus.snapshots import IncomingSnapshot
 from txconsul.raft.core import RaftCore
+from txconsul.raft.runner.snapshots import IncomingSnapshot
 
 
 @slow

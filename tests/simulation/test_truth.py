@@ -10,13 +10,13 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests import SEED_BASE, long_search, planted_error, slow
 from tests.simulation.random_writes import RULE_SETS
 from tests.simulation.truth import TruthWorld
-from txconsul.agent.requests import cache_options
+from txconsul.agent.cache import cache_options
 from txconsul.agent.tokens.default_token import DefaultToken
-from txconsul.caching import entry as cache_entry
-from txconsul.dns.catalog_lookups import Lookups
+from txconsul.api.dns.catalog_lookups import Lookups
+from txconsul.api.methods.catalog import query_execution
+from txconsul.basics.caching import entry as cache_entry
 from txconsul.door import long_reads
 from txconsul.door.token_watches import TokenWatches
-from txconsul.methods.catalog import query_execution
 from txconsul.state.db.watches import table
 
 #: Few reads that use every cache before the door.

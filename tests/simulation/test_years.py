@@ -12,8 +12,8 @@ from simulation.years import world
 from simulation.years.world import YEAR, YearsWorld
 from tests import SEED_BASE, long_search, planted_error, slow, tries
 from txconsul.agent.secure import secured_agent
-from txconsul.connect import agents_authority, root_records
-from txconsul.connect.leaf_renewal import Leaf
+from txconsul.connect.ca import agents_authority, root_records
+from txconsul.connect.ca.leaf_renewal import Leaf
 from txconsul.leader import waits
 from txconsul.leader.secure import root_rotation
 from txconsul.providers.builtin_ca import BuiltinCA

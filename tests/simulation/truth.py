@@ -1,8 +1,9 @@
 """
 A simulated world in which each response is compared with one from a fresh copy of the state.
 
-Clients repeat the reads of L{tests.api.route_samples} and every form of DNS name, so that caches are used. Each round
-makes changes and reads at the same time, lets everything settle, and reads again. Long reads pause after a few rows.
+Clients repeat the reads of L{tests.api.http.route_samples} and every form of DNS name, so that caches are used. Each
+round makes changes and reads at the same time, lets everything settle, and reads again. Long reads pause after a few
+rows.
 
     python -m tests.simulation.truth --seeds 20 [--first SEED] [--rounds N]
 """
@@ -27,16 +28,16 @@ from twisted.python.failure import Failure
 
 from simulation.failure_report import logged_failures
 from simulation.seeds import discard_log
-from tests.api.route_samples import DATA, SAMPLES, Scope, path, signing_variables
+from tests.api.http.route_samples import DATA, SAMPLES, Scope, path, signing_variables
 from tests.simulation import random_writes
 from tests.simulation.fresh_copy import FILTERED, FreshCopy, dns_answer, http_answer
 from tests.simulation.random_writes import QUERIES, RULE_SETS, TOKENS
-from txconsul.codec.json import decode as decode_json
-from txconsul.dns import message
+from txconsul.api.dns import message
+from txconsul.basics.steps import SLICE_SECONDS
 from txconsul.records.catalog.nodes import RegisterRequest
+from txconsul.records.codec.json import decode as decode_json
 from txconsul.records.command import Command
-from txconsul.scheduling.time_slices import TimeSlicer
-from txconsul.steps import SLICE_SECONDS
+from txconsul.system.scheduling.time_slices import TimeSlicer
 from txconsul.testing import MemoryAgent, MemoryCluster
 
 ROOT = "7d1c5a0e-9a0f-4c1e-8f43-0c6d4f1f2b6a"
@@ -168,7 +169,7 @@ class TruthWorld:
         with ExitStack() as stack:
             stack.enter_context(logged_failures(lambda failure: self._report("a failure", failure.getTraceback())))
             _use_tiny_slices(stack, self.rng.choice((1, 2, 3)))
-            stack.enter_context(patch("txconsul.dns.cache.VARIANTS", 1))  # shuffled responses are reused at once
+            stack.enter_context(patch("txconsul.api.dns.cache.VARIANTS", 1))  # shuffled responses are reused at once
             stack.enter_context(self.cluster)
             self.cluster.advance(20)
             self._record_states()

@@ -6,11 +6,11 @@ import io
 
 from tests.state.acl_commands import AccessControlled, uuid
 from tests.state.driving import Driven
-from txconsul.codec.gomsgpack import pack
 from txconsul.records.acl.objects import ACLLink
 from txconsul.records.catalog.nodes import CheckServiceNode, Node
 from txconsul.records.catalog.prepared_queries import PreparedQuery, PreparedQueryRequest, ServiceQuery
 from txconsul.records.catalog.services import NodeService, ServiceConnect
+from txconsul.records.codec.gomsgpack import pack
 from txconsul.records.command import Command
 from txconsul.records.config_entry.mesh import MeshConfigEntry
 from txconsul.records.config_entry.requests import ConfigEntryRequest

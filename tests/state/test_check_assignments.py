@@ -3,11 +3,11 @@
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.state.driving import Driven
+from txconsul.basics.steps import finish
 from txconsul.records.catalog.external_checks import EXTERNAL_NODE, POLL_SECONDS, PROBE_ID, PROBE_NAME, ShareRequest
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.health import SERF_HEALTH, HealthCheck
 from txconsul.state.check_assignments import CheckAssignments
-from txconsul.steps import finish
 
 
 class ProbeRemovalTests(SynchronousTestCase):

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.state.every_kind import full, restored
+from txconsul.basics.steps import finish
 from txconsul.errors import Unavailable
 from txconsul.records.command import Command
 from txconsul.state.acl.tokens import BOOTSTRAP_INDEX
@@ -16,7 +17,6 @@ from txconsul.state.digests import _TABLES, differences, digest_tables
 from txconsul.state.mesh.ca import BUILTIN, SERIAL
 from txconsul.state.schema.names import ROOTS
 from txconsul.state.snapshot import ORDER, PIECE_BYTES, PIECE_RECORDS
-from txconsul.steps import finish
 
 
 def digests(store, salt=b"salt"):

@@ -13,10 +13,10 @@ from tests import tries
 from tests.records.strategies import records
 from tests.state.driving import Driven
 from tests.vectors import data, load
-from txconsul.codec.gomsgpack import encode, pack
 from txconsul.errors import Corrupt, InvalidRequest, UnknownCommand
 from txconsul.interfaces import IStateMachine
 from txconsul.records.catalog.coordinates import Coordinate, CoordinateBatch, Position
+from txconsul.records.codec.gomsgpack import encode, pack
 from txconsul.records.command import IGNORABLE, Command
 from txconsul.records.kv.keys import DirEntry, KVSRequest
 from txconsul.records.operator.autopilot import (

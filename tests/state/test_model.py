@@ -1,4 +1,4 @@
-"""Compare the store with a simple model; the endpoints are compared in L{tests.methods.test_model}."""
+"""Compare the store with a simple model; the endpoints are compared in L{tests.api.methods.test_model}."""
 
 from __future__ import annotations
 

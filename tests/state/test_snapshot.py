@@ -16,12 +16,12 @@ from tests.records.ordering import in_order
 from tests.state.driving import Driven, rows
 from tests.state.every_kind import ID, full, restored
 from tests.vectors import data, load
-from txconsul.codec.gomsgpack import encode, pack
-from txconsul.codec.limits import VALUES_MAX
-from txconsul.codec.msgpack_scanner import stream
 from txconsul.errors import Corrupt
 from txconsul.records.catalog.coordinates import Coordinate, Position
 from txconsul.records.catalog.services import NodeService, ServicePort
+from txconsul.records.codec.gomsgpack import encode, pack
+from txconsul.records.codec.limits import VALUES_MAX
+from txconsul.records.codec.msgpack_scanner import stream
 from txconsul.records.kv.keys import DirEntry
 from txconsul.state.db.watches import kv_key, service
 from txconsul.state.machine import StateMachine

@@ -20,12 +20,12 @@ from twisted.internet.task import Clock
 from twisted.internet.testing import StringTransport
 
 from tests.swim.hostile import PEERS, TARGET, VSN, Attacker
+from txconsul.basics.steps import finish
 from txconsul.gossip.pool import GossipPool
 from txconsul.serf import keyring_queries, queries, query, swim_delegate
 from txconsul.serf import node as serf_node
 from txconsul.serf.messages import BadSerfMessage, Query, read_any
 from txconsul.serf.settings import MessageTooLarge, Settings
-from txconsul.steps import finish
 from txconsul.swim import packet, stream
 from txconsul.swim.keyring import Keyring
 from txconsul.swim.messages import Ack, BadGossip, MemberState, NodeState, Ping, User, write_message

@@ -12,7 +12,7 @@ from typing import Any
 
 import msgpack
 
-from txconsul.codec import gomsgpack
+from txconsul.records.codec import gomsgpack
 from txconsul.serf import keyring_queries
 from txconsul.serf import messages as serf
 from txconsul.serf.messages import write, write_relay

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from random import Random
 from typing import Any
 
-from txconsul.steps import finish
+from txconsul.basics.steps import finish
 from txconsul.swim.delegate import SwimHooks
 from txconsul.swim.members import Address
 from txconsul.swim.messages import MemberState

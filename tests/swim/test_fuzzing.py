@@ -9,8 +9,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests import slow
 from tests.swim.fuzzing import LABEL, Target, attack, census
 from tests.swim.hostile import VSN
+from txconsul.basics.steps import finish
 from txconsul.serf.messages import Query, RelayAddress, RelayHeader, UserEventMessage, write, write_relay
-from txconsul.steps import finish
 from txconsul.swim import membership_state
 from txconsul.swim.keyring import KEYS_MAX, BadKey, Keyring
 from txconsul.swim.messages import Alive, NodeState, Suspect, User, write_message

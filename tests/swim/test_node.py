@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.swim.pool import VSN
-from txconsul.steps import Steps
+from txconsul.basics.steps import Steps
 from txconsul.swim import probing
 from txconsul.swim.delegate import SwimHooks
 from txconsul.swim.members import Address, SwimMember, pack_address

@@ -12,7 +12,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow, vectors
 from tests.swim.recorded import fields, innermost, messages_of
-from txconsul.codec import gomsgpack
+from txconsul.records.codec import gomsgpack
 from txconsul.swim import packet as packets
 from txconsul.swim.keyring import Keyring
 from txconsul.swim.messages import (

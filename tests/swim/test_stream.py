@@ -13,8 +13,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow, vectors
 from tests.swim.recorded import fields, node_fields, plain
-from txconsul.codec import gomsgpack
-from txconsul.steps import finish
+from txconsul.basics.steps import finish
+from txconsul.records.codec import gomsgpack
 from txconsul.swim import stream as streams
 from txconsul.swim.keyring import Keyring
 from txconsul.swim.messages import Ack, BadGossip, ErrorMessage, NodeState, Ping, User

@@ -13,8 +13,8 @@ from unittest.mock import patch
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.waiting import DEADLINE_SECONDS
-from txconsul.net.unix_sender import UnixSender
 from txconsul.system import processes, sockets
+from txconsul.system.unix_sender import UnixSender
 
 
 class FileLimitTests(SynchronousTestCase):

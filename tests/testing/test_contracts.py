@@ -22,12 +22,12 @@ from tests.transports.proxy.fake_proxy import FakeProxy
 from tests.transports.wrappers import Wrapping
 from txconsul.interfaces import ICheck, ICheckKind, INetwork, ITransportProvider
 from txconsul.net.direct import DirectNetwork
-from txconsul.process.plugin_loading import TRANSPORTS
 from txconsul.records.command import Command
 from txconsul.records.health import CRITICAL, PASSING, CheckResult
 from txconsul.records.kv.keys import DirEntry, KVSRequest
 from txconsul.state.commands import encode_command
 from txconsul.state.machine import StateMachine
+from txconsul.system.process.plugin_loading import TRANSPORTS
 from txconsul.testing import contracts
 
 

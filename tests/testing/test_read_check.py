@@ -11,13 +11,13 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from simulation.reads.read_check import WITHOUT_INDEX, UndeclaredDependency, checked
 from tests import tries
-from tests.methods.command_samples import IDS, INGRESS
-from tests.methods.following import Server
-from tests.methods.read_samples import requests
-from tests.methods.serving import evaluated
+from tests.api.methods.command_samples import IDS, INGRESS
+from tests.api.methods.following import Server
+from tests.api.methods.read_samples import requests
+from tests.api.methods.serving import evaluated
+from txconsul.api.methods.all_methods import METHODS
 from txconsul.door.method_registry import Read
 from txconsul.errors import TxconsulError
-from txconsul.methods.all_methods import METHODS
 from txconsul.records.catalog.nodes import RegisterRequest
 from txconsul.records.catalog.requests import DCSpecificRequest, ServiceSpecificRequest
 from txconsul.records.catalog.services import NodeService

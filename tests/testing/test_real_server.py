@@ -12,7 +12,7 @@ from twisted.trial.unittest import TestCase
 
 from txconsul.agent.listeners import listeners
 from txconsul.configuration import ConfigurationError
-from txconsul.http import server as http_server
+from txconsul.net.http_server import server as http_server
 from txconsul.testing import TestServer
 from txconsul.testing.free_ports import FreePorts
 

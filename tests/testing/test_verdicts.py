@@ -23,7 +23,7 @@ from tests.testing import small_plugins as small
 from tests.waiting import DEADLINE_SECONDS
 from txconsul import make_agent
 from txconsul.net.direct import DirectNetwork
-from txconsul.net.http.client import request
+from txconsul.net.http_client.client import request
 from txconsul.storage.backend import StoreContext
 from txconsul.storage.disk_thread import Inline
 from txconsul.testing import MemoryCluster, contracts

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from txconsul.agent.streaming.remote_streams import RemoteStreams
+from txconsul.agent.cache.streaming.remote_streams import RemoteStreams
 from txconsul.testing import MemoryAgent, MemoryCluster
 
 

@@ -13,7 +13,7 @@ from twisted.trial.unittest import SynchronousTestCase, TestCase
 
 from tests import long_search, slow
 from tests.transports.wrappers import Encoded, Layered, Serving, SinglePortEncoding, WrappedNetwork, Wrapping
-from txconsul.net.http.client import request
+from txconsul.net.http_client.client import request
 from txconsul.net.tls.certificates import TLSUnusable
 from txconsul.testing import MemoryCluster
 from txconsul.testing.contracts import TransportContract

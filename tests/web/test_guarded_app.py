@@ -12,7 +12,7 @@ from txconsul.client.mesh.rules import IntentionRules
 from txconsul.client.web import guarded_app
 from txconsul.client.web.guarded_app import CONNECTION_KEY, GuardedApp
 from txconsul.client.web.mesh_listener import ConnectedService
-from txconsul.connect.spiffe import ServiceID
+from txconsul.connect.ca.spiffe import ServiceID
 from txconsul.errors import Unavailable
 
 

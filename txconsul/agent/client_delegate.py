@@ -14,25 +14,25 @@ from txconsul.agent.environment import Environment
 from txconsul.agent.listeners.rate_limiters import RateLimiters
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.reloadable import Part, at_once
-from txconsul.agent.requests.routing import Routing
-from txconsul.agent.timers import ReportingMultiService
+from txconsul.agent.routing.routing import Routing
 from txconsul.agent.tokens.deleted_tokens import DeletedTokens
 from txconsul.agent.tokens.remote_token_resolver import RemoteTokenResolver
 from txconsul.agent.tokens.shared_tokens import SharedTokens
 from txconsul.agent.tokens.stored_tokens import StoredTokens
+from txconsul.api.methods.all_methods import METHODS
 from txconsul.basics.sized_cache import Budget
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.door.dispatcher import Door
 from txconsul.door.door_context import AgentStatus, DoorContext, RequestForwarder
 from txconsul.gossip.pool import GossipPool
 from txconsul.interfaces import INetwork
-from txconsul.methods.all_methods import METHODS
 from txconsul.metrics.metrics import Gauge, Metrics
 from txconsul.records.catalog.nodes import RegisterRequest
 from txconsul.records.query import Context
 from txconsul.serf.coordinate import ORIGIN
 from txconsul.serf.outputs import Event, MemberEvent
 from txconsul.serf.server_members import server_of
+from txconsul.system.scheduling.timers import ReportingMultiService
 
 
 class ClientDelegate(ReportingMultiService):

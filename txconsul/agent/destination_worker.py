@@ -13,8 +13,8 @@ from collections.abc import Callable
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 
-from txconsul.agent.timers import cancel
 from txconsul.storage.disk_thread import Worker
+from txconsul.system.scheduling.timers import cancel
 
 #: A destination hangs if its task has made no progress for so many seconds.
 HANG_SECONDS = 15.0

@@ -19,14 +19,14 @@ from uuid import UUID
 
 from twisted.internet.defer import Deferred
 
-from txconsul.agent.full_collection import Garbage, collect_by_type
-from txconsul.agent.garbage_collector import GarbageCollector, configure_collector
+from txconsul.agent.memory.full_collection import Garbage, collect_by_type
+from txconsul.agent.memory.garbage_collector import GarbageCollector, configure_collector
 from txconsul.agent.pools.dns_over_tcp import Nameserver, system_nameserver
 from txconsul.agent.pools.tags import BUILD
 from txconsul.language.duration import SECOND
-from txconsul.process.own_process import notify, raise_file_limit
 from txconsul.records.raft.status import ProcessLimits
 from txconsul.system.control_groups import process_limits
+from txconsul.system.process.own_process import notify, raise_file_limit
 from txconsul.system.processes import usable_file_limit
 
 

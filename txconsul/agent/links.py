@@ -18,10 +18,10 @@ from txconsul.configuration.sections.transports import LINKS, hide_secrets, inst
 from txconsul.errors import ConfigurationError, TxconsulError
 from txconsul.interfaces import IMetricSink, INetwork, ITransportProvider
 from txconsul.net.tls.certificates import TLSUnusable
-from txconsul.process.plugin_loading import TRANSPORTS, PluginError, describe_import_errors
 from txconsul.providers.network_services import NetworkServices
 from txconsul.providers.plugin_calls import PluginCaller, is_built_in, plugin_log
 from txconsul.providers.plugin_proxies import network_proxy
+from txconsul.system.process.plugin_loading import TRANSPORTS, PluginError, describe_import_errors
 from txconsul.transports.context import AgentTLS, Link, ServerName, Traffic, TransportContext
 
 

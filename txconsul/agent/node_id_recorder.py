@@ -14,11 +14,11 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.python.failure import Failure
 
 from txconsul.agent.server.stores import Stores
-from txconsul.agent.timers import PeriodicService
 from txconsul.errors import error_text
 from txconsul.metrics.jobs import NoJob
-from txconsul.net.throttled_log import ThrottledLog
 from txconsul.storage.directory import store_node_id
+from txconsul.system.scheduling.timers import PeriodicService
+from txconsul.system.throttled_log import ThrottledLog
 
 _CHECK_SECONDS = 1.0
 

@@ -32,13 +32,13 @@ from txconsul.agent.grpc_services.leader_contact import LeaderContact
 from txconsul.agent.grpc_services.server_discovery import ServerDiscoveryService
 from txconsul.agent.grpc_services.xds_capacity import XDSCapacity
 from txconsul.agent.mesh.proxy_registration import RegistrationSource
-from txconsul.agent.requests.routing import Routing
+from txconsul.agent.routing.routing import Routing
+from txconsul.api.dns.server import DNSServer
+from txconsul.api.rpc.grpc_methods import CONFIG_ENTRY_SERVICE, GRPCMethods
 from txconsul.configuration.agent_configuration import AgentConfiguration
-from txconsul.dns.server import DNSServer
 from txconsul.door.door_context import DoorContext
 from txconsul.door.rate_limits import RateLimiter
-from txconsul.grpc.server import Converse, GRPCServer
-from txconsul.rpc_api.grpc_methods import CONFIG_ENTRY_SERVICE, GRPCMethods
+from txconsul.net.grpc.server import Converse, GRPCServer
 
 if TYPE_CHECKING:
     from txconsul.agent.server.server import ServerService

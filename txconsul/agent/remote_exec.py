@@ -24,15 +24,13 @@ from twisted.logger import Logger
 
 from txconsul.agent.checks.output_limits import OutputTail
 from txconsul.agent.checks.programs import Program, Start
-from txconsul.agent.timers import cancel, in_background
-from txconsul.codec import json
+from txconsul.api.methods.kv import keys
 from txconsul.door.method_registry import call_method
 from txconsul.errors import PermissionDenied, TxconsulError, drop_frames
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
-from txconsul.methods.kv import keys
 from txconsul.metrics.jobs import NoJob
-from txconsul.process.child_processes import CannotStartProgram
+from txconsul.records.codec import json
 from txconsul.records.event import UserEvent
 from txconsul.records.kv.keys import DirEntry, KeyRequest, KVSRequest
 from txconsul.records.query import Context, QueryOptions
@@ -48,6 +46,8 @@ from txconsul.records.remote_exec import (
     CommandSpec,
 )
 from txconsul.storage.disk_thread import Worker
+from txconsul.system.process.child_processes import CannotStartProgram
+from txconsul.system.scheduling.timers import cancel, in_background
 
 #: The exit code that is written when a command did not start, or its output could not be stored.
 FAILED = 255

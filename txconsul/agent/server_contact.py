@@ -16,18 +16,18 @@ from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.logger import Logger
 
 from txconsul.agent.pools.pools import Pools
-from txconsul.agent.timers import cancel
+from txconsul.api.methods.operator import status
 from txconsul.basics.backoff import spread_seconds
 from txconsul.gossip.pool import GossipPool
 from txconsul.interfaces import ICaller
-from txconsul.methods.operator import status
 from txconsul.metrics.jobs import NoJob
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.query import Context
 from txconsul.rpc.router import Router
-from txconsul.scheduling.query_loop import ServersBack
 from txconsul.serf.outputs import Event, EventKind, MemberEvent
 from txconsul.serf.server_members import server_of
+from txconsul.system.scheduling.query_loop import ServersBack
+from txconsul.system.scheduling.timers import cancel
 
 #: The least seconds between two requests for the leader. A random part of the spread is added.
 CHECK_SECONDS = 0.5

@@ -10,10 +10,10 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import deferLater
 from twisted.python.failure import Failure
 
+from txconsul.api.methods.operator.doctor.wording import plain_error
+from txconsul.api.rpc.remote_errors import error_from_message
 from txconsul.errors import CallTimedOut, PermissionDenied, RemoteError, TxconsulError, Unavailable
-from txconsul.methods.operator.doctor.wording import plain_error
 from txconsul.net.dial_errors import dial_error
-from txconsul.rpc_api.remote_errors import error_from_message
 
 #: Seconds after which the other servers are asked, too.
 HEAD_START_SECONDS = 0.5

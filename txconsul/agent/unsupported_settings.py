@@ -10,11 +10,11 @@ from collections.abc import Mapping
 
 import msgspec
 
-from txconsul.api.body_limits import BODY_BYTES_MAX
+from txconsul.api.http.body_limits import BODY_BYTES_MAX
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.configuration.merged_values import MergedValues
 from txconsul.configuration.schema import SETTINGS
-from txconsul.process.plugin_loading import CA_PROVIDERS
+from txconsul.system.process.plugin_loading import CA_PROVIDERS
 
 
 def check(configuration: AgentConfiguration) -> AgentConfiguration:

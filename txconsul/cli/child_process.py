@@ -7,7 +7,7 @@ import sys
 from collections.abc import Mapping, Sequence
 
 from txconsul.cli.interrupts import Interrupted, Interruptions
-from txconsul.process.child_processes import input_file
+from txconsul.system.process.child_processes import input_file
 
 if sys.platform == "win32":
     from txconsul.cli.windows.child import WindowsChild as Child

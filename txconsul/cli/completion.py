@@ -119,7 +119,7 @@ def _fetch_names(fetch: Fetch | None, prefix: str, environment: Mapping[str, str
     names: list[str] = []
 
     def work() -> None:
-        from txconsul.net.http.agent_settings import read_settings
+        from txconsul.net.http_client.agent_settings import read_settings
 
         try:
             client = connect(read_settings(Parsed({}), environment, lambda _: None))

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from txconsul.cli.api_client import APIClient
-    from txconsul.net.http.agent_settings import ClientSettings
+    from txconsul.net.http_client.agent_settings import ClientSettings
 
 #: A shell's exit statuses for programs that a signal has ended.
 _INTERRUPTED = 128 + 2

@@ -17,7 +17,7 @@ from contextlib import suppress
 
 from txconsul.cli import posix_terminal
 from txconsul.cli.interrupts import END_SECONDS, KILL_SECONDS, POLL_SECONDS, Interrupted
-from txconsul.process.child_processes import CannotStartProgram, is_group_running, signal_group, start_program
+from txconsul.system.process.child_processes import CannotStartProgram, is_group_running, signal_group, start_program
 
 assert sys.platform != "win32"
 

@@ -16,7 +16,7 @@ import subprocess
 import sys
 from contextlib import ExitStack, suppress
 
-from txconsul.process.child_processes import signal_group
+from txconsul.system.process.child_processes import signal_group
 from txconsul.system.processes import has_running_member
 
 assert sys.platform != "win32"

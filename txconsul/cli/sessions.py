@@ -21,9 +21,9 @@ from txconsul.client.errors import ClientError, Refused
 from txconsul.client.operations import Blocking, Part, operation
 from txconsul.client.runtime.tasks import Future
 from txconsul.client.sessions import RenewedSession
-from txconsul.codec.apipath import key_path
-from txconsul.net.http.agent_settings import ClientSettings
-from txconsul.net.http.response import Response
+from txconsul.net.http_client.agent_settings import ClientSettings
+from txconsul.net.http_client.response import Response
+from txconsul.records.codec.apipath import key_path
 
 #: The time to live of a command's session, in seconds.
 TTL_SECONDS = 15.0

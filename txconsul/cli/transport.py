@@ -16,12 +16,12 @@ from contextlib import suppress
 
 from txconsul.cli.api_client import APIClient, APIRequest, APIResponse
 from txconsul.cli.watchdog import Watchdog
-from txconsul.net.http import USER_AGENT
-from txconsul.net.http.agent_settings import ClientSettings
-from txconsul.net.http.errors import TransportFailed
-from txconsul.net.http.request_head import encode_head
-from txconsul.net.http.response_reader import ResponseReader
-from txconsul.net.http.sockets import AgentDialer, endpoints
+from txconsul.net.http_client import USER_AGENT
+from txconsul.net.http_client.agent_settings import ClientSettings
+from txconsul.net.http_client.errors import TransportFailed
+from txconsul.net.http_client.request_head import encode_head
+from txconsul.net.http_client.response_reader import ResponseReader
+from txconsul.net.http_client.sockets import AgentDialer, endpoints
 from txconsul.net.os_errors import system_error
 
 #: Bytes to read at once.
@@ -70,7 +70,7 @@ def proxy_hint(settings: ClientSettings, environment: Mapping[str, str]) -> str:
     """Return a sentence for a failed connection if Consul's command would have used a proxy; otherwise nothing."""
     from urllib.parse import urlsplit  # only after a failure, so that commands start quickly
 
-    from txconsul.net.http.proxy_settings import proxy_for
+    from txconsul.net.http_client.proxy_settings import proxy_for
 
     try:
         url = urlsplit(f"{settings.scheme}://{settings.address}")

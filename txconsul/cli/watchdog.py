@@ -11,8 +11,8 @@ import socket
 import threading
 from contextlib import suppress
 
-from txconsul.net.http.errors import TransportFailed
-from txconsul.net.http.sockets import AgentDialer
+from txconsul.net.http_client.errors import TransportFailed
+from txconsul.net.http_client.sockets import AgentDialer
 
 #: Seconds without a response before the agent is asked whether it runs.
 QUIET_SECONDS = 10.0

@@ -23,8 +23,8 @@ from txconsul.client.semaphores import Semaphore
 from txconsul.client.services import Services
 from txconsul.client.sessions import Sessions
 from txconsul.language.go.flags import Parsed
-from txconsul.net.http.agent_settings import read_settings
-from txconsul.net.http.response import Response
+from txconsul.net.http_client.agent_settings import read_settings
+from txconsul.net.http_client.response import Response
 
 if TYPE_CHECKING:
     from txconsul.interfaces import INetwork

@@ -18,10 +18,10 @@ from txconsul.client.errors import NO_AGENT, Closed, Refused, Unreachable
 from txconsul.client.runtime.sockets import SocketConnector
 from txconsul.client.runtime.tasks import Limit, Runtime, Scope, Task
 from txconsul.client.runtime.thread import thread_runtime
-from txconsul.net.http.agent_settings import ClientSettings, is_from_agent
-from txconsul.net.http.proxy_settings import authorization, proxy_for
-from txconsul.net.http.response import Response
-from txconsul.net.http.sockets import AgentDialer
+from txconsul.net.http_client.agent_settings import ClientSettings, is_from_agent
+from txconsul.net.http_client.proxy_settings import authorization, proxy_for
+from txconsul.net.http_client.response import Response
+from txconsul.net.http_client.sockets import AgentDialer
 
 if TYPE_CHECKING:
     from txconsul.client.runtime.network import NetworkRuntime
@@ -108,7 +108,7 @@ class Connection:
     ) -> None:
         """
         @param agents: they differ only in their addresses.
-        @param environment: may name proxies; see L{txconsul.net.http.proxy_settings}.
+        @param environment: may name proxies; see L{txconsul.net.http_client.proxy_settings}.
         @param network: instead of the thread's sockets.
         @raise ValueError: a proxy or a file for TLS cannot be used.
         """

@@ -15,8 +15,8 @@ from txconsul.client.locks import RETRY_SECONDS, Lock
 from txconsul.client.operations import Asynchronous, Blocking, Part, operation
 from txconsul.client.runtime.call import run_blocking
 from txconsul.client.watch import Watch
-from txconsul.codec.apipath import key_path
-from txconsul.watches.plan import Plan
+from txconsul.records.codec.apipath import key_path
+from txconsul.records.watches.plan import Plan
 
 _log = logging.getLogger(__name__)
 

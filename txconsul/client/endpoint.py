@@ -16,8 +16,8 @@ from txconsul.client.reads import Consistency, ReadOptions, ResultList
 from txconsul.client.services import Instance
 from txconsul.errors import TxconsulError, several
 from txconsul.net.dialing import CannotDial, DialTarget, dial
-from txconsul.net.interfaces import IReactor
 from txconsul.net.reactor import ReactorNetwork
+from txconsul.system.reactor_types import IReactor
 
 #: Seconds for the connection to one instance.
 TIMEOUT = 10.0

@@ -15,7 +15,7 @@ from typing import Any
 
 from txconsul.client.connection import Connection
 from txconsul.client.errors import ClientError, Refused
-from txconsul.codec.apipath import api_path
+from txconsul.records.codec.apipath import api_path
 
 #: The name of the TTL check that a program renews.
 PROGRAM_CHECK = "The program runs"

@@ -28,9 +28,9 @@ from txconsul.client.reads import (
     with_age,
 )
 from txconsul.client.watch import Watch
-from txconsul.codec.apipath import key_path
-from txconsul.net.http.response import Response
-from txconsul.watches.plan import Plan
+from txconsul.net.http_client.response import Response
+from txconsul.records.codec.apipath import key_path
+from txconsul.records.watches.plan import Plan
 
 _ANONYMOUS_ACCESSOR = "00000000-0000-0000-0000-000000000002"
 

@@ -23,7 +23,7 @@ from txconsul.client.keys.entries import Entry, entries_of
 from txconsul.client.operations import Asynchronous, operation
 from txconsul.client.runtime.tasks import Function, Future, Task
 from txconsul.client.sessions import FORBIDDEN, RELEASE, RenewedSession, session_fields
-from txconsul.codec.apipath import key_path
+from txconsul.records.codec.apipath import key_path
 
 #: Seconds until the next try during a lock delay, and after a failed request.
 RETRY_SECONDS = 1.0

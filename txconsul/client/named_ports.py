@@ -9,7 +9,7 @@ from typing import Any
 from txconsul.client.connection import Connection
 from txconsul.client.keys.extensions import KV_PATH, needs_txconsul
 from txconsul.client.reads import datacenter_params
-from txconsul.net.http.response import Response
+from txconsul.net.http_client.response import Response
 
 _FEATURE = "named ports"
 

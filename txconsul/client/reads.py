@@ -10,7 +10,7 @@ from msgspec import Struct
 from msgspec.structs import astuple, replace
 
 from txconsul.client.connection import Connection, Params
-from txconsul.net.http.response import Response
+from txconsul.net.http_client.response import Response
 
 #: Keys have no cache.
 KeyConsistency = Literal["default", "consistent", "stale"]

@@ -13,7 +13,7 @@ from txconsul.client.keys.semaphore_layout import LOCK_NAME, SEMAPHORE_FLAGS, Ho
 from txconsul.client.locks import Lock
 from txconsul.client.operations import Asynchronous
 from txconsul.client.sessions import DELETE, RenewedSession
-from txconsul.codec.apipath import key_path
+from txconsul.records.codec.apipath import key_path
 
 
 class Semaphore[Mode = Asynchronous](Lock[Mode]):

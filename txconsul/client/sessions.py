@@ -12,7 +12,7 @@ from txconsul.client.errors import ClientError, Refused
 from txconsul.client.operations import Asynchronous, Part, operation
 from txconsul.client.retries import retry_in_background
 from txconsul.client.runtime.tasks import Function, Task, TaskCancelled
-from txconsul.codec.apipath import api_path
+from txconsul.records.codec.apipath import api_path
 
 #: What a session does with its keys at its end.
 RELEASE, DELETE = "release", "delete"

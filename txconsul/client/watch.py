@@ -1,9 +1,9 @@
 """
 Watches: the current value of something, then each new one.
 
-Requests, indexes and the detection of changes are those of C{consul watch}; see L{txconsul.watches.change_detection}.
-The agent's L{txconsul.scheduling.query_loop.follow} cannot be used: it needs Twisted, runs in the background,
-and raises no error.
+Requests, indexes and the detection of changes are those of C{consul watch}; see
+L{txconsul.records.watches.change_detection}. The agent's L{txconsul.system.scheduling.query_loop.follow} cannot be
+used: it needs Twisted, runs in the background, and raises no error.
 """
 
 from __future__ import annotations
@@ -17,9 +17,9 @@ from txconsul.client.connection import Connection, Params, index_of
 from txconsul.client.errors import ClientError, InvalidValue, Refused
 from txconsul.client.iterators import Values
 from txconsul.client.reads import ReadOptions, age_of, with_age
-from txconsul.net.http.response import Response
-from txconsul.watches.change_detection import BadResponse, ChangeDetector, WatchUpdate
-from txconsul.watches.plan import Plan
+from txconsul.net.http_client.response import Response
+from txconsul.records.watches.change_detection import BadResponse, ChangeDetector, WatchUpdate
+from txconsul.records.watches.plan import Plan
 
 #: The pauses after failed requests.
 RETRY = Backoff(0.5, 3.0)

@@ -14,12 +14,12 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from txconsul.api.methods.mesh.service_validation import service_problem
 from txconsul.configuration.definitions.conversion import from_configuration
 from txconsul.configuration.definitions.sidecar import SUFFIX, as_service
 from txconsul.configuration.merged_values import MergedValues
 from txconsul.language.duration import BadDuration, parse_duration
 from txconsul.language.go.quote import quote
-from txconsul.methods.mesh.service_validation import service_problem
 from txconsul.records.catalog.enterprise_fields import AI, DESTINATION_PORT, LOCAL_SERVICE_PORTS, EnterpriseField
 from txconsul.records.catalog.metadata_validation import service_metadata_problem
 from txconsul.records.catalog.services import NodeService, ServiceConnect, ServiceDefinition

@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from txconsul.codec.config_entry import entry_from
-from txconsul.connect.ca_settings import PROVIDERS, settings_for
+from txconsul.connect.ca.ca_settings import PROVIDERS, settings_for
 from txconsul.errors import TxconsulError
-from txconsul.process.plugin_loading import CA_PROVIDERS, describe_import_errors
 from txconsul.providers.ca_validation import validate_settings
+from txconsul.records.codec.config_entry import entry_from
 from txconsul.records.config_entry.base import ConfigEntry
+from txconsul.system.process.plugin_loading import CA_PROVIDERS, describe_import_errors
 
 
 def ca_problem(

@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from txconsul.codec.gohash import GoStruct, value_hash
 from txconsul.connect.chain_config_entries import DEFAULTS, PROXY_DEFAULTS, Read
 from txconsul.connect.chain_targets import ChainParameters
 from txconsul.connect.discovery_chain import Chain
+from txconsul.records.codec.gohash import GoStruct, value_hash
 from txconsul.records.config_entry.base import as_kind
 from txconsul.records.config_entry.headers import HTTPHeaderModifiers
 from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry

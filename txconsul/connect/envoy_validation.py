@@ -2,8 +2,8 @@
 Finds the values in config entries that Envoy would reject.
 
 Such entries are refused before they reach Raft. They may be stored all the same, by Consul or an earlier release, so
-L{txconsul.xds} uses the same functions to leave these values out. Each function returns the first problem, starting
-with the name of the field, or an empty string.
+L{txconsul.connect.envoy} uses the same functions to leave these values out. Each function returns the first problem,
+starting with the name of the field, or an empty string.
 
 Source: the validation rules in Envoy's API reference, and its documentation of custom headers.
 """
@@ -16,9 +16,10 @@ from collections.abc import Iterable, Iterator
 from itertools import chain
 from urllib.parse import urlsplit
 
+from txconsul.basics.steps import Steps
 from txconsul.connect.api_gateway_rules import header_modifiers, router_destination, router_match
+from txconsul.connect.ca.key_pair_validation import public_key_problem
 from txconsul.connect.envoy_regex import regex_problem
-from txconsul.connect.key_pair_validation import public_key_problem
 from txconsul.errors import InvalidRequest
 from txconsul.language.go.quote import quote
 from txconsul.language.host_port import PORT_MAX
@@ -53,7 +54,6 @@ from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
 from txconsul.records.config_entry.splitter import ServiceSplit, ServiceSplitterConfigEntry
 from txconsul.records.config_entry.terminating_gateway import TerminatingGatewayConfigEntry
 from txconsul.records.field_declarations import fields_of
-from txconsul.steps import Steps
 
 UINT32_MAX = 2**32 - 1
 #: The unsigned fields of config entries that have 64 bits. All others have 32.

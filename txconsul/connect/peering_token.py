@@ -9,11 +9,11 @@ from __future__ import annotations
 import base64
 import re
 
-from txconsul.codec import json
-from txconsul.connect.certificate_parsing import BadCertificate, read_certificate
+from txconsul.connect.ca.certificate_parsing import BadCertificate, read_certificate
 from txconsul.errors import BadRequest, InvalidRequest
 from txconsul.language.go.base64 import decode_base64
 from txconsul.language.host_port import PORT_MAX
+from txconsul.records.codec import json
 from txconsul.records.peering import PeeringToken
 
 _NAME = re.compile(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?")

@@ -10,10 +10,10 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from txconsul.codec.json import to_json
 from txconsul.connect.chain_config_entries import DEFAULTS, PROXY_DEFAULTS, Read
 from txconsul.records.base import Record
 from txconsul.records.catalog.services import MeshGatewayConfig
+from txconsul.records.codec.json import to_json
 from txconsul.records.config_entry.base import as_kind
 from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry
 from txconsul.records.config_entry.service_defaults import ServiceConfigEntry, UpstreamConfig, UpstreamConfiguration

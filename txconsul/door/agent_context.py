@@ -244,7 +244,7 @@ class OwnTokens(typing.Protocol):
 
 
 class Leaves(typing.Protocol):
-    """Leaf certificates; L{txconsul.agent.mesh.leaf_certificates.LeafCertificates} holds them for an agent."""
+    """Leaf certificates; L{txconsul.agent.cache.leaves.leaf_certificates.LeafCertificates} holds them for an agent."""
 
     def of_service(
         self, name: str, token: str, min_index: int, seconds: float, dns_names: tuple[str, ...] = ()

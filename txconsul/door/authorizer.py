@@ -117,7 +117,7 @@ class Authorizer(Struct, eq=False, gc=False):
         """
         Return the rows that the token may read, and set C{filtered} if some are left out.
 
-        @param visible: decides for one row; see L{txconsul.methods.acl.filters}.
+        @param visible: decides for one row; see L{txconsul.api.methods.acl.filters}.
         """
         if self.reads_all:
             return rows

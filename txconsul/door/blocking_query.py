@@ -19,7 +19,7 @@ from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IDelayedCall
 from twisted.python.failure import Failure
 
-from txconsul.caching.entry import limit_wait
+from txconsul.basics.caching.entry import limit_wait
 from txconsul.door.authorizer import TokenUnresolved
 from txconsul.door.cached_reads import Views
 from txconsul.door.method_registry import Read

@@ -23,14 +23,14 @@ from txconsul.door.agent_context import AgentContext, AgentIntrospection, requir
 from txconsul.door.authorizer import ALLOW_ALL, Authorizer, TokenResolver, TokenUnresolved
 from txconsul.door.read_responses import ReadResponse, View
 from txconsul.metrics.metrics import Metrics
-from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.acl.builtin_policies import ANONYMOUS_SECRET
 from txconsul.records.base import Record
 from txconsul.records.catalog.coordinates import Position
 from txconsul.records.query import ITSELF, Context, FromAgent
-from txconsul.scheduling.load_meter import Load
-from txconsul.scheduling.time_slices import FairQueue, TimeSlicer
 from txconsul.serf.coordinate import ORIGIN
+from txconsul.system.scheduling.load_meter import Load
+from txconsul.system.scheduling.time_slices import FairQueue, TimeSlicer
+from txconsul.system.throttled_log import ThrottledLog
 
 #: Calls a method of the door: C{(method, request, context)}; see L{ICaller.call<txconsul.interfaces.ICaller.call>}.
 Ask = Callable[[str, object, Context], Any]
@@ -70,7 +70,7 @@ class AgentStatus(NamedTuple):
 
 
 class RequestForwarder(typing.Protocol):
-    """Sends requests to other servers; L{txconsul.rpc_api.forwarder.Forwarder} implements it."""
+    """Sends requests to other servers; L{txconsul.api.rpc.forwarder.Forwarder} implements it."""
 
     def send(self, where: NextHop, method: str, request: Record, context: Context) -> Deferred[Any]:
         """

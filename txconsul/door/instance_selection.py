@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from txconsul.basics.sized_cache import Budget, SizedCache
+from txconsul.basics.steps import Steps
 from txconsul.door.long_reads import in_steps
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.prepared_queries import ServiceQuery
 from txconsul.records.health import CRITICAL, PASSING
-from txconsul.steps import Steps
 
 Instances = list[CheckServiceNode]
 

@@ -16,6 +16,7 @@ from operator import itemgetter
 from random import Random
 from typing import TYPE_CHECKING, overload
 
+from txconsul.basics.steps import Steps
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.rtt_sort import distance_of
 from txconsul.records.base import Record
@@ -24,7 +25,6 @@ from txconsul.records.catalog.services import NodeService
 from txconsul.records.filter import Filter, filter_for
 from txconsul.records.query import ReadRequest
 from txconsul.state.db.sorted_rows import Range
-from txconsul.steps import Steps
 
 if TYPE_CHECKING:
     from _typeshed import SupportsRichComparison

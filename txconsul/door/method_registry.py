@@ -30,16 +30,16 @@ import msgspec
 from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.python.failure import Failure
 
+from txconsul.basics.steps import Steps
 from txconsul.door.read_responses import ReadResponse
 from txconsul.errors import NotYetWritten, TxconsulError
 from txconsul.records.base import Record
 from txconsul.records.command import Command
 from txconsul.records.query import ReadRequest
 from txconsul.state.db.watches import peer_key
-from txconsul.steps import Steps
 
 if TYPE_CHECKING:
-    from txconsul.caching.entry import CachedType
+    from txconsul.basics.caching.entry import CachedType
     from txconsul.door.authorizer import Authorizer
     from txconsul.door.door_context import DoorContext
     from txconsul.door.leader_context import LeaderContext
@@ -204,7 +204,7 @@ class Declaration[Declared: Record = Record]:
     @ivar timer: the metric that measures how long a call takes; empty for none. Of reads, only long ones can have it.
     @ivar cached_as: how agents cache responses; None if they do not.
     @ivar reply: what other servers get; None for what they cannot call, or get in a form of its own: see
-        C{txconsul.rpc_api.methods}.
+        C{txconsul.api.rpc.methods}.
     @ivar function: what the decorator is applied to.
     """
 

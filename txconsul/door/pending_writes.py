@@ -2,7 +2,7 @@
 The names that rows get from writes that are proposed, but not applied yet.
 
 A write is authorized before it is proposed, and applied after all earlier ones. These may give its rows to other
-owners, so L{txconsul.methods.acl.write_permissions} checks their names together with the stored ones.
+owners, so L{txconsul.api.methods.acl.write_permissions} checks their names together with the stored ones.
 """
 
 from __future__ import annotations

@@ -33,9 +33,9 @@ from txconsul.door.method_registry import Rule
 from txconsul.door.overload.importance import importance_of
 from txconsul.errors import RetryElsewhere, RetryLater, TooManyRequests, TxconsulError
 from txconsul.interfaces import ICaller
-from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.acl.builtin_policies import ANONYMOUS
 from txconsul.records.query import ITSELF, FromAddress
+from txconsul.system.throttled_log import ThrottledLog
 
 if TYPE_CHECKING:
     from txconsul.door.dispatcher import Door

@@ -11,12 +11,12 @@ from functools import partial
 
 from twisted.python.failure import Failure
 
+from txconsul.basics.steps import Steps
 from txconsul.door.authorizer import TokenUnresolved
 from txconsul.door.door_context import DoorContext
 from txconsul.errors import PermissionDenied, TxconsulError
-from txconsul.scheduling.alarm import Alarm
 from txconsul.state.db.watches import Wait, Watches, table
-from txconsul.steps import Steps
+from txconsul.system.scheduling.alarm import Alarm
 
 #: Permissions depend on these, and so do responses.
 ACL_KEYS = (table("acl-tokens"), table("acl-policies"), table("acl-roles"))

@@ -26,9 +26,9 @@ from txconsul.records.base import Record
 from txconsul.records.command import Command
 from txconsul.records.integer_ranges import check_integers_and_times
 from txconsul.records.query import ITSELF, Context, FromAgent, Relayed
-from txconsul.scheduling.time_slices import TimeSlicer
 from txconsul.state.commands import encode_command
 from txconsul.state.history.authors import LEADER, ChangeAuthor, with_author
+from txconsul.system.scheduling.time_slices import TimeSlicer
 
 
 class Writes:

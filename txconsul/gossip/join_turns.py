@@ -12,10 +12,10 @@ from math import inf
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
 
-from txconsul.scheduling.alarm import Alarm
 from txconsul.swim.members import Address
 from txconsul.swim.outputs import StreamRequest
 from txconsul.swim.stream import PushPull
+from txconsul.system.scheduling.alarm import Alarm
 
 #: The most seconds that a join waits for its turn.
 WAIT_SECONDS_MAX = 20.0

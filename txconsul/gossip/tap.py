@@ -32,10 +32,6 @@ from txconsul.gossip.protocol import printable
 from txconsul.interfaces import INetwork
 from txconsul.language.host_port import join_address
 from txconsul.net.direct import DirectNetwork
-from txconsul.net.interfaces import global_reactor
-from txconsul.process.own_process import monotonic
-from txconsul.process.twistd_support import ProcessStatus, process_status
-from txconsul.scheduling.alarm import Alarm
 from txconsul.serf.members import Member
 from txconsul.serf.outputs import Event, MemberEvent, NameLost, QueryReceived, UserEventReceived
 from txconsul.serf.settings import Settings
@@ -43,6 +39,10 @@ from txconsul.serf.tags import TagsTooLong, write_tags
 from txconsul.storage.disk_thread import DiskThread, Worker
 from txconsul.swim.keyring import BadKey, Keyring
 from txconsul.swim.timing import LAN, LOCAL, WAN
+from txconsul.system.process.own_process import monotonic
+from txconsul.system.process.twistd_support import ProcessStatus, process_status
+from txconsul.system.reactor_types import global_reactor
+from txconsul.system.scheduling.alarm import Alarm
 
 #: Serf's default port.
 DEFAULT_PORT = 7946

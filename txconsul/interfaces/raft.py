@@ -7,7 +7,7 @@ class IRaftTransport(Interface):
     """
     Sends Raft messages (L{txconsul.raft.messages}) to the other servers of the group.
 
-    It passes received messages to L{Consensus.receive<txconsul.consensus.Consensus.receive>}, and the bytes of a
+    It passes received messages to L{Consensus.receive<txconsul.raft.runner.Consensus.receive>}, and the bytes of a
     snapshot to the L{ISnapshotReceiver} that C{Consensus.receive_snapshot} returns.
     """
 

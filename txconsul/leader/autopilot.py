@@ -17,11 +17,11 @@ from twisted.internet.task import LoopingCall
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from txconsul.consensus import Consensus
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time, unpack_time
 from txconsul.metrics.jobs import NoJob
 from txconsul.raft.autopilot import AutopilotSettings, Health, Known, NodeStatus, ServerHealth, assess
+from txconsul.raft.runner import Consensus
 from txconsul.raft.stats import NEVER, Stats
 from txconsul.records.operator.autopilot import AutopilotConfig
 from txconsul.records.operator.raft import (

@@ -12,10 +12,10 @@ from twisted.internet.defer import DeferredList, maybeDeferred
 from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import deferLater
 
-from txconsul.consensus import Consensus
 from txconsul.leader.autopilot import Autopilot, ServerPool
 from txconsul.raft import autopilot_zones
 from txconsul.raft.autopilot import ChangeKind, Known, ServerChange
+from txconsul.raft.runner import Consensus
 from txconsul.records.raft.log import Suffrage
 
 #: Seconds in which the voters must confirm that they work.

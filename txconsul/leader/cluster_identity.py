@@ -14,15 +14,15 @@ import msgspec
 from twisted.internet.defer import CancelledError, Deferred, DeferredList
 from twisted.python.failure import Failure
 
-from txconsul.connect.spiffe import trust_domain
+from txconsul.api.methods.acl import tokens
+from txconsul.api.methods.mesh import ca
+from txconsul.api.methods.operator import cluster
+from txconsul.connect.ca.spiffe import trust_domain
 from txconsul.door.door_context import Ask
 from txconsul.door.method_registry import call_method
 from txconsul.errors import ACLDisabled, NotReadyForConsistentReads, PermissionDenied, TxconsulError, Unavailable
 from txconsul.language.go.time import unpack_time
 from txconsul.leader.replication import consistent
-from txconsul.methods.acl import tokens
-from txconsul.methods.mesh import ca
-from txconsul.methods.operator import cluster
 from txconsul.records.acl.builtin_policies import ANONYMOUS
 from txconsul.records.acl.requests import BY_ACCESSOR, ACLTokenGetRequest
 from txconsul.records.catalog.requests import DCSpecificRequest

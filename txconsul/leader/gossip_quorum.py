@@ -14,9 +14,9 @@ from collections.abc import Iterable
 from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 
-from txconsul.consensus import Consensus
 from txconsul.leader.autopilot import CHECK_SECONDS, Autopilot, ServerPool
 from txconsul.raft.autopilot import ChangeKind, ServerChange, ServerHealth, has_gossip_quorum
+from txconsul.raft.runner import Consensus
 from txconsul.swim.probing import PingSample
 
 #: Seconds without a quorum that make an outage. After a start or a partition, Raft may be a little ahead of gossip.

@@ -13,7 +13,7 @@ from twisted.logger import Logger
 from txconsul.door.server_context import ServerContext
 from txconsul.errors import RequestRefused
 from txconsul.metrics.jobs import NoJob
-from txconsul.scheduling.alarm import Alarm
+from txconsul.system.scheduling.alarm import Alarm
 
 #: The name of the event; its payload is the leader's node name.
 NEW_LEADER = "consul:new-leader"

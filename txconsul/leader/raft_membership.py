@@ -19,13 +19,13 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import LoopingCall
 from twisted.logger import Logger
 
-from txconsul.consensus import Consensus
 from txconsul.errors import Unavailable, error_text
 from txconsul.leader.autopilot import Autopilot, ServerPool
 from txconsul.leader.gossip_quorum import GossipQuorum
 from txconsul.leader.guards import Admission
 from txconsul.metrics.jobs import Job
 from txconsul.raft.autopilot import ChangeKind, ServerChange, demotions, promotions, removals
+from txconsul.raft.runner import Consensus
 
 if TYPE_CHECKING:
     from txconsul.leader.autopilot_zones import ZoneVoters

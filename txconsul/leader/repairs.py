@@ -15,14 +15,15 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from txconsul.codec.gohash import hash_in_steps
-from txconsul.connect.ca_settings import AuthoritySettings, BadCASettings, old_state_ids, state_id
+from txconsul.basics.steps import Steps
+from txconsul.connect.ca.ca_settings import AuthoritySettings, BadCASettings, old_state_ids, state_id
 from txconsul.door.long_reads import in_steps
 from txconsul.errors import InvalidRequest
 from txconsul.records.acl.objects import ACLToken, ACLTokenBatchDeleteRequest, ACLTokenBatchSetRequest
 from txconsul.records.acl.requests import HIDDEN
 from txconsul.records.base import Record
 from txconsul.records.catalog.services import NodeService
+from txconsul.records.codec.gohash import hash_in_steps
 from txconsul.records.command import Command
 from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry
@@ -38,7 +39,6 @@ from txconsul.state.schema.gateway_kinds import TERMINATING
 from txconsul.state.schema.names import mesh_name
 from txconsul.state.schema.old_intentions import in_effect
 from txconsul.state.store import Store
-from txconsul.steps import Steps
 
 #: The most tokens, instances or checks of one command.
 COMMAND_ROWS = 32

@@ -25,6 +25,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.basics.backoff import Backoff
+from txconsul.basics.steps import Steps
 from txconsul.door.long_reads import in_steps
 from txconsul.door.method_registry import Method, call_method
 from txconsul.door.read_responses import ReadResponse
@@ -39,11 +40,10 @@ from txconsul.records.command import Command
 from txconsul.records.operator.replication_sources import PendingDeletions
 from txconsul.records.query import Context, QueryOptions, ReadRequest
 from txconsul.remedies.tokens import REPLICATION_RULES
-from txconsul.scheduling.alarm import Alarm
-from txconsul.scheduling.query_loop import Incomplete, follow
 from txconsul.state.commands import encode_command
 from txconsul.state.history.authors import OBJECT_COMMANDS, REPLICATION, with_author
-from txconsul.steps import Steps
+from txconsul.system.scheduling.alarm import Alarm
+from txconsul.system.scheduling.query_loop import Incomplete, follow
 
 #: The longest pause between two rounds. It grows with the number of records that a round compares.
 PAUSE_SECONDS = 1.0

@@ -49,7 +49,6 @@ from txconsul.remedies.datacenters import (
     return_to_primary,
     stay_primary,
 )
-from txconsul.scheduling.alarm import Alarm
 from txconsul.serf.members import Member
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.server_members import ServerParts, server_of
@@ -65,6 +64,7 @@ from txconsul.state.descent import (
     tokens_copied_until,
 )
 from txconsul.state.secure import secure_state
+from txconsul.system.scheduling.alarm import Alarm
 
 #: The prefix of the keys in the system metadata that have the times of the last successes.
 SUCCESS_KEYS = "txconsul-replicated/"

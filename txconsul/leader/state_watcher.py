@@ -14,8 +14,8 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.errors import error_text
-from txconsul.scheduling.alarm import Alarm
 from txconsul.state.db.watches import Key, Wait
+from txconsul.system.scheduling.alarm import Alarm
 
 if TYPE_CHECKING:
     from txconsul.state.store import Store

@@ -21,7 +21,7 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from txconsul.connect.root_records import is_of_secondary
+from txconsul.connect.ca.root_records import is_of_secondary
 from txconsul.door.server_context import CurrentTerm, RaftAccess
 from txconsul.errors import InvalidRequest, NotYetWritten
 from txconsul.leader.cluster_identity import ClusterIdentity, stored_identity
@@ -30,12 +30,12 @@ from txconsul.records.acl.builtin_policies import ANONYMOUS_SECRET
 from txconsul.records.command import Command
 from txconsul.records.operator.autopilot import metadata_request
 from txconsul.records.raft.log import Server
-from txconsul.scheduling.alarm import Alarm
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.server_members import ServerParts, by_id
 from txconsul.state.descent import PRIMARY_KEY, REPLACED_KEY, primary_identity_key, stored_descent
 from txconsul.state.origin import ASSIGNED, stored_origin
 from txconsul.state.store import Store
+from txconsul.system.scheduling.alarm import Alarm
 
 #: Seconds between two checks while the voters differ, and while they agree.
 CHECK_SECONDS, IDLE_CHECK_SECONDS = 1.0, 5.0

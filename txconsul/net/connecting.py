@@ -16,9 +16,9 @@ from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from txconsul.net.host_names import parse_tcp
-from txconsul.net.interfaces import IReactor
 from txconsul.net.poller import Poller
 from txconsul.net.stream import Stream, address_of
+from txconsul.system.reactor_types import IReactor
 
 
 class ConnectTarget(NamedTuple):

@@ -23,8 +23,8 @@ from zope.interface import implementer
 
 from txconsul.metrics.entrances import GAP_SECONDS, Entrance
 from txconsul.net.factory_wrapper import FactoryWrapper
-from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.operator.entrances import LIMIT, NO_FILES
+from txconsul.system.throttled_log import ThrottledLog
 
 #: File descriptors that are not for accepted connections: the log, snapshots, listeners, and outgoing connections.
 FILES_RESERVED = 128

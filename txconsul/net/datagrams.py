@@ -18,8 +18,8 @@ from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from txconsul.net.dual_stack import ANY_IPV4, MAPPED_PREFIX, ipv6_socket_address, open_socket, strip_ipv4_mapping
-from txconsul.net.interfaces import IReactor
 from txconsul.net.reactor import DATAGRAM_BYTES_MAX
+from txconsul.system.reactor_types import IReactor
 from txconsul.system.sockets import (
     ANCILLARY_BYTES,
     Ancillary,

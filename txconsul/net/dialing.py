@@ -26,12 +26,12 @@ from txconsul.interfaces import INetwork
 from txconsul.language.endpoint_strings import escape_argument
 from txconsul.language.host_port import join_address
 from txconsul.net.dial_errors import TIMED_OUT, LookupCancelled, LookupFailed, dial_error
-from txconsul.net.interfaces import IStreamTransport
 from txconsul.net.tls.certificates import ANONYMOUS, Identity
 from txconsul.net.tls.client import ClientTLS
 from txconsul.net.tls.contexts import UNLIMITED, TLSLimits
 from txconsul.net.tls.errors import tls_error
 from txconsul.net.tls.transport import TLSFactory
+from txconsul.system.reactor_types import IStreamTransport
 
 #: The host of an address that names none.
 LOOPBACK = "127.0.0.1"

@@ -41,12 +41,12 @@ from txconsul.net.connection_limit import LimitedFactory
 from txconsul.net.datagrams import open_datagrams
 from txconsul.net.host_names import NameConnector, parse_tcp
 from txconsul.net.inherited import inherited_listener
-from txconsul.net.interfaces import IReactor
 from txconsul.net.listeners import BACKLOG, open_listener
 from txconsul.net.lookups import SystemLookups
 from txconsul.net.poller import Poller, ReactorPoller, poller_for
 from txconsul.net.reactor import ReactorNetwork
 from txconsul.net.stream import SocketName, Stream, address_of
+from txconsul.system.reactor_types import IReactor
 from txconsul.system.sockets import bind_unix
 
 #: Connections accepted in one turn, so that many new ones do not delay existing ones.

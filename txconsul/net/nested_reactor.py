@@ -20,7 +20,7 @@ from twisted.internet.task import deferLater
 from twisted.python.threadpool import ThreadPool
 from zope.interface import implementer
 
-from txconsul.net.interfaces import IReactor
+from txconsul.system.reactor_types import IReactor
 
 #: How often a thread looks for overdue timers. They are at most this late after the wall clock was set back.
 WATCH_SECONDS = 0.1

@@ -29,11 +29,11 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
-from txconsul.net.interfaces import IReactor
-from txconsul.net.throttled_log import ThrottledLog
-from txconsul.steps import SLICE_SECONDS
+from txconsul.basics.steps import SLICE_SECONDS
 from txconsul.system import IS_LINUX
+from txconsul.system.reactor_types import IReactor
 from txconsul.system.reactors import open_epoll
+from txconsul.system.throttled_log import ThrottledLog
 
 #: Ready descriptors that are served in one turn of the reactor.
 TURN_EVENTS_MAX = 128

@@ -7,7 +7,7 @@ from twisted.internet.protocol import Protocol, connectionDone
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
-from txconsul.net.interfaces import IStreamTransport
+from txconsul.system.reactor_types import IStreamTransport
 
 
 @implementer(IHalfCloseableProtocol)

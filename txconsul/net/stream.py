@@ -29,8 +29,8 @@ from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from txconsul.net.dual_stack import strip_ipv4_mapping
-from txconsul.net.interfaces import IStreamTransport
 from txconsul.net.poller import IBufferedDescriptor, Poller
+from txconsul.system.reactor_types import IStreamTransport
 from txconsul.system.sockets import acknowledge_now, limit_unsent_bytes, seconds_without_progress, unacknowledged_bytes
 
 #: Bytes that are read from one connection in one turn.

@@ -16,13 +16,13 @@ from txconsul.door.acl_context import BrowserLogin, LoginIdentity
 from txconsul.errors import InvalidRequest, RequestRefused, TxconsulError, drop_frames
 from txconsul.interfaces import IAuthMethod, IAuthMethodFactory, INetwork
 from txconsul.language.go.quote import quote
-from txconsul.process.plugin_loading import AUTH_METHODS
 from txconsul.providers.auth_context import AuthMethodContext
 from txconsul.providers.identity_schema import IdentitySchema
 from txconsul.providers.plugin_calls import PluginCaller, plugin_log
 from txconsul.providers.plugin_lookup import PluginLookup
 from txconsul.records.acl.objects import ACLAuthMethod
 from txconsul.storage.disk_thread import Worker
+from txconsul.system.process.plugin_loading import AUTH_METHODS
 
 #: The longest time in seconds for one call. It is longer than a request of the built-in methods may take.
 CALL_SECONDS_MAX = 45.0

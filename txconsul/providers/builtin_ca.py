@@ -21,17 +21,17 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from msgspec.structs import replace
 from zope.interface import implementer
 
-from txconsul.connect import signing
-from txconsul.connect.ca_settings import settings_for, state_id
-from txconsul.connect.certificate_parsing import (
+from txconsul.connect.ca import signing
+from txconsul.connect.ca.ca_settings import settings_for, state_id
+from txconsul.connect.ca.certificate_parsing import (
     BadCertificate,
     PrivateKey,
     PublicKey,
     read_certificate,
     read_key,
 )
-from txconsul.connect.intermediate_certificates import check_intermediate
-from txconsul.connect.spiffe import AuthorityID, trust_domain
+from txconsul.connect.ca.intermediate_certificates import check_intermediate
+from txconsul.connect.ca.spiffe import AuthorityID, trust_domain
 from txconsul.errors import InvalidRequest
 from txconsul.interfaces import ICAProvider
 from txconsul.language.duration import SECOND

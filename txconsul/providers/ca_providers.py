@@ -9,12 +9,11 @@ from typing import NamedTuple
 from twisted.internet.defer import Deferred, fail
 from twisted.python.failure import Failure
 
-from txconsul.connect.ca_settings import AuthoritySettings, BadCASettings
-from txconsul.connect.spiffe import trust_domain
+from txconsul.connect.ca.ca_settings import AuthoritySettings, BadCASettings
+from txconsul.connect.ca.spiffe import trust_domain
 from txconsul.errors import InvalidRequest, Unavailable
 from txconsul.interfaces import ICAProvider, ICAProviderFactory, IExternalCAProvider, INetwork, IPrimaryCAProvider
 from txconsul.language.duration import SECOND
-from txconsul.process.plugin_loading import CA_PROVIDERS
 from txconsul.providers.builtin_ca import BuiltinCA
 from txconsul.providers.ca_context import CAContext, CAStorage
 from txconsul.providers.ca_validation import caller_of, describe_missing, validate_settings
@@ -22,6 +21,7 @@ from txconsul.providers.plugin_lookup import PluginLookup
 from txconsul.providers.verified_ca import VerifiedCA, VerifiedExternalCA
 from txconsul.records.mesh.ca import CAConfiguration, CAConsulProviderState, CARequest
 from txconsul.storage.disk_thread import Worker
+from txconsul.system.process.plugin_loading import CA_PROVIDERS
 
 #: Tasks that wait for the plugins' thread. Further ones are refused, so that a task that hangs costs bounded memory.
 WAITING_TASKS_MAX = 256

@@ -7,15 +7,15 @@ from copy import deepcopy
 
 from twisted.internet.interfaces import IReactorTime
 
-from txconsul.connect.ca_settings import PROVIDERS, AuthoritySettings, BadCASettings, settings_for
+from txconsul.connect.ca.ca_settings import PROVIDERS, AuthoritySettings, BadCASettings, settings_for
 from txconsul.errors import InvalidRequest, Unavailable
 from txconsul.interfaces import ICAProviderFactory
 from txconsul.language.go.quote import quote
-from txconsul.process.plugin_loading import CA_PROVIDERS
 from txconsul.providers.plugin_calls import PluginCaller
 from txconsul.providers.plugin_lookup import PluginLookup
 from txconsul.records.mesh.ca import CAConfiguration
 from txconsul.storage.disk_thread import Worker
+from txconsul.system.process.plugin_loading import CA_PROVIDERS
 
 
 def caller_of(factory: ICAProviderFactory) -> PluginCaller:

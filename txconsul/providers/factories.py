@@ -35,7 +35,7 @@ class BuiltinCAFactory:
     name = "consul"
 
     def validate(self, config: Mapping[str, object], is_primary: bool) -> None:
-        from txconsul.connect.ca_settings import BadCASettings, settings_for
+        from txconsul.connect.ca.ca_settings import BadCASettings, settings_for
 
         try:
             settings_for(self.name, config, is_primary)

@@ -15,16 +15,16 @@ import msgspec
 from twisted.internet.task import deferLater
 from zope.interface import implementer
 
-from txconsul.codec import json
 from txconsul.errors import InvalidRequest, ProviderFailed, invalid_as
 from txconsul.interfaces import IAuthMethod
 from txconsul.language.credentials import hide_credentials
-from txconsul.net.http.http1 import Response
-from txconsul.net.http.retry_after import REPEATS_MAX, pause_before_repeat
+from txconsul.net.http_client.http1 import Response
+from txconsul.net.http_client.retry_after import REPEATS_MAX, pause_before_repeat
 from txconsul.providers.auth_context import AuthMethodContext
 from txconsul.providers.fetcher import TIMEOUT, ErrorResponse, Fetcher, RequestDropped
 from txconsul.providers.jwt_keys import without_whitespace
 from txconsul.records.base import Record
+from txconsul.records.codec import json
 from txconsul.records.weak_decode import read_config
 
 #: Annotation of a service account with the name of its service, if that differs from the account's.

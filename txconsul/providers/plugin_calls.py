@@ -17,8 +17,8 @@ from zope.interface import Invalid
 from zope.interface.verify import verifyObject
 
 from txconsul.errors import InvalidRequest, TxconsulError, Unavailable, drop_frames
-from txconsul.net.http.response_owner import ResponseOwner
-from txconsul.net.throttled_log import ThrottledLog
+from txconsul.net.http_client.response_owner import ResponseOwner
+from txconsul.system.throttled_log import ThrottledLog
 
 
 class PluginTimedOut(Unavailable):

@@ -7,9 +7,9 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 
 from txconsul.errors import InvalidRequest
-from txconsul.process.plugin_loading import PluginError, PluginKind
 from txconsul.providers.plugin_calls import PluginCaller
 from txconsul.storage.disk_thread import Worker
+from txconsul.system.process.plugin_loading import PluginError, PluginKind
 
 #: The least time between two searches of Python's path, in seconds.
 SEARCH_INTERVAL_SECONDS = 60.0

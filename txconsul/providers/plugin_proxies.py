@@ -17,9 +17,9 @@ from zope.interface import directlyProvides, implementer, providedBy
 
 from txconsul.errors import GapInLog, drop_frames
 from txconsul.interfaces import ISnapshotSink
-from txconsul.net.http.response_owner import ResponseOwner
-from txconsul.process.plugin_loading import PluginError
+from txconsul.net.http_client.response_owner import ResponseOwner
 from txconsul.providers.plugin_calls import PluginCaller, is_built_in
+from txconsul.system.process.plugin_loading import PluginError
 
 #: These are about another host or a port, and are no fault of a plugin.
 NETWORK_ERRORS = (

@@ -24,7 +24,7 @@ from txconsul.errors import Unavailable
 from txconsul.interfaces import IMetricExporter, INetwork
 from txconsul.language.host_port import split_address
 from txconsul.metrics.metrics import Reported
-from txconsul.net.unix_sender import UnixSender
+from txconsul.system.unix_sender import UnixSender
 
 DEFAULT_PORT = 8125
 #: Largest datagram: it fits into one Ethernet frame.

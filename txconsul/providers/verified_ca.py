@@ -13,7 +13,7 @@ from cryptography.hazmat.primitives.asymmetric.types import PublicKeyTypes
 from cryptography.hazmat.primitives.serialization import Encoding
 from zope.interface import implementer
 
-from txconsul.connect.certificate_parsing import (
+from txconsul.connect.ca.certificate_parsing import (
     UNREADABLE,
     BadCertificate,
     extension,

@@ -13,9 +13,9 @@ Departure: joint consensus, as in the paper, is not used. hashicorp/raft does no
 
 from __future__ import annotations
 
-from txconsul.codec import gomsgpack
 from txconsul.errors import RequestRefused
 from txconsul.raft.log import RaftLog
+from txconsul.records.codec import gomsgpack
 from txconsul.records.raft.log import Configuration, Entry, EntryType, Server, Suffrage
 
 #: The log is searched for configurations in batches of this many entries and bytes.

@@ -1,7 +1,7 @@
 """
 The base of all records: immutable msgspec structures, with wire names in Go's spelling.
 
-A record is declared once. L{txconsul.codec} derives its JSON, its msgpack and its form in a snapshot from the
+A record is declared once. L{txconsul.records.codec} derives its JSON, its msgpack and its form in a snapshot from the
 declaration.
 
 Conventions: C{None} is Go's nil (for lists, maps, bytes and pointers); a field's default is Go's zero value. Durations

@@ -1,7 +1,7 @@
 """
 Cluster peerings: other clusters, with their own trust domains, that share services with this one.
 
-In the log and in snapshots these are protobuf messages; L{txconsul.codec.peering} has their field numbers.
+In the log and in snapshots these are protobuf messages; L{txconsul.records.codec.peering} has their field numbers.
 
 Source: Consul's documentation of cluster peering and its HTTP API.
 """

@@ -23,6 +23,7 @@ from decimal import Decimal
 from functools import cache
 from typing import Any
 
+from txconsul.basics.steps import Steps, finish
 from txconsul.errors import BadRequest, InvalidRequest
 from txconsul.language.duration import MICROSECOND, BadDuration, check_nanoseconds, parse_duration
 from txconsul.language.go.printf import plain
@@ -31,7 +32,6 @@ from txconsul.language.go.strconv import NumError, parse_bool, parse_float, pars
 from txconsul.language.go.time import pack_time
 from txconsul.records.base import Record
 from txconsul.records.field_declarations import Field, Kind, Shape, fields_of
-from txconsul.steps import Steps, finish
 
 #: Elements of lists and maps that are converted in one step.
 STEP_ELEMENTS = 100

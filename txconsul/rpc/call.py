@@ -1,7 +1,7 @@
 """
 Go's net/rpc over msgpack: a stream of requests and responses, each with a header and a body. No I/O.
 
-Bodies stay encoded here; L{txconsul.rpc_api.methods} decodes them.
+Bodies stay encoded here; L{txconsul.api.rpc.methods} decodes them.
 
 Source: docs/internals/wire/rpc.md, section 3; Go's net/rpc.
 """
@@ -11,8 +11,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from txconsul.codec.gomsgpack import MESSAGE_BYTES_MAX, BadMessage, pack, unpack
-from txconsul.codec.msgpack_scanner import MessageScanner
+from txconsul.records.codec.gomsgpack import MESSAGE_BYTES_MAX, BadMessage, pack, unpack
+from txconsul.records.codec.msgpack_scanner import MessageScanner
 
 #: The body of a response. A long one is an iterator, whose next piece is made when the previous ones have been sent.
 Body = bytes | Iterator[bytes]

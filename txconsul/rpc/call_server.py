@@ -22,7 +22,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
-from txconsul.codec.gomsgpack import BadMessage
+from txconsul.basics.steps import RESPONSE_SLICE_SECONDS
 from txconsul.errors import (
     Cancelled,
     NoLeader,
@@ -36,17 +36,17 @@ from txconsul.errors import (
 from txconsul.metrics.entrances import cause_of
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.fair_quota import FairQuota
-from txconsul.net.interfaces import IStreamTransport
 from txconsul.net.remote_address import format_address, host_of
-from txconsul.net.throttled_log import ThrottledLog
+from txconsul.records.codec.gomsgpack import BadMessage
 from txconsul.records.operator.entrances import FAULT, RPC
 from txconsul.rpc import call
 from txconsul.rpc.call import Body
 from txconsul.rpc.server_port_protocols import FirstByte, ServerPort
-from txconsul.scheduling.time_slices import FairQueue
-from txconsul.steps import RESPONSE_SLICE_SECONDS
-from txconsul.yamux.connection import Multiplex
-from txconsul.yamux.stream import INITIAL_WINDOW, YamuxStream
+from txconsul.rpc.yamux.connection import Multiplex
+from txconsul.rpc.yamux.stream import INITIAL_WINDOW, YamuxStream
+from txconsul.system.reactor_types import IStreamTransport
+from txconsul.system.scheduling.time_slices import FairQueue
+from txconsul.system.throttled_log import ThrottledLog
 
 #: Maximum size of all unsent responses together, in bytes. A thousand clients that wait for one large list get their
 #: responses in the same turn, and this must work.

@@ -12,7 +12,7 @@ from itertools import count
 
 from twisted.internet.interfaces import IReactorTime
 
-from txconsul.scheduling.alarm import Alarm
+from txconsul.system.scheduling.alarm import Alarm
 
 #: Maximum number of entries for finished calls, in addition to the number of pending calls.
 _SPENT_MAX = 64

@@ -8,16 +8,16 @@ from functools import partial
 
 from twisted.internet.interfaces import IReactorTime
 
+from txconsul.basics.steps import Steps
 from txconsul.errors import PeerMisbehaved, RemoteError
 from txconsul.rpc import frames
 from txconsul.rpc.arriving_replies import ArrivingReplies
 from txconsul.rpc.frames import CALL, REPLY, WINDOW_STEP, BadFrame, FrameConnection
 from txconsul.rpc.link import Link, LinkKey, LinkPool, PendingCall, lost_error
 from txconsul.rpc.server_port_protocols import FirstByte
-from txconsul.scheduling.alarm import Alarm
-from txconsul.scheduling.time_slices import TimeSlicer
-from txconsul.steps import Steps
-from txconsul.yamux.session import KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT
+from txconsul.rpc.yamux.session import KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT
+from txconsul.system.scheduling.alarm import Alarm
+from txconsul.system.scheduling.time_slices import TimeSlicer
 
 #: A longer reply is returned as a C{memoryview}. A copy of this size takes up to two milliseconds.
 _COPIED_BYTES_MAX = 1 << 20

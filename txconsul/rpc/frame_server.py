@@ -14,6 +14,7 @@ from twisted.internet.interfaces import IAddress
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
+from txconsul.basics.steps import RESPONSE_SLICE_SECONDS
 from txconsul.errors import TakesTooLong, drop_frames
 from txconsul.net.remote_address import format_address, host_of
 from txconsul.rpc import frames
@@ -21,10 +22,9 @@ from txconsul.rpc.call import METHOD_BYTES_MAX, Body
 from txconsul.rpc.call_server import CallServer
 from txconsul.rpc.frames import BODY_BYTES_MAX, CALL, REPLY, WINDOW_STEP, BadFrame, FrameConnection
 from txconsul.rpc.server_port_protocols import FirstByte, ServerPort
-from txconsul.scheduling.alarm import Alarm
-from txconsul.scheduling.time_slices import TimeSlicer
-from txconsul.steps import RESPONSE_SLICE_SECONDS
-from txconsul.yamux.session import KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, SESSION_STREAMS_MAX
+from txconsul.rpc.yamux.session import KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, SESSION_STREAMS_MAX
+from txconsul.system.scheduling.alarm import Alarm
+from txconsul.system.scheduling.time_slices import TimeSlicer
 
 #: Seconds without any data after which a connection is closed: the client has missed two pings.
 SILENT_SECONDS_MAX = 2 * KEEPALIVE_INTERVAL + KEEPALIVE_TIMEOUT

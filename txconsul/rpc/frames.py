@@ -20,10 +20,10 @@ from twisted.protocols.policies import TimeoutMixin
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
-from txconsul.net.interfaces import IStreamTransport
+from txconsul.basics.steps import SLICE_SECONDS
 from txconsul.net.stream import stalled_seconds
-from txconsul.steps import SLICE_SECONDS
-from txconsul.yamux.connection import WRITE_TIMEOUT
+from txconsul.rpc.yamux.connection import WRITE_TIMEOUT
+from txconsul.system.reactor_types import IStreamTransport
 
 #: Servers that accept frames and typed bodies announce this feature in gossip.
 FEATURE = "tx"

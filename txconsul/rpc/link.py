@@ -21,8 +21,8 @@ from txconsul.net.link_limits import LOST_SECONDS, SLOWEST_RATE
 from txconsul.rpc.dialer import Dialer, Peer
 from txconsul.rpc.server_port_protocols import FirstByte
 from txconsul.rpc.silence import LATE_SECONDS, SilenceTimer, Stage
-from txconsul.scheduling.alarm import Alarm
-from txconsul.scheduling.time_slices import TimeSlicer
+from txconsul.system.scheduling.alarm import Alarm
+from txconsul.system.scheduling.time_slices import TimeSlicer
 
 #: The server, whether the connection has frames, and whether it is the second one.
 LinkKey = tuple[Peer, bool, bool]

@@ -14,12 +14,12 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.internet.protocol import Protocol, connectionDone
 from twisted.python.failure import Failure
 
-from txconsul.codec.gomsgpack import BadMessage
 from txconsul.errors import CallLost, CallTimedOut, PeerMisbehaved, RemoteError, TxconsulError
-from txconsul.net.interfaces import IStreamTransport
+from txconsul.records.codec.gomsgpack import BadMessage
 from txconsul.rpc import call
 from txconsul.rpc.dialer import Dialer, Peer
 from txconsul.rpc.server_port_protocols import FirstByte
+from txconsul.system.reactor_types import IStreamTransport
 
 _SEQUENCE = 1
 

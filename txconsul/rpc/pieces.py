@@ -14,10 +14,10 @@ from twisted.internet.interfaces import IDelayedCall, IPushProducer, IReactorTim
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
+from txconsul.basics.steps import RESPONSE_SLICE_SECONDS
 from txconsul.errors import PeerMisbehaved
-from txconsul.net.interfaces import IStreamTransport
-from txconsul.scheduling.alarm import Alarm
-from txconsul.steps import RESPONSE_SLICE_SECONDS
+from txconsul.system.reactor_types import IStreamTransport
+from txconsul.system.scheduling.alarm import Alarm
 
 #: Maximum size of the data that is written in one turn of the reactor.
 TURN_BYTES_MAX = 1 << 19

@@ -22,14 +22,14 @@ from itertools import count
 from twisted.internet.defer import Deferred, succeed
 from twisted.internet.interfaces import IReactorTime
 
-from txconsul.codec.gomsgpack import MESSAGE_BYTES_MAX
 from txconsul.errors import ServerUnreachable
+from txconsul.records.codec.gomsgpack import MESSAGE_BYTES_MAX
 from txconsul.rpc.deadlines import CallDeadlines
 from txconsul.rpc.dialer import Dialer, Peer
 from txconsul.rpc.frame_link import FrameLink
 from txconsul.rpc.link import Link, LinkKey, LinkMonitor, PendingCall
 from txconsul.rpc.stream_link import StreamLink
-from txconsul.scheduling.alarm import Alarm
+from txconsul.system.scheduling.alarm import Alarm
 
 #: Timeout in seconds for calls that are not blocking queries (Consul's C{rpc_client_timeout}).
 CALL_TIMEOUT = 60.0

@@ -22,11 +22,11 @@ from txconsul.metrics.metrics import Metrics
 from txconsul.net.connection_limit import ClientRefusals
 from txconsul.net.protocol_switch import ProtocolSwitch
 from txconsul.net.remote_address import format_address, host_of
-from txconsul.net.throttled_log import ThrottledLog
 from txconsul.net.tls.errors import tls_connection, tls_error
 from txconsul.net.tls.handshakes import HandshakeQueue
 from txconsul.net.tls.transport import Creator, TLSTransport
 from txconsul.records.operator.entrances import CONNECTIONS
+from txconsul.system.throttled_log import ThrottledLog
 
 #: Seconds within which a new connection must send its first byte (Consul's C{rpc_handshake_timeout}).
 HANDSHAKE_TIMEOUT = 5.0

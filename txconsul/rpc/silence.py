@@ -19,7 +19,7 @@ from math import inf
 from twisted.internet.interfaces import IReactorTime
 
 from txconsul.net.link_limits import QUIET_SECONDS
-from txconsul.scheduling.alarm import Alarm
+from txconsul.system.scheduling.alarm import Alarm
 
 #: Seconds from the ping until the connection is slow, in addition to one round trip.
 SLOW_SECONDS = 0.5

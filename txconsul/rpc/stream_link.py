@@ -9,15 +9,15 @@ from __future__ import annotations
 from collections.abc import Iterable
 from functools import partial
 
-from txconsul.codec.gomsgpack import BadMessage
 from txconsul.errors import CallLost, PeerMisbehaved, RemoteError, TxconsulError
+from txconsul.records.codec.gomsgpack import BadMessage
 from txconsul.rpc import call
 from txconsul.rpc.arriving_replies import ArrivingReplies
 from txconsul.rpc.link import Link, LinkKey, LinkPool, PendingCall, lost_error
 from txconsul.rpc.server_port_protocols import FirstByte
-from txconsul.yamux.connection import Multiplex
-from txconsul.yamux.session import SessionOver
-from txconsul.yamux.stream import YamuxStream
+from txconsul.rpc.yamux.connection import Multiplex
+from txconsul.rpc.yamux.session import SessionOver
+from txconsul.rpc.yamux.stream import YamuxStream
 
 
 class StreamLink(Link):
@@ -123,7 +123,7 @@ class _CallStream:
         self._link.release(self, False)
         return True
 
-    # ---- L{txconsul.yamux.stream.StreamReceiver} ----
+    # ---- L{txconsul.rpc.yamux.stream.StreamReceiver} ----
 
     def received(self, data: bytes) -> None:
         try:
@@ -164,7 +164,7 @@ class _CallStream:
         self._on_lost(CallLost())
 
     def flushed(self) -> None:
-        """See L{StreamReceiver<txconsul.yamux.stream.StreamReceiver>}."""
+        """See L{StreamReceiver<txconsul.rpc.yamux.stream.StreamReceiver>}."""
 
     def broken(self, why: str) -> None:
         self._on_lost(lost_error(why))

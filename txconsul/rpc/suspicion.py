@@ -26,14 +26,14 @@ from twisted.internet.defer import Deferred
 from txconsul.errors import drop_frames
 from txconsul.metrics.metrics import Gauge
 from txconsul.net.link_limits import QUIET_SECONDS
-from txconsul.net.throttled_log import ThrottledLog
 from txconsul.rpc.dialer import Peer
 from txconsul.rpc.frames import FEATURE
 from txconsul.rpc.link import Link
 from txconsul.rpc.pool import ConnectionPool
 from txconsul.rpc.router import RoutableServer, Router
 from txconsul.rpc.silence import LATE_SECONDS
-from txconsul.scheduling.alarm import Alarm
+from txconsul.system.scheduling.alarm import Alarm
+from txconsul.system.throttled_log import ThrottledLog
 
 #: Seconds between two checks that each suspected server has a ping on its way.
 PROBE_SECONDS = 1.0
@@ -79,7 +79,7 @@ class _RoundTrips:
 class ServerMonitor:
     """
     Watches the connections of a pool, and marks servers in a router; a L{LinkMonitor<txconsul.rpc.link.LinkMonitor>}
-    and a L{ServerUser<txconsul.agent.requests.leader_checks.ServerUser>}.
+    and a L{ServerUser<txconsul.agent.routing.leader_checks.ServerUser>}.
 
     @ivar pings_while_waiting: whether pings are repeated while a call waits. A client agent sends at most one for a
         call, since servers would otherwise get one each second from every agent that has a blocking query.

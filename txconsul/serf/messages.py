@@ -11,10 +11,10 @@ from functools import cache
 
 import msgspec
 
-from txconsul.codec import gomsgpack
 from txconsul.errors import PeerMisbehaved
 from txconsul.records.base import Record
 from txconsul.records.catalog.coordinates import Position
+from txconsul.records.codec import gomsgpack
 from txconsul.records.member import AgentMember
 from txconsul.serf.lamport import LTIME_MAX
 from txconsul.swim.messages import NAME_CHARACTERS_MAX

@@ -12,6 +12,7 @@ from ipaddress import ip_address
 from itertools import batched
 from random import Random
 
+from txconsul.basics.steps import Steps
 from txconsul.records.catalog.coordinates import Position
 from txconsul.serf.graceful_leave import PoolLeave
 from txconsul.serf.intents import Intents
@@ -47,7 +48,6 @@ from txconsul.serf.swim_delegate import SwimDelegate
 from txconsul.serf.tags import read_tags, write_tags
 from txconsul.serf.user_events import UserEventQueue
 from txconsul.serf.vivaldi import BadMeasurement, Vivaldi
-from txconsul.steps import Steps
 from txconsul.swim import outputs as swim
 from txconsul.swim.broadcasts import Broadcasts
 from txconsul.swim.keyring import Keyring

@@ -11,8 +11,8 @@ from random import Random
 
 from msgspec.structs import replace
 
-from txconsul.codec import gomsgpack
 from txconsul.errors import InvalidRequest
+from txconsul.records.codec import gomsgpack
 from txconsul.serf.dedup_buffer import DedupBuffer
 from txconsul.serf.keyring_queries import INSTALL, LIST, REMOVE, USE, carry_out, list_keys, truncate_keys
 from txconsul.serf.members import Member, MemberStates

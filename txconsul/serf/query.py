@@ -11,10 +11,10 @@ from math import ceil, log10
 
 import msgspec
 
-from txconsul.codec import gomsgpack
 from txconsul.language.regexp.matching import Allowance, Pattern, TooCostly
 from txconsul.language.regexp.syntax import BadRegexp
 from txconsul.records.base import Record
+from txconsul.records.codec import gomsgpack
 
 #: The default timeout: this many gossip intervals, times the logarithm of the pool's size.
 _TIMEOUT_MULT = 16

@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
+from txconsul.basics.steps import Steps
 from txconsul.serf.members import SERVER_ROLE, Member
 from txconsul.serf.messages import BadSerfMessage, MemberStatus, PushPullState, read, write, write_coordinate
 from txconsul.serf.tags import read_tags
-from txconsul.steps import Steps
 from txconsul.swim.delegate import SwimHooks
 from txconsul.swim.members import Address, StateEntry, SwimMember
 from txconsul.swim.messages import MemberState, SwimMessageKind

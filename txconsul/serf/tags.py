@@ -12,8 +12,8 @@ from functools import lru_cache
 
 import msgspec
 
-from txconsul.codec import gomsgpack
 from txconsul.errors import InvalidRequest
+from txconsul.records.codec import gomsgpack
 from txconsul.serf.messages import BadSerfMessage
 
 #: The size limit of memberlist's metadata.

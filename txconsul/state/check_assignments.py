@@ -17,6 +17,7 @@ from typing import NamedTuple
 
 from msgspec import msgpack
 
+from txconsul.basics.steps import Steps
 from txconsul.errors import InvalidRequest
 from txconsul.language.duration import SECOND
 from txconsul.records.catalog.external_checks import (
@@ -36,7 +37,6 @@ from txconsul.records.txn import TxnCheckOp, TxnNodeOp, TxnOp, TxnRequest
 from txconsul.state.catalog.external_nodes import checks_of_node, has_agent, is_esm_registered, leftover_probe
 from txconsul.state.schema.tables import Pair, Tables
 from txconsul.state.store import Store
-from txconsul.steps import Steps
 
 #: The most agents that share the checks.
 AGENTS_MAX = 64

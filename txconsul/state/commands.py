@@ -20,8 +20,6 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 from msgspec.structs import replace
 
-from txconsul.codec.config_entry import read_request, request_content
-from txconsul.codec.gomsgpack import BadMessage, decode, encode, from_wire, pack, to_wire, unpack
 from txconsul.errors import Corrupt, InvalidRequest, UnknownCommand
 from txconsul.records.acl.objects import (
     ACLAuthMethodBatchDeleteRequest,
@@ -40,6 +38,8 @@ from txconsul.records.base import Record
 from txconsul.records.catalog.coordinates import Coordinate, CoordinateBatch
 from txconsul.records.catalog.nodes import DeregisterRequest, RegisterRequest
 from txconsul.records.catalog.prepared_queries import PreparedQuery, PreparedQueryRequest
+from txconsul.records.codec.config_entry import read_request, request_content
+from txconsul.records.codec.gomsgpack import BadMessage, decode, encode, from_wire, pack, to_wire, unpack
 from txconsul.records.command import IGNORABLE, Command
 from txconsul.records.config_entry.requests import ConfigEntryRequest
 from txconsul.records.kv.keys import KVSRequest, TombstoneRequest
@@ -66,7 +66,7 @@ from txconsul.state.store import Store
 from txconsul.state.txn import transact
 
 if TYPE_CHECKING:
-    from txconsul.codec.protobuf import Coder
+    from txconsul.records.codec.protobuf import Coder
 
 
 class LogCommand(msgspec.Struct, frozen=True):
@@ -286,7 +286,7 @@ def _peering_command[R: Record](record: type[R], function: Callable[[Store, int,
 
 def _coder(record: type[Record]) -> Coder[Record]:
     """Return the protobuf encoder and decoder for a record class."""
-    from txconsul.codec.peering import coder  # imported here, so that a client agent never loads protobuf
+    from txconsul.records.codec.peering import coder  # imported here, so that a client agent never loads protobuf
 
     return coder(record)
 

@@ -12,14 +12,14 @@ from collections.abc import Iterable, Iterator, Mapping
 from hashlib import sha256
 from typing import Any
 
-from txconsul.codec.gomsgpack import pack
+from txconsul.basics.steps import Steps
 from txconsul.errors import Unavailable
+from txconsul.records.codec.gomsgpack import pack
 from txconsul.records.command import Command
 from txconsul.records.operator.state_comparison import TableDifference, TableDigest, TableVersion
 from txconsul.state.schema.tables import Tables
 from txconsul.state.snapshot import PAUSE, PIECE_BYTES, PIECE_RECORDS, STORED, Values, frozen_values
 from txconsul.state.store import Store
-from txconsul.steps import Steps
 
 #: The digests of the tables that have rows, by their names.
 Digests = dict[str, TableDigest]

@@ -21,15 +21,15 @@ from typing import Any, NamedTuple
 
 import msgpack
 
-from txconsul.codec.config_entry import request_content
-from txconsul.codec.gomsgpack import pack, to_wire
-from txconsul.codec.peering import coder
 from txconsul.errors import Corrupt, InvalidRequest
 from txconsul.records.acl.objects import ACLAuthMethod, ACLBindingRule, ACLPolicy, ACLRole, ACLToken
 from txconsul.records.base import Record
 from txconsul.records.catalog.coordinates import Coordinate
 from txconsul.records.catalog.nodes import RegisterRequest, registration_of
 from txconsul.records.catalog.prepared_queries import PreparedQuery
+from txconsul.records.codec.config_entry import request_content
+from txconsul.records.codec.gomsgpack import pack, to_wire
+from txconsul.records.codec.peering import coder
 from txconsul.records.command import Command
 from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.config_entry.requests import ConfigEntryRequest

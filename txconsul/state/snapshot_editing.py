@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator
 from typing import BinaryIO, NamedTuple
 
-from txconsul.codec.gomsgpack import BadMessage, pack, unpack
-from txconsul.codec.msgpack_scanner import pieces_of, split
-from txconsul.steps import Steps
+from txconsul.basics.steps import Steps
+from txconsul.records.codec.gomsgpack import BadMessage, pack, unpack
+from txconsul.records.codec.msgpack_scanner import pieces_of, split
 
 #: Records that are read or written in one step.
 _STEP_RECORDS = 100

@@ -11,8 +11,8 @@ from typing import BinaryIO, cast
 
 from twisted.internet.defer import Deferred, succeed
 
+from txconsul.basics.steps import Steps
 from txconsul.errors import TxconsulError
-from txconsul.steps import Steps
 from txconsul.storage.disk_thread import Inline, Worker
 
 #: A scratch file up to this size stays in memory.
@@ -134,7 +134,9 @@ class ScratchFile:
         return self._queue.wait()
 
     def with_waits[R](self, steps: Steps[R]) -> Generator[object, None, R]:
-        """Wrap steps that write to this file, for L{txconsul.scheduling.time_slices.TimeSlicer.run_with_waits}."""
+        """
+        Wrap steps that write to this file, for L{txconsul.system.scheduling.time_slices.TimeSlicer.run_with_waits}.
+        """
         with closing(steps):
             while True:
                 try:

@@ -21,8 +21,8 @@ from typing import BinaryIO
 import msgspec
 lazy from isal import isal_zlib  # commands that only read an archive need not load it
 
-from txconsul.codec import json
 from txconsul.errors import BadRequest, Corrupt
+from txconsul.records.codec import json
 from txconsul.records.operator.snapshot import SnapshotMeta
 
 #: The size limit; the meta.json of a thousand servers has 150 KB.

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from txconsul.steps import Steps
+from txconsul.basics.steps import Steps
 from txconsul.swim.members import Address, StateEntry, SwimMember
 
 

@@ -11,9 +11,9 @@ from enum import IntEnum
 from functools import cache
 from typing import Annotated
 
-from txconsul.codec import gomsgpack
 from txconsul.errors import PeerMisbehaved
 from txconsul.records.base import OMIT_WIRE, Record
+from txconsul.records.codec import gomsgpack
 
 #: The longest member name: host names have at most 253 characters, and a datacenter name may follow.
 NAME_CHARACTERS_MAX = 512

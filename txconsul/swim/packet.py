@@ -12,8 +12,8 @@ from struct import unpack_from
 from typing import NamedTuple
 from zlib import crc32
 
-from txconsul.codec import gomsgpack
 from txconsul.records.base import Record
+from txconsul.records.codec import gomsgpack
 from txconsul.swim import lzw
 from txconsul.swim.keyring import NONCE_BYTES, OVERHEAD_BYTES, Keyring, NotDecrypted
 from txconsul.swim.messages import BadGossip, ErrorMessage, Message, SwimMessageKind, read_message, read_record

@@ -16,9 +16,9 @@ from typing import Any, NamedTuple
 
 import msgpack
 
-from txconsul.codec import gomsgpack
+from txconsul.basics.steps import Steps
 from txconsul.errors import error_text
-from txconsul.steps import Steps
+from txconsul.records.codec import gomsgpack
 from txconsul.swim import lzw
 from txconsul.swim.keyring import NotDecrypted
 from txconsul.swim.members import StateEntry

@@ -8,8 +8,8 @@ from twisted.internet.protocol import DatagramProtocol
 
 from txconsul.language.endpoint_strings import parse_datagrams, parse_description
 from txconsul.net.direct import DirectNetwork
-from txconsul.net.interfaces import IReactor
 from txconsul.system.ports import PortReservation
+from txconsul.system.reactor_types import IReactor
 
 __all__ = ["LOOPBACK", "FreePorts"]
 

@@ -16,13 +16,13 @@ from txconsul.agent.lifecycle.agent import Agent
 from txconsul.agent.server.stores import volatile
 from txconsul.agent.unsupported_settings import check
 from txconsul.configuration import AgentConfiguration, ConfigurationError, agent_flags, load
-from txconsul.net.http.client import request
-from txconsul.net.http.http1 import Response
-from txconsul.net.interfaces import IReactor
+from txconsul.net.http_client.client import request
+from txconsul.net.http_client.http1 import Response
 from txconsul.records.raft.log import Configuration as Group
 from txconsul.records.raft.log import Server, Suffrage
 from txconsul.state.machine import StateMachine
 from txconsul.storage.memory import MemoryDisk, MemorySnapshotStore
+from txconsul.system.reactor_types import IReactor
 from txconsul.testing.free_ports import LOOPBACK, FreePorts
 from txconsul.testing.memory_agent import Body
 
@@ -245,5 +245,5 @@ class TestServer:
         body: Body = b"",
         headers: Mapping[str, str] | None = None,
     ) -> Deferred[Response]:
-        """Send an HTTP request. See L{request<txconsul.net.http.client.request>}."""
+        """Send an HTTP request. See L{request<txconsul.net.http_client.client.request>}."""
         return request(self._network, f"tcp:{LOOPBACK}:{self.http_port}", method, target, body, headers)

@@ -23,8 +23,8 @@ from twisted.internet.task import deferLater
 from twisted.protocols.basic import LineReceiver
 from twisted.python.failure import Failure
 
-from txconsul.net.interfaces import IReactor, global_reactor
-from txconsul.process.own_process import monotonic, stop_once
+from txconsul.system.process.own_process import monotonic, stop_once
+from txconsul.system.reactor_types import IReactor, global_reactor
 from txconsul.testing.real_server import TestServer
 
 #: Seconds between two requests to a server.

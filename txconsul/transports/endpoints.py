@@ -25,7 +25,7 @@ from txconsul.interfaces import INetwork, ISinglePortNetwork, ITransportProvider
 from txconsul.net.dial_errors import as_cancelled
 from txconsul.net.endpoints import NetworkClientEndpoint, NetworkServerEndpoint
 from txconsul.net.factory_wrapper import FactoryWrapper
-from txconsul.net.interfaces import IStreamTransport
+from txconsul.system.reactor_types import IStreamTransport
 from txconsul.transports.context import TransportContext
 from txconsul.transports.framing import FramedNetwork
 from txconsul.transports.framing.link import LAN_CONNECT_SECONDS, WAN_CONNECT_SECONDS

@@ -12,7 +12,7 @@ from tests.agent.auto_config.datacenter import GOSSIP_KEY, ROOT, DatacenterTestC
 from txconsul.agent.auto_config.client import ReceivedConfiguration
 from txconsul.agent.auto_config.messages import decode_file
 from txconsul.agent.server.stores import Stores
-from txconsul.codec.gomsgpack import BadMessage
+from txconsul.records.codec.gomsgpack import BadMessage
 from txconsul.storage.disk_thread import Inline
 from txconsul.testing import memory_agent
 

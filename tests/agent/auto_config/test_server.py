@@ -25,12 +25,12 @@ from txconsul.agent.auto_config.messages import (
 )
 from txconsul.agent.auto_config.server import FORWARDED_MAX
 from txconsul.agent.certificates.internal_tls import InternalTLS
-from txconsul.connect import signing
-from txconsul.connect.spiffe import UNKNOWN_DOMAIN, AgentID, ServiceID, SpiffeID
+from txconsul.api.rpc.methods import AUTO_CONFIG
+from txconsul.connect.ca import signing
+from txconsul.connect.ca.spiffe import UNKNOWN_DOMAIN, AgentID, ServiceID, SpiffeID
 from txconsul.errors import RemoteError
 from txconsul.rpc.dialer import Dialer, Peer
 from txconsul.rpc.one_shot_call import one_shot_call
-from txconsul.rpc_api.methods import AUTO_CONFIG
 
 
 def csr(id: SpiffeID, *names: str) -> str:

@@ -3,8 +3,8 @@
 import re
 
 from tests.agent.secure.operated import OperatedTestCase
+from txconsul.api.methods.mesh.ca import SigningTooOften
 from txconsul.errors import Unavailable
-from txconsul.methods.mesh.ca import SigningTooOften
 
 
 class LeafMetricTests(OperatedTestCase):

@@ -8,7 +8,7 @@ from twisted.internet.defer import Deferred, gatherResults
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.agent.mesh.stored_leaves import StoredLeaves
+from txconsul.agent.cache.leaves.stored_leaves import StoredLeaves
 from txconsul.errors import DiskFull
 from txconsul.leader.mesh.concurrency_limit import ConcurrencyLimit
 from txconsul.testing import MemoryCluster

@@ -26,9 +26,9 @@ from txconsul.agent.certificates.internal_tls import InternalTLS
 from txconsul.agent.certificates.mutual_tls import identity_problem
 from txconsul.agent.secure.tls import SecuredTLS
 from txconsul.agent.secure.trust import Trust
-from txconsul.connect.agents_authority import credentials_for, sign_agent
-from txconsul.connect.certificate_parsing import read_certificate, read_key
-from txconsul.connect.signing import certificate_builder
+from txconsul.connect.ca.agents_authority import credentials_for, sign_agent
+from txconsul.connect.ca.certificate_parsing import read_certificate, read_key
+from txconsul.connect.ca.signing import certificate_builder
 from txconsul.errors import CallLost, RemoteError, ServerUnreachable
 from txconsul.net.tls.certificates import TLSUnusable
 from txconsul.net.tls.client import ClientTLS

@@ -12,7 +12,7 @@ from tests import slow
 from tests.agent.certificates.issued import BEHIND, CA, SERVER, VERIFIED, Files
 from tests.net.tls.issued import authority
 from txconsul.agent.certificates.automatic import CHECK_SECONDS
-from txconsul.connect.certificate_parsing import read_certificate
+from txconsul.connect.ca.certificate_parsing import read_certificate
 from txconsul.testing import MemoryCluster
 from txconsul.testing.cache_disk import CacheDisk
 from txconsul.testing.memory_agent import BEGAN_UTC

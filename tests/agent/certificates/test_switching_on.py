@@ -9,15 +9,15 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow
 from tests.agent.certificates.issued import SERVER, Files
+from txconsul.api.methods import peering
+from txconsul.api.rpc.grpc_calls import GRPCCalls
 from txconsul.errors import CallLost
-from txconsul.methods import peering
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.memory import Conditions
 from txconsul.net.memory.stream import MemoryStream
 from txconsul.net.tls.client import ClientTLS
 from txconsul.records.peering import PeeringGenerateTokenRequest, PeeringQuery
 from txconsul.rpc.dialer import Dialer, Peer
-from txconsul.rpc_api.grpc_calls import GRPCCalls
 from txconsul.testing import MemoryCluster
 from txconsul.testing.memory_agent import MemoryAgent
 

@@ -7,7 +7,7 @@ from h2.connection import H2Connection
 from h2.events import DataReceived, RequestReceived, StreamEnded
 from twisted.internet.protocol import Protocol
 
-from txconsul.grpc.framing import frame_message
+from txconsul.net.grpc.framing import frame_message
 
 SERVING = bytes([0, 0, 0, 0, 2, 8, 1])
 NOT_SERVING = bytes([0, 0, 0, 0, 2, 8, 2])

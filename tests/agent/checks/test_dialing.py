@@ -16,8 +16,8 @@ from tests.agent.checks.verdicts import Sending
 from tests.net.tls.issued import CLIENT, SERVER, STRANGER, Files, certificate_pem, key_pem
 from txconsul.agent.checks.http import HTTPCheck
 from txconsul.agent.checks.ports import TCPCheck, UDPCheck
-from txconsul.http2.errors import ErrorCode
 from txconsul.net.dialing import OutgoingTLS
+from txconsul.net.http2.errors import ErrorCode
 from txconsul.net.tls.certificates import ANONYMOUS, TLSUnusable, identity
 from txconsul.records.health import CRITICAL, PASSING, CheckResult
 

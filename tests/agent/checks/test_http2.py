@@ -16,8 +16,8 @@ from tests.agent.checks.peers import AGENT, TRUSTING, PeerCase, secure
 from txconsul.agent.checks.grpc import GRPCCheck, serving_status
 from txconsul.agent.checks.ports import H2PingCheck
 from txconsul.errors import CallLost
-from txconsul.grpc.client import SinglePing
-from txconsul.http2.frames import ALPN
+from txconsul.net.grpc.client import SinglePing
+from txconsul.net.http2.frames import ALPN
 from txconsul.net.tls.certificates import ANONYMOUS
 from txconsul.records.health import CRITICAL, PASSING, CheckResult
 

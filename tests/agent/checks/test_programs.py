@@ -21,9 +21,9 @@ from txconsul.agent.checks.output_limits import OutputTail
 from txconsul.agent.checks.programs import Program, program_starter
 from txconsul.agent.checks.script import ScriptCheck
 from txconsul.language.duration import SECOND
-from txconsul.process.child_processes import CannotStartProgram
 from txconsul.records.catalog.services import CheckType
 from txconsul.records.health import CRITICAL, PASSING, WARNING, CheckResult, HealthCheck
+from txconsul.system.process.child_processes import CannotStartProgram
 
 
 class ScriptTests(SynchronousTestCase):

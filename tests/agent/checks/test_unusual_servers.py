@@ -21,8 +21,8 @@ from txconsul.agent.watches.actions import handler_of
 from txconsul.agent.watches.watch_definitions import configured_watches
 from txconsul.net.dialing import OutgoingTLS
 from txconsul.records.catalog.services import CheckType
+from txconsul.records.watches.change_detection import Cursor, WatchUpdate
 from txconsul.testing.contracts.hosts import SimulatedHosts
-from txconsul.watches.change_detection import Cursor, WatchUpdate
 
 OK = b"HTTP/1.1 204 No Content\r\n\r\n"
 #: A ServerHello of TLS 1.2 without extensions, and so without that of RFC 5746.

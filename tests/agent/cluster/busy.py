@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import struct
 
-from txconsul.steps import SLICE_SECONDS
+from txconsul.basics.steps import SLICE_SECONDS
 
 
 def make_busy(agent, is_busy=True):

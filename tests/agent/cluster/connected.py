@@ -6,7 +6,7 @@ from typing import Any
 
 from tests.cli.invoking import answer
 from txconsul.cli.api_client import APIClient, APIRequest
-from txconsul.net.http.agent_settings import ClientSettings
+from txconsul.net.http_client.agent_settings import ClientSettings
 from txconsul.testing import MemoryAgent
 
 

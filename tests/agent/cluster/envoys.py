@@ -8,12 +8,12 @@ from twisted.internet.protocol import Factory
 from twisted.python.failure import Failure
 
 from tests.agent.grpc_services.calling import GRPC_PORT, ROOT, GRPCTestCase
-from tests.xds.envoy import Envoy
-from txconsul.grpc.client import SingleCall
-from txconsul.grpc.framing import CallFailed
-from txconsul.grpc.server import StatusCode
+from tests.connect.envoy.envoy import Envoy
+from txconsul.connect.envoy.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, encode_message
+from txconsul.net.grpc.client import SingleCall
+from txconsul.net.grpc.framing import CallFailed
+from txconsul.net.grpc.server import StatusCode
 from txconsul.testing import MemoryAgent
-from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, encode_message
 
 PATH = "/envoy.service.discovery.v3.AggregatedDiscoveryService/DeltaAggregatedResources"
 PORTS = {"ports": {"grpc": 8502, "serf_wan": -1}}
@@ -24,7 +24,7 @@ ANONYMOUS = "00000000-0000-0000-0000-000000000002"
 
 
 class Calling:
-    """An Envoy that calls; see L{txconsul.grpc.framing.Conversation}."""
+    """An Envoy that calls; see L{txconsul.net.grpc.framing.Conversation}."""
 
     message_bytes_max = 1 << 20
 
@@ -52,10 +52,10 @@ class Calling:
         self.envoy.hear(message)
 
     def finished(self) -> None:
-        """See L{txconsul.grpc.framing.Conversation}."""
+        """See L{txconsul.net.grpc.framing.Conversation}."""
 
     def stop(self) -> None:
-        """See L{txconsul.grpc.framing.Conversation}."""
+        """See L{txconsul.net.grpc.framing.Conversation}."""
 
 
 def hosts(envoy: Envoy) -> list[str]:

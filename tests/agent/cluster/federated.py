@@ -7,9 +7,9 @@ from twisted.internet.protocol import DatagramProtocol
 from simulation.agents_tls import openssl_time
 from tests.agent.certificates.issued import CA, VERIFIED, Files
 from tests.agent.cluster.secured import ROOT, acl, ask
-from tests.dns.asking import question
+from tests.api.dns.asking import question
 from tests.net.tls.issued import authority
-from txconsul.dns.message import decode
+from txconsul.api.dns.message import decode
 from txconsul.testing import MemoryCluster
 from txconsul.testing.memory_agent import BEGAN_UTC
 

@@ -10,12 +10,12 @@ from twisted.logger import formatEvent, globalLogPublisher
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.agent.cluster.envoys import PATH, PORTS, SECRET, Calling
-from tests.xds.envoy import Envoy, rule_names
+from tests.connect.envoy.envoy import Envoy, rule_names
+from txconsul.connect.envoy.envoy_protobuf import FILTER, LISTENER
 from txconsul.errors import CallLost
-from txconsul.grpc.client import SingleCall
+from txconsul.net.grpc.client import SingleCall
 from txconsul.testing import MemoryCluster
 from txconsul.testing.cache_disk import CacheDisk
-from txconsul.xds.envoy_protobuf import FILTER, LISTENER
 
 PUBLIC = "public_listener:0.0.0.0:21000"
 ACL = {"enabled": True, "default_policy": "deny", "tokens": {"initial_management": SECRET, "agent": SECRET}}

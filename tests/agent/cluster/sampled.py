@@ -10,7 +10,7 @@ from itertools import count
 from typing import Any
 
 from tests.agent.certificates.issued import CLIENT, FOREIGN_SERVER, SERVER, VERIFIED, Files
-from tests.api.route_samples import (
+from tests.api.http.route_samples import (
     AGENT_DATA,
     DATA,
     RULES,
@@ -20,7 +20,7 @@ from tests.api.route_samples import (
     path,
     signing_variables,
 )
-from txconsul.net.http.http1 import Response
+from txconsul.net.http_client.http1 import Response
 from txconsul.testing import MemoryAgent, MemoryCluster
 
 ROOT = "7d1c5a0e-9a0f-4c1e-8f43-0c6d4f1f2b6a"

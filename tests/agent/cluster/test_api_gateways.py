@@ -9,12 +9,12 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow
 from tests.agent.cluster.envoys import ANONYMOUS, PATH, PORTS, SECRET, Calling
-from tests.xds.envoy import Envoy
-from tests.xds.snapshots import found
+from tests.connect.envoy.envoy import Envoy
+from tests.connect.envoy.snapshots import found
+from txconsul.connect.envoy.envoy_protobuf import ROUTE
 from txconsul.errors import CallLost
-from txconsul.grpc.client import SingleCall
+from txconsul.net.grpc.client import SingleCall
 from txconsul.testing import MemoryCluster
-from txconsul.xds.envoy_protobuf import ROUTE
 
 ACL = {"enabled": True, "default_policy": "deny", "tokens": {"initial_management": SECRET, "agent": SECRET}}
 

@@ -15,13 +15,13 @@ from typing import Any
 from tests.agent.cluster.envoys import Stream
 from tests.agent.grpc_services.calling import ROOT, GRPCTestCase
 from tests.agent.grpc_services.messages import AUTH_METHOD, QUERY, UDP, bearer_token
-from tests.api.asking import settings
-from tests.api.route_samples import AGENT_DATA, DATA, SAMPLES, Request, Sample
-from tests.dns.asking import question
-from txconsul.api.request_dispatch import APIDispatcher
-from txconsul.api.route_table import ROUTES_WITH_ACL
-from txconsul.rpc_api.forwarder import Forwarder
-from txconsul.rpc_api.methods import CALLED
+from tests.api.dns.asking import question
+from tests.api.http.asking import settings
+from tests.api.http.route_samples import AGENT_DATA, DATA, SAMPLES, Request, Sample
+from txconsul.api.http.request_dispatch import APIDispatcher
+from txconsul.api.http.route_table import ROUTES_WITH_ACL
+from txconsul.api.rpc.forwarder import Forwarder
+from txconsul.api.rpc.methods import CALLED
 
 #: Consul's methods, by the route after C{/v1/} or another part of the agent. Other routes call none.
 CONSUL = """
@@ -136,7 +136,7 @@ proxies Catalog.ServiceList Catalog.ListDatacenters Internal.ServiceDump Federat
 proxies Internal.IntentionUpstreams Internal.IntentionUpstreamsDestination Internal.ServiceGateways
 proxies Internal.PeeredUpstreams Internal.ExportedPeeredServices PeeringList TrustBundleRead TrustBundleListByService
 """
-_GRPC = "Our servers get it by RPC. Consul's get their gRPC method, see rpc_api/grpc_calls.py"
+_GRPC = "Our servers get it by RPC. Consul's get their gRPC method, see api/rpc/grpc_calls.py"
 #: The part, the methods that are not called, those that are called instead, and the reason.
 DIFFERENCES = [
     ("exported-services", "GetResolvedExportedServices", "ConfigEntry.ResolvedExportedServices", _GRPC),

@@ -10,7 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow
 from txconsul.errors import UnknownCommand
-from txconsul.net.http.http1 import Response
+from txconsul.net.http_client.http1 import Response
 from txconsul.testing import MemoryCluster, memory_agent
 from txconsul.testing.memory_agent import MemoryAgent
 

@@ -6,9 +6,9 @@ from typing import Any
 
 from tests.agent.cluster.envoys import SECRET
 from tests.agent.cluster.memory_mesh import ACL, MeshTestCase
-from tests.codec.entry_hashes import HASHES
-from txconsul.api.mesh.config_validation import TEXT_BYTES_MAX
-from txconsul.rpc_api.methods import SERVED
+from tests.records.codec.entry_hashes import HASHES
+from txconsul.api.http.mesh.config_validation import TEXT_BYTES_MAX
+from txconsul.api.rpc.methods import SERVED
 
 PATH = "txconsul/config/validate"
 DEFAULTS = {"Kind": "service-defaults", "Name": "web", "Protocol": "HTTP"}

@@ -10,10 +10,10 @@ from twisted.internet.protocol import Factory
 from tests import slow
 from tests.agent.certificates.issued import SERVER, Files
 from tests.net.protocols import Idle
-from txconsul.http import reserve
-from txconsul.http.reserve import RESERVED_CONNECTIONS, RESERVED_SECONDS
 from txconsul.net.connection_limit import connections_allowed
 from txconsul.net.dialing import DialTarget, OutgoingTLS, TLSOptions, dial
+from txconsul.net.http_server import reserve
+from txconsul.net.http_server.reserve import RESERVED_CONNECTIONS, RESERVED_SECONDS
 from txconsul.testing import MemoryCluster, memory_agent
 
 FILES = 256

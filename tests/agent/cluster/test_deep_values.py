@@ -3,16 +3,16 @@
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow
-from txconsul.codec.gomsgpack import BadMessage, pack
+from txconsul.api.rpc import subscribe_events
+from txconsul.api.rpc.methods import SERVED
 from txconsul.records.acl.objects import ACLAuthMethod, ACLAuthMethodBatchSetRequest
 from txconsul.records.catalog.nodes import CheckServiceNode, Node, RegisterRequest
 from txconsul.records.catalog.services import ConnectProxyConfig, EnvoyExtension, NodeService, Upstream
+from txconsul.records.codec.gomsgpack import BadMessage, pack
 from txconsul.records.command import Command
 from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry
 from txconsul.records.config_entry.requests import ConfigEntryRequest
 from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
-from txconsul.rpc_api import subscribe_events
-from txconsul.rpc_api.methods import SERVED
 from txconsul.state.commands import decode_command, encode_command
 from txconsul.testing import MemoryCluster
 

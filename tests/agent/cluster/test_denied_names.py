@@ -1,7 +1,7 @@
 """The limit of the names that a TCP service denies while it allows all others."""
 
 from tests.agent.cluster.one_server import EXACT, HTTP, OneServerTestCase
-from txconsul.methods.mesh import denied_names
+from txconsul.api.methods.mesh import denied_names
 
 DENIED = [{"Name": name, "Action": "deny"} for name in ("aaaaa", "bbbbb", "ccccc")]
 

@@ -7,7 +7,7 @@ import gc
 from http_reference.operations import OPERATIONS
 from tests import slow
 from tests.agent.cluster.token_streams import RULES, SUBSCRIPTIONS, TokenTestCase
-from txconsul.methods.agent.permitted_stream import PermittedStream
+from txconsul.api.methods.agent.permitted_stream import PermittedStream
 
 MONITOR, METRICS = "GET /v1/agent/monitor", "GET /v1/agent/metrics/stream"
 EVENTS, MESH = "GET /v1/txconsul/kv/events", "POST /v1/txconsul/mesh/subscribe"

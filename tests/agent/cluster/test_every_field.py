@@ -12,16 +12,16 @@ from zlib import crc32
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.agent.local.persistence import DefinitionFiles, PersistedCheck, PersistedService
-from txconsul.codec.json import from_json
+from txconsul.api.methods.agent.service_content_hash import content_hash
 from txconsul.configuration.definitions.conversion import to_configuration
-from txconsul.methods.agent.service_content_hash import content_hash
 from txconsul.records.agent import AgentServiceResponse
 from txconsul.records.catalog.nodes import Node
 from txconsul.records.catalog.services import CheckType, NodeService, ServiceDefinition
+from txconsul.records.codec.json import from_json
 from txconsul.records.field_declarations import Kind, fields_of
 from txconsul.records.health import HealthCheck
+from txconsul.records.watches.plan import parse
 from txconsul.testing import MemoryCluster
-from txconsul.watches.plan import parse
 
 #: A field that is not written here, because the servers set it, or because it is not valid beside the others.
 LEFT_OUT = sentinel("LEFT_OUT")

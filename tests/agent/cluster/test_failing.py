@@ -9,7 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow
 from tests.agent.cluster.secured import ROOT, ask
-from txconsul.methods.catalog import large_removals
+from txconsul.api.methods.catalog import large_removals
 from txconsul.testing import MemoryAgent, MemoryCluster
 
 ROUTE = "txconsul/health/failing"

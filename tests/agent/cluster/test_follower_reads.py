@@ -7,7 +7,7 @@ from twisted.internet.task import deferLater
 
 from tests import slow
 from tests.agent.cluster.replicas import FAST, ReplicaTestCase, counter
-from txconsul.net.http.http1 import Response
+from txconsul.net.http_client.http1 import Response
 from txconsul.net.memory import Conditions
 from txconsul.records.kv.keys import KeyRequest
 from txconsul.records.query import Context, QueryOptions

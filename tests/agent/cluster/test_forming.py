@@ -6,8 +6,8 @@ from msgspec.structs import replace
 
 from tests import slow
 from tests.agent.cluster.forming import FormingTestCase
-from txconsul.methods.operator import status
-from txconsul.methods.operator.doctor.separate_clusters import check_separate_clusters
+from txconsul.api.methods.operator import status
+from txconsul.api.methods.operator.doctor.separate_clusters import check_separate_clusters
 from txconsul.records.operator.doctor import AgentReport, Examination, GroupMember
 from txconsul.records.raft.status import RaftStats
 

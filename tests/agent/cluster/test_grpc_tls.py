@@ -20,12 +20,12 @@ from tests import slow
 from tests.agent.certificates.issued import CA, CLIENT, SERVER, Files, shown
 from tests.agent.cluster.envoys import PATH, Calling
 from txconsul.agent.listeners.grpc_tls import GRPCTLSPort
-from txconsul.grpc.client import SingleCall
+from txconsul.connect.envoy.envoy_protobuf import LISTENER
 from txconsul.net.dialing import DialTarget, OutgoingTLS, TLSOptions, dial
+from txconsul.net.grpc.client import SingleCall
 from txconsul.net.memory import MemoryNetwork
 from txconsul.net.tls.certificates import Identity
 from txconsul.testing import MemoryCluster
-from txconsul.xds.envoy_protobuf import LISTENER
 
 SERVICE = {"Name": "web", "Port": 80, "Connect": {"SidecarService": {}}}
 TRUSTING = Identity(trusted=(crypto.X509.from_cryptography(CA[0]),))

@@ -12,8 +12,8 @@ from tests import slow
 from tests.agent.cluster.histories import EVENTS, HistoryTestCase, defaults
 from tests.agent.grpc_services.calling import ROOT, SERVER_PORT
 from tests.agent.grpc_services.messages import AUTH_METHOD, LOGIN, Method, bearer_token
-from txconsul.codec.gomsgpack import pack
 from txconsul.net.dialing import DialTarget, dial
+from txconsul.records.codec.gomsgpack import pack
 from txconsul.state.history.authors import LEADER, author_of
 from txconsul.state.kv_events import changes
 from txconsul.testing.memory_agent import BEGAN_UTC

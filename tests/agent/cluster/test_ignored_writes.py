@@ -8,8 +8,8 @@ from twisted.logger import formatEvent, globalLogPublisher
 
 from tests import slow
 from tests.agent.grpc_services.calling import ROOT, GRPCTestCase
+from txconsul.api.methods.acl import object_writes
 from txconsul.door.dispatcher import Door
-from txconsul.methods.acl import object_writes
 from txconsul.testing import Response
 
 EXPORTS = "config/exported-services/default"

@@ -12,11 +12,11 @@ from tests import long_search, slow
 from tests.agent.cluster.envoys import PATH, Calling
 from tests.agent.cluster.federated import NOTICE_SECONDS, FederationTestCase
 from tests.agent.cluster.secured import ROOT, ask
-from tests.api.route_samples import AGENT_DATA, DATA, RULES, SAMPLES, path, signing_variables
-from txconsul.grpc.client import SingleCall
+from tests.api.http.route_samples import AGENT_DATA, DATA, RULES, SAMPLES, path, signing_variables
+from txconsul.connect.envoy.envoy_protobuf import LISTENER
+from txconsul.net.grpc.client import SingleCall
 from txconsul.records.acl.builtin_policies import ANONYMOUS
 from txconsul.rpc.suspicion import PROBE_SECONDS, PROBES_MAX
-from txconsul.xds.envoy_protobuf import LISTENER
 
 #: Beginnings of the targets whose writes only the primary datacenter accepts.
 SHARED = ("config", "txconsul/config", "connect/intentions", "acl/token", "acl/policy", "acl/role")

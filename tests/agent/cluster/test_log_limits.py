@@ -15,10 +15,10 @@ from tests import slow
 from tests.agent.certificates.issued import SERVER, Files
 from tests.agent.cluster.envoys import PATH, Calling
 from tests.agent.cluster.secured import LoggingTestCase, acl, ask
-from tests.api.route_samples import SAMPLES, Sample
-from txconsul.grpc.client import SingleCall
+from tests.api.http.route_samples import SAMPLES, Sample
 from txconsul.net.dialing import DialTarget, dial
-from txconsul.net.throttled_log import LINES_MAX
+from txconsul.net.grpc.client import SingleCall
+from txconsul.system.throttled_log import LINES_MAX
 
 #: The lines of one kind that two agents, or two gossip pools, may log.
 ALLOWED = 2 * (LINES_MAX + 2)

@@ -14,15 +14,19 @@ from tests.agent.cluster.memory_mesh import ACL, MeshTestCase
 from tests.net.tls.issued import authority, certificate_pem
 from tests.providers.jwt_keys import PUBLIC
 from tests.providers.vault.mock_vault import MockVault
-from txconsul.connect.ca_settings import AuthoritySettings, VaultConfig, read_vault_config, settings_for
+from txconsul.api.methods.mesh.central_config import merge_proxy
+from txconsul.cli.proxy.settings import read_service
+from txconsul.connect.ca.ca_settings import AuthoritySettings, VaultConfig, read_vault_config, settings_for
+from txconsul.connect.envoy.bootstrap.options import BootstrapOptions, SocketAddress
+from txconsul.connect.envoy.bootstrap.parts import read_parts
+from txconsul.connect.envoy.envoy_protobuf import CLUSTER
+from txconsul.connect.envoy.proxy_config import proxy_settings, upstream_settings
 from txconsul.connect.proxy_listeners import listeners_of
-from txconsul.methods.mesh.central_config import merge_proxy
 from txconsul.providers import jwt_method, kubernetes
 from txconsul.providers.auth_methods import VerifiedMethod
 from txconsul.providers.oidc.settings import OIDCSettings
 from txconsul.providers.oidc.settings import read_settings as read_oidc
 from txconsul.providers.vault.settings import read_settings as read_vault
-from txconsul.proxy.settings import read_service
 from txconsul.records.catalog.proxy_config import XDS_KEYS, settings
 from txconsul.records.catalog.services import ConnectProxyConfig, NodeService, Upstream
 from txconsul.records.field_declarations import fields_of
@@ -30,10 +34,6 @@ from txconsul.records.mesh.service_config import OpaqueUpstreamConfig, ServiceCo
 from txconsul.records.mesh.virtual_ip import PeeredServiceName, ServiceName
 from txconsul.records.weak_decode import read_config
 from txconsul.testing.memory_agent import BEGAN_UTC
-from txconsul.xds.bootstrap.options import BootstrapOptions, SocketAddress
-from txconsul.xds.bootstrap.parts import read_parts
-from txconsul.xds.envoy_protobuf import CLUSTER
-from txconsul.xds.proxy_config import proxy_settings, upstream_settings
 
 HOUR = 3600 * 10**9
 CA_PEM = certificate_pem(authority("ca", ca=True)[0]).decode()

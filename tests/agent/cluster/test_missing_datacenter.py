@@ -12,7 +12,7 @@ from tests import slow
 from tests.agent.cluster.busy import query
 from txconsul.agent.pools import pools
 from txconsul.agent.server.stores import Stores
-from txconsul.dns.message import NXDOMAIN, SERVFAIL, read_rcode
+from txconsul.api.dns.message import NXDOMAIN, SERVFAIL, read_rcode
 from txconsul.language.go.time import parse_time, unpack_time
 from txconsul.testing import MemoryCluster, memory_agent
 

@@ -14,7 +14,7 @@ from tests.agent.cluster.secured import ROOT, LoggingTestCase, acl, ask
 from tests.cli.invoking import FakeAgent, invoke
 from tests.client.simulated import Program
 from txconsul.client import ServiceEndpoint
-from txconsul.net.http.errors import TransportFailed
+from txconsul.net.http_client.errors import TransportFailed
 from txconsul.testing import MemoryCluster
 
 LISTS = (

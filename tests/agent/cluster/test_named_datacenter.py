@@ -8,10 +8,10 @@ from tests import slow
 from tests.agent.cluster.federated import FederationTestCase
 from tests.agent.cluster.sampled import SampleTestCase
 from tests.agent.cluster.secured import ask
-from tests.api.asking import settings
-from tests.api.route_samples import SAMPLES, Sample, path
-from txconsul.api.request_dispatch import APIDispatcher
-from txconsul.api.route_table import ROUTES_WITH_ACL
+from tests.api.http.asking import settings
+from tests.api.http.route_samples import SAMPLES, Sample, path
+from txconsul.api.http.request_dispatch import APIDispatcher
+from txconsul.api.http.route_table import ROUTES_WITH_ACL
 
 #: The routes that ignore C{?dc}, by the reason. Each is a path after C{/v1/}, and the methods if it is not so for all.
 IGNORING = {
@@ -57,7 +57,7 @@ def listed_routes():
 
 @slow
 class EveryRouteTests(SampleTestCase):
-    """L{tests.api.route_samples} has a sample for each method of each route."""
+    """L{tests.api.http.route_samples} has a sample for each method of each route."""
 
     def obeys(self, agent, sample):
         target = f"{sample.target}{'&' if '?' in sample.target else '?'}dc=nowhere"

@@ -12,10 +12,10 @@ from typing import Any
 
 from tests import slow
 from tests.agent.cluster.memory_mesh import MeshTestCase
-from tests.xds.envoy import Envoy
-from tests.xds.snapshots import found
+from tests.connect.envoy.envoy import Envoy
+from tests.connect.envoy.snapshots import found
+from txconsul.connect.envoy.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER
 from txconsul.testing import MemoryCluster
-from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER
 
 #: The path and the body of a C{PUT}.
 Write = tuple[str, dict[str, Any]]

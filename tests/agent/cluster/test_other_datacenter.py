@@ -8,12 +8,12 @@ from twisted.internet.protocol import DatagramProtocol
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow
-from tests.dns.asking import question
-from txconsul.codec import json
-from txconsul.dns.message import AAAA, CNAME, SRV, A, decode, format_name
+from tests.api.dns.asking import question
+from txconsul.api.dns.message import AAAA, CNAME, SRV, A, decode, format_name
+from txconsul.connect.envoy.builders.endpoints import host_and_port
 from txconsul.records.catalog.nodes import CheckServiceNode
+from txconsul.records.codec import json
 from txconsul.testing import MemoryCluster
-from txconsul.xds.builders.endpoints import host_and_port
 
 NODE_WAN, PRIVATE, PUBLIC, PUBLIC_6 = "198.51.100.1", "10.1.7.5", "203.0.113.5", "2001:db8::5"
 

@@ -12,11 +12,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow
 from tests.agent.cluster.busy import make_busy, overload_of, query
-from txconsul.api import request_dispatch
-from txconsul.api.overload import ABANDONED_MIN, PRESSURE_SECONDS
-from txconsul.basics import sized_cache
-from txconsul.dns.message import NXDOMAIN, SERVFAIL, read_rcode
-from txconsul.dns.pending_queries import (
+from txconsul.api.dns.message import NXDOMAIN, SERVFAIL, read_rcode
+from txconsul.api.dns.pending_queries import (
     CROWDED_QUERIES,
     FLOODING_QUERIES_MAX,
     FLOODING_SECONDS,
@@ -24,12 +21,15 @@ from txconsul.dns.pending_queries import (
     QUERIES_MAX,
     PendingQueries,
 )
+from txconsul.api.http import request_dispatch
+from txconsul.api.http.overload import ABANDONED_MIN, PRESSURE_SECONDS
+from txconsul.api.methods.catalog.large_removals import ROWS_MAX
+from txconsul.basics import sized_cache
 from txconsul.door.method_registry import METHODS
 from txconsul.door.overload import bounds
 from txconsul.door.overload.importance import ANTI_ENTROPY
 from txconsul.errors import RetryLater
-from txconsul.http.request import Request
-from txconsul.methods.catalog.large_removals import ROWS_MAX
+from txconsul.net.http_server.request import Request
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.kv.keys import DirEntry, KVSRequest
 from txconsul.records.query import ITSELF, Context

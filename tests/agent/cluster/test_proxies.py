@@ -9,14 +9,14 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow
 from tests.agent.cluster.envoys import ANONYMOUS, PATH, PORTS, SECRET, Calling, hosts
-from tests.xds.envoy import Envoy
+from tests.connect.envoy.envoy import Envoy
+from txconsul.connect.envoy import output
+from txconsul.connect.envoy.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, ROUTE
+from txconsul.connect.envoy.envoy_protobuf import SECRET as CERTIFICATE
 from txconsul.errors import CallLost, TxconsulError
-from txconsul.grpc.client import CallFailed, SingleCall
-from txconsul.grpc.server import StatusCode
+from txconsul.net.grpc.client import CallFailed, SingleCall
+from txconsul.net.grpc.server import StatusCode
 from txconsul.testing import MemoryCluster
-from txconsul.xds import output
-from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, ROUTE
-from txconsul.xds.envoy_protobuf import SECRET as CERTIFICATE
 
 
 class Silent(Protocol):

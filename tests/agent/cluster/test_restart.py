@@ -7,7 +7,7 @@ from collections import Counter
 from tests import slow
 from tests.agent.cluster.restarted import CHECKS, RestartCase
 from txconsul.agent.checks.check_runner import CheckRunner
-from txconsul.api.agent.services import ROUTES
+from txconsul.api.http.agent.services import ROUTES
 from txconsul.records.health import CRITICAL, PASSING
 
 #: The ways in which an agent ends.

@@ -8,8 +8,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow
 from tests.transports.mesh_gateway.datacenters import FederationTestCase
+from txconsul.api.rpc.endpoint import RPCEndpoint
 from txconsul.errors import BadRequest
-from txconsul.rpc_api.endpoint import RPCEndpoint
 from txconsul.testing import MemoryCluster
 
 #: A request that has reached more servers is in a loop.

@@ -9,7 +9,7 @@ from twisted.internet.defer import Deferred
 
 from tests import slow
 from tests.agent.cluster.datacenters import ClusterTestCase
-from tests.api.route_samples import SAMPLES, Scope
+from tests.api.http.route_samples import SAMPLES, Scope
 from txconsul.door.read_responses import ReadResponse
 from txconsul.records.kv.keys import KeyRequest
 from txconsul.records.query import Context

@@ -8,16 +8,16 @@ from itertools import product
 
 from tests import slow
 from tests.agent.cluster.sampled import ROOT, VARIABLE, SampleTestCase
-from tests.api.asking import settings
-from tests.api.route_samples import (
+from tests.api.http.asking import settings
+from tests.api.http.route_samples import (
     SAMPLES,
     Sample,
     Scope,
     invalid_variants,
     path,
 )
-from txconsul.api.request_dispatch import APIDispatcher
-from txconsul.api.route_table import ROUTES_WITH_ACL
+from txconsul.api.http.request_dispatch import APIDispatcher
+from txconsul.api.http.route_table import ROUTES_WITH_ACL
 from txconsul.records.acl.builtin_policies import ANONYMOUS
 
 BACKEND = "x-consul-query-backend"
@@ -30,7 +30,7 @@ class SameResponseTests(SampleTestCase):
     """Two datacenters with TLS, gossip encryption and default deny."""
 
     def test_everyRouteHasSample(self) -> None:
-        """Each method of each route has a sample in L{tests.api.route_samples}."""
+        """Each method of each route has a sample in L{tests.api.http.route_samples}."""
         api = APIDispatcher(None, settings(), ROUTES_WITH_ACL)
         routes = {route.path.decode(): route.methods for route in ROUTES_WITH_ACL}
         missing = {(path, method) for path, methods in routes.items() for method in methods}

@@ -5,10 +5,10 @@ from __future__ import annotations
 from tests import slow
 from tests.agent.cluster.federated import FederationTestCase
 from tests.agent.cluster.secured import ROOT, ask
+from txconsul.api.methods.all_methods import METHODS
+from txconsul.api.methods.replicated_writes import REPLICATED_WRITES, WAIT_SECONDS
 from txconsul.door.method_registry import Rule
 from txconsul.leader.acl import replication
-from txconsul.methods.all_methods import METHODS
-from txconsul.methods.replicated_writes import REPLICATED_WRITES, WAIT_SECONDS
 from txconsul.net.memory import Conditions
 from txconsul.records.acl.builtin_policies import ANONYMOUS_SECRET
 

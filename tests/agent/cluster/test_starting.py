@@ -12,10 +12,10 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow
 from txconsul.agent.pools.pools import Pools
-from txconsul.api.route_table import ROUTES
-from txconsul.consensus.startup import Startup
+from txconsul.api.http.route_table import ROUTES
+from txconsul.api.methods.all_methods import METHODS
 from txconsul.errors import TxconsulError
-from txconsul.methods.all_methods import METHODS
+from txconsul.raft.runner.startup import Startup
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.query import ITSELF
 from txconsul.records.raft.status import RaftStats

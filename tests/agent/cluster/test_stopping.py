@@ -16,15 +16,15 @@ from tests import SEED_BASE, long_search, slow
 from tests.agent.cluster.envoys import PATH, Calling
 from tests.agent.grpc_services import messages
 from tests.agent.grpc_services.calling import GRPC_PORT, ROOT, GRPCTestCase, Responses
-from tests.api.route_samples import AGENT_DATA, DATA, SAMPLES, Request
-from tests.dns.asking import question, responses
-from txconsul.dns.message import SERVFAIL, decode
+from tests.api.dns.asking import question, responses
+from tests.api.http.route_samples import AGENT_DATA, DATA, SAMPLES, Request
+from txconsul.api.dns.message import SERVFAIL, decode
 from txconsul.door.dispatcher import Door
 from txconsul.door.method_registry import AnyMethod
 from txconsul.errors import Cancelled
-from txconsul.grpc.client import SingleCall
-from txconsul.grpc.server import StatusCode
-from txconsul.net.http.http1 import Response
+from txconsul.net.grpc.client import SingleCall
+from txconsul.net.grpc.server import StatusCode
+from txconsul.net.http_client.http1 import Response
 from txconsul.testing import MemoryAgent
 
 NAMES = ("web.service.consul", "one.node.consul", "web.query.consul", "web.connect.consul", "web.service.dc2.consul")

@@ -8,7 +8,7 @@ from twisted.internet.defer import Deferred
 
 from tests.agent.cluster.token_streams import TokenTestCase
 from txconsul.agent.tokens.stream_tokens import StreamTokens
-from txconsul.api.kv import events
+from txconsul.api.http.kv import events
 
 
 class ClientStreamTests(TokenTestCase):

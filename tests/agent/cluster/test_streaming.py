@@ -8,8 +8,8 @@ from twisted.internet.protocol import Factory
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.agent.cluster.envoys import Calling
-from txconsul.grpc.client import CallFailed, SingleCall
-from txconsul.grpc.server import StatusCode
+from txconsul.net.grpc.client import CallFailed, SingleCall
+from txconsul.net.grpc.server import StatusCode
 from txconsul.rpc.server_port_protocols import FirstByte
 from txconsul.testing import MemoryCluster
 

@@ -15,8 +15,8 @@ from tests.agent.cluster.envoys import Stream
 from tests.agent.grpc_services.calling import ROOT, GRPCTestCase
 from tests.agent.grpc_services.messages import EXCHANGE, SIGN
 from tests.connect.making import request as signing_request
-from txconsul.connect.spiffe import AgentID, GatewayID, ServerID, ServiceID
-from txconsul.grpc.server import StatusCode
+from txconsul.connect.ca.spiffe import AgentID, GatewayID, ServerID, ServiceID
+from txconsul.net.grpc.server import StatusCode
 
 PAGE = Path(__file__).parents[3] / "docs" / "internals" / "acl.md"
 OTHER_ID = "7d1c5a0e-0000-4c1e-8f43-0c6d4f1f2b6a"

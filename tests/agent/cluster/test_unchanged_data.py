@@ -9,12 +9,12 @@ from twisted.internet.defer import gatherResults
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import seeds, slow
-from tests.methods.command_samples import START, Commands
+from tests.api.methods.command_samples import START, Commands
 from tests.simulation.random_writes import QUERIES, random_write, registration
 from tests.state.driving import Driven
+from txconsul.basics.steps import finish
 from txconsul.leader.repairs import repairs
 from txconsul.state.machine import StateMachine
-from txconsul.steps import finish
 from txconsul.testing import MemoryCluster
 
 READS = (

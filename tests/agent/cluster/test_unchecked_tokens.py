@@ -10,9 +10,9 @@ from tests import slow
 from tests.agent.cluster.envoys import Stream
 from tests.agent.cluster.secured import ask
 from tests.agent.cluster.unchecked import ADDRESS, EMPTY, FOUND, UNCHECKED, UncheckedTestCase, outcome
+from txconsul.api.rpc import remote_errors
+from txconsul.connect.envoy.envoy_protobuf import ENDPOINT
 from txconsul.errors import InvalidRequest, TokenUnchecked
-from txconsul.rpc_api import remote_errors
-from txconsul.xds.envoy_protobuf import ENDPOINT
 
 #: For each read of something that exists: its outcome by default, and with C{down_policy = "deny"}.
 READS = {

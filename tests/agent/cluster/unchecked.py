@@ -5,7 +5,7 @@ from __future__ import annotations
 from tests.agent.cluster.federated import FederationTestCase
 from tests.agent.cluster.secured import ask
 from tests.agent.doctor.traffic import look_up
-from txconsul.dns.message import NOERROR, NXDOMAIN, SERVFAIL
+from txconsul.api.dns.message import NOERROR, NXDOMAIN, SERVFAIL
 from txconsul.errors import TokenUnchecked
 
 READER = 'service_prefix "" { policy = "read" } node_prefix "" { policy = "read" } key_prefix "" { policy = "read" }'

@@ -17,7 +17,7 @@ from txconsul.agent.lifecycle.startup_validation import validate_configuration
 from txconsul.agent.server import stores
 from txconsul.configuration import HostInfo, agent_flags, load
 from txconsul.errors import TxconsulError
-from txconsul.net.http.client import request
+from txconsul.net.http_client.client import request
 from txconsul.net.memory import MemoryNetwork
 from txconsul.storage.disk_thread import Inline
 from txconsul.storage.file_system import Files

@@ -17,9 +17,9 @@ from tests.agent.damage.disk_agents import without_threads
 from tests.storage.held_worker import HeldWorker
 from txconsul.agent.local import check_settings
 from txconsul.agent.server import stores
-from txconsul.process.child_processes import CannotStartProgram
 from txconsul.storage import file_writer
 from txconsul.storage.large_files import QUEUED_BYTES_MAX, WriteQueue
+from txconsul.system.process.child_processes import CannotStartProgram
 
 #: The functions that may change files in the reactor's thread, with the reasons.
 EXEMPT = {

@@ -14,9 +14,9 @@ from tests.agent.doctor.faults import ROOT, FaultTestCase, expired
 from tests.cli.invoking import FakeAgent, answer, invoke
 from tests.net.tls.issued import SERVER, STRANGER
 from txconsul.agent.doctor.start_times import UNSEEN_SECONDS, StartTimes
+from txconsul.api.methods.operator.doctor.grouping import group_by_cause
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time, unpack_time
-from txconsul.methods.operator.doctor.grouping import group_by_cause
 from txconsul.records.operator.doctor import CRITICAL, WARNING, Diagnosis, Finding
 
 

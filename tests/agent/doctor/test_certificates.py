@@ -14,7 +14,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.net.tls.issued import CA, authority, certificate_pem
 from txconsul.agent.doctor.certificates import authorities_in_use, file_certificates, lifetime, mesh_certificates
 from txconsul.agent.listeners.https import ListenerCertificates
-from txconsul.connect.certificate_parsing import root_record, signing_key_id
+from txconsul.connect.ca.certificate_parsing import root_record, signing_key_id
 from txconsul.net.tls.certificates import Identity
 from txconsul.records.operator.doctor import AUTHORITY, MESH_INTERMEDIATE, MESH_ROOT
 

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.methods.serving import Served
+from tests.api.methods.serving import Served
 from txconsul.acl.authorizer import PolicyAuthorizer
 from txconsul.acl.rules import read_rules
 from txconsul.agent.doctor.entrances.probes import EntranceProbes, hides_all_from_dns

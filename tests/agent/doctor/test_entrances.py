@@ -12,20 +12,20 @@ from tests.agent.cluster.envoys import SECRET
 from tests.agent.cluster.memory_mesh import ACL, MeshTestCase
 from tests.agent.doctor.faults import UNKNOWN
 from tests.agent.doctor.traffic import DNS_PORT, look_up
-from tests.dns.asking import question
-from tests.xds.envoy import Envoy
-from tests.xds.reading import pieces
+from tests.api.dns.asking import question
+from tests.connect.envoy.envoy import Envoy
+from tests.connect.envoy.reading import pieces
 from txconsul.agent.local import check_settings
 from txconsul.agent.mesh import key_server_trust
-from txconsul.dns.message import SERVFAIL, read_rcode
+from txconsul.api.dns.message import SERVFAIL, read_rcode
+from txconsul.api.methods.operator.doctor.entrances import RATE_LIMITED
+from txconsul.connect.envoy.envoy_protobuf import LISTENER
 from txconsul.errors import InvalidRequest, Unavailable
 from txconsul.leader.mesh.leaf_signing import LeafSigner
-from txconsul.methods.operator.doctor.entrances import RATE_LIMITED
-from txconsul.net.http.client import request
-from txconsul.process.child_processes import CannotStartProgram
+from txconsul.net.http_client.client import request
 from txconsul.records.operator.entrances import FAILING_REQUESTS
 from txconsul.records.txn import DATA_BYTES
-from txconsul.xds.envoy_protobuf import LISTENER
+from txconsul.system.process.child_processes import CannotStartProgram
 
 WITHOUT_NODES = "3f0c2a77-61be-4d0a-9c55-7b1e8a4d2c90"
 RECURSOR = "10.9.9.9"

@@ -8,8 +8,8 @@ from msgspec.structs import replace
 from twisted.internet.defer import fail, succeed
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.api.methods.acl.permitted import EndpointTestCase, permitted, without_each
 from tests.leader.secure.founded import member
-from tests.methods.acl.permitted import EndpointTestCase, permitted, without_each
 from txconsul.agent.agent_warnings import AgentWarnings
 from txconsul.agent.doctor import problem_groups
 from txconsul.agent.doctor.examiner import Examiner
@@ -23,6 +23,7 @@ from txconsul.agent.doctor.token_check import permissions_of
 from txconsul.agent.timed_calls import first_result
 from txconsul.agent.timeline.events import member_events
 from txconsul.agent.timeline.findings import FindingHistory
+from txconsul.basics.steps import finish
 from txconsul.errors import UNKNOWN_ACCESSOR, NotCaughtUp, PermissionDenied
 from txconsul.language.go.time import pack_time
 from txconsul.metrics.entrances import Entrances
@@ -31,7 +32,6 @@ from txconsul.records.operator.doctor import Finding
 from txconsul.records.operator.jobs import CATALOG, FAILING, PEERS, JobStatus
 from txconsul.records.operator.promotion import PromotionCheckRequest
 from txconsul.records.operator.timeline import MEMBER_FAILED
-from txconsul.steps import finish
 from txconsul.swim.messages import MemberState
 
 

@@ -9,7 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests import SEED_BASE, slow, tries
 from tests.agent.doctor.traffic import DNS_PORT, failing_requests
 from txconsul.configuration.sections.agent import LimitsSection
-from txconsul.connect.ca_settings import AuthoritySettings
+from txconsul.connect.ca.ca_settings import AuthoritySettings
 from txconsul.testing import MemoryCluster
 
 #: In C{tox -e search}, everything is tried.

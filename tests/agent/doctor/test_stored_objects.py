@@ -12,19 +12,19 @@ from tests import slow
 from tests.agent.auto_config.intro_tokens import authorization
 from tests.agent.doctor.faults import ROOT, FaultTestCase
 from tests.agent.object_check.states import ID, State
-from tests.methods.acl.permitted import permitted
+from tests.api.methods.acl.permitted import permitted
 from txconsul.agent.doctor.sections import stored_state
 from txconsul.agent.doctor.stored_objects import NAMED_MAX, find_object_warnings
-from txconsul.api.acl import objects
+from txconsul.api.http.acl import objects
+from txconsul.api.methods.operator.doctor.stored_objects import check_object_warnings
+from txconsul.basics.steps import finish
 from txconsul.door.authorizer import ALLOW_ALL
 from txconsul.door.method_registry import call_method
 from txconsul.errors import NoLeader
-from txconsul.methods.operator.doctor.stored_objects import check_object_warnings
 from txconsul.records.acl.objects import ACLToken
 from txconsul.records.operator.doctor import AgentReport, Examination
 from txconsul.records.operator.object_problems import ObjectWarnings, WarnedObjects
-from txconsul.scheduling.time_slices import TimeSlicer
-from txconsul.steps import finish
+from txconsul.system.scheduling.time_slices import TimeSlicer
 
 KEYS = {"JWTValidationPubKeys": authorization()["authorization"]["static"]["jwt_validation_pub_keys"]}
 METHOD = {"Name": "m", "Type": "jwt", "Config": {**KEYS, "ListClaimMappings": {"groups": "groups"}}}

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from twisted.internet.defer import maybeDeferred
 
-from tests.dns.asking import question
-from txconsul.dns.message import decode
+from tests.api.dns.asking import question
+from txconsul.api.dns.message import decode
 
 #: The setting that gives an agent in memory its port for DNS.
 DNS_PORT = {"ports": {"dns": 8600}}

@@ -10,9 +10,9 @@ from pathlib import Path
 from tests import slow
 from tests.agent.cluster.secured import acl, ask
 from tests.agent.external_checks.sites import EXTERNAL, CheckedSite, ExternalTestCase
+from txconsul.api.methods.catalog.external_checks import share_checks
 from txconsul.errors import UnknownMethod
 from txconsul.language.hcl import values as hcl
-from txconsul.methods.catalog.external_checks import share_checks
 from txconsul.state import check_assignments
 
 #: Their interval is longer than a takeover may be.

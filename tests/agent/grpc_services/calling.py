@@ -8,13 +8,13 @@ from twisted.internet.protocol import Factory
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.agent.grpc_services.messages import AUTH_METHOD, BINDING_RULE, Method
-from txconsul.grpc.channel import Channel, StreamingCall
-from txconsul.grpc.framing import CallFailed
-from txconsul.grpc.metrics import GRPCClientMetrics
-from txconsul.grpc.server import StatusCode
-from txconsul.http2.header_compression import encode_headers
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.dialing import DialTarget, TLSOptions, dial
+from txconsul.net.grpc.channel import Channel, StreamingCall
+from txconsul.net.grpc.framing import CallFailed
+from txconsul.net.grpc.metrics import GRPCClientMetrics
+from txconsul.net.grpc.server import StatusCode
+from txconsul.net.http2.header_compression import encode_headers
 from txconsul.rpc.server_port_protocols import FirstByte
 from txconsul.testing import MemoryAgent, MemoryCluster
 
@@ -40,7 +40,7 @@ class _Channel(Channel):
 
 class Responses:
     """
-    The responses of one call; see L{txconsul.grpc.channel.Listener}.
+    The responses of one call; see L{txconsul.net.grpc.channel.Listener}.
 
     @ivar status: None while the call lasts, and after a lost connection.
     """

@@ -10,10 +10,10 @@ import jwt
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
-from txconsul.codec.protobuf import declare_messages
-from txconsul.connect.signing import new_key, new_request
-from txconsul.connect.spiffe import ServiceID
-from txconsul.dns import message as dns
+from txconsul.api.dns import message as dns
+from txconsul.connect.ca.signing import new_key, new_request
+from txconsul.connect.ca.spiffe import ServiceID
+from txconsul.records.codec.protobuf import declare_messages
 
 MESSAGES = declare_messages(
     "client",

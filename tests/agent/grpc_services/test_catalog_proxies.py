@@ -15,9 +15,9 @@ from tests.agent.grpc_services.messages import WATCH_ROOTS, WATCH_SERVERS, regis
 from txconsul.agent.grpc_services.broadcast import _Subscriber
 from txconsul.agent.grpc_services.catalog_registration import CatalogRegistration
 from txconsul.agent.grpc_services.leader_contact import CONTACT_SECONDS_MAX
-from txconsul.grpc.server import StatusCode
+from txconsul.connect.envoy.envoy_protobuf import LISTENER, ROUTE, SECRET
+from txconsul.net.grpc.server import StatusCode
 from txconsul.testing import MemoryAgent
-from txconsul.xds.envoy_protobuf import LISTENER, ROUTE, SECRET
 
 
 class ConfigurationTests(GRPCTestCase):

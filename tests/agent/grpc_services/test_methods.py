@@ -24,7 +24,7 @@ from tests.agent.grpc_services.messages import (
     registration,
     signing_request,
 )
-from txconsul.grpc.server import StatusCode
+from txconsul.net.grpc.server import StatusCode
 
 
 class ACLTests(GRPCTestCase):

@@ -8,8 +8,8 @@ from typing import Any
 
 from tests.agent.grpc_services.calling import ROOT, TLS_PORT, GRPCTestCase
 from tests.agent.grpc_services.messages import EXCHANGE, FEATURES
-from txconsul.grpc.server import StatusCode
 from txconsul.net.dialing import OutgoingTLS, TLSOptions
+from txconsul.net.grpc.server import StatusCode
 from txconsul.net.tls.certificates import Identity, certificates
 
 

@@ -6,7 +6,7 @@ from tests import slow
 from tests.agent.grpc_services.calling import ROOT, UNKNOWN, GRPCTestCase, Responses
 from tests.agent.grpc_services.messages import WATCH_ROOTS, WATCH_SERVERS
 from txconsul.agent.grpc_services.broadcast import AUTHORIZE_SECONDS
-from txconsul.grpc.server import StatusCode
+from txconsul.net.grpc.server import StatusCode
 
 #: Client agents keep for so many seconds what they know of a token (C{acl.token_ttl}).
 TOKEN_SECONDS = 30

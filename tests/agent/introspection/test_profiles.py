@@ -12,8 +12,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests import slow
 from txconsul.agent.introspection import profiles
 from txconsul.agent.introspection.profiles import NotProfiled, Profiles
-from txconsul.codec.pprof import Frame, Measure, encode_profile, profile_message, profile_text
 from txconsul.errors import BadRequest, NotFound, TooManyRequests, TxconsulError
+from txconsul.records.codec.pprof import Frame, Measure, encode_profile, profile_message, profile_text
 from txconsul.testing import MemoryCluster
 
 

@@ -15,7 +15,7 @@ from tests.agent.local_agent import NoNetwork, NoPrograms
 from txconsul.agent.joining.discovery import Discovery, redact_entry
 from txconsul.agent.joining.provider_plugins import find_provider
 from txconsul.interfaces import IAddressProvider
-from txconsul.process.plugin_loading import ADDRESS_PROVIDERS
+from txconsul.system.process.plugin_loading import ADDRESS_PROVIDERS
 
 
 class InstalledTests(TestCase):

@@ -23,7 +23,7 @@ from txconsul.agent.joining import discovery
 from txconsul.agent.joining.discovery import CannotDiscover, Discovery, is_discovered, redact_entry
 from txconsul.agent.joining.provider_plugins import find_provider
 from txconsul.interfaces import IAddressProvider
-from txconsul.process.plugin_loading import ADDRESS_PROVIDERS
+from txconsul.system.process.plugin_loading import ADDRESS_PROVIDERS
 
 
 def install(test: Any) -> None:

@@ -9,7 +9,7 @@ from twisted.internet.task import Clock
 
 from tests.agent.certificates.issued import SERVER, Files
 from tests.agent.configuring import ConfigurationTestCase
-from tests.methods.serving import Served
+from tests.api.methods.serving import Served
 from txconsul.agent.lifecycle import reloading
 from txconsul.agent.listeners import reloaded_parts
 from txconsul.agent.listeners.dns import reloadable_dns
@@ -23,8 +23,8 @@ from txconsul.configuration.schema import SETTINGS
 from txconsul.configuration.sections.agent import SOA
 from txconsul.configuration.setting_declaration import Section
 from txconsul.errors import ConfigurationError, RetryElsewhere, TooManyRequests
-from txconsul.http.server import HTTPFactory
 from txconsul.metrics.metrics import Metrics
+from txconsul.net.http_server.server import HTTPFactory
 from txconsul.records.kv.keys import KeyRequest
 from txconsul.records.query import Context
 from txconsul.testing import MemoryCluster

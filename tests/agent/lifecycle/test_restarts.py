@@ -21,10 +21,10 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import seeds, slow
 from tests.agent.server.one_server import OneServer
-from txconsul.codec import json
 from txconsul.errors import TxconsulError
 from txconsul.records.base import Record
 from txconsul.records.catalog.nodes import DeregisterRequest, RegisterRequest
+from txconsul.records.codec import json
 from txconsul.records.kv.keys import DirEntry, KVSRequest
 from txconsul.records.kv.sessions import SessionRequest
 from txconsul.records.operator.autopilot import SystemMetadataRequest

@@ -14,8 +14,8 @@ from txconsul.agent.lifecycle.startup import log_file
 from txconsul.agent.secure.renewal import VERSION_TAG
 from txconsul.configuration.addresses import ListenAddress
 from txconsul.configuration.own_files import LISTENERS_FILE, SECURED_AGENT_FILE
-from txconsul.process.child_processes import INVITATION_VARIABLE
 from txconsul.serf.keyring_tag import RING_TAG
+from txconsul.system.process.child_processes import INVITATION_VARIABLE
 
 
 class FileTests(OneAgentTestCase):

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from tests import slow
 from tests.agent.cluster.secured import LoggingTestCase, ask
+from txconsul.agent.cache.streaming.health_streams import HealthStreams
 from txconsul.agent.local import antientropy
-from txconsul.agent.streaming.health_streams import HealthStreams
+from txconsul.api.rpc import health_subscriptions
 from txconsul.basics.backoff import Backoff
 from txconsul.door.retries import Retry
-from txconsul.rpc_api import health_subscriptions
 
 WEB = {"Node": "n", "Address": "10.9.9.9", "Service": {"Service": "web"}}
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from tests.agent.configuring import ConfigurationTestCase
 from txconsul.agent.listeners.dns import dns_settings, recursor_address
-from txconsul.dns.message import make_name
+from txconsul.api.dns.message import make_name
 
 
 class SettingsTests(ConfigurationTestCase):

@@ -25,6 +25,7 @@ from txconsul.agent.local.antientropy import (
 from txconsul.agent.local.catalog_diff import REPAIRS_AT_ONCE, compare, describe, repairs, same_check, same_service
 from txconsul.agent.local.local_state import LocalEntries, LocalState
 from txconsul.agent.tokens.agent_tokens import AgentTokens
+from txconsul.basics.steps import finish
 from txconsul.door.long_reads import STEP_ROWS
 from txconsul.errors import InvalidRequest, NoLeader
 from txconsul.records.agent import CheckDefinition, RegisterServiceRequest
@@ -39,8 +40,7 @@ from txconsul.records.catalog.services import (
 )
 from txconsul.records.health import CRITICAL, PASSING, SERF_HEALTH, WARNING, HealthCheck
 from txconsul.records.operator.autopilot import SystemMetadataEntry, SystemMetadataRequest
-from txconsul.scheduling.time_slices import TimeSlicer
-from txconsul.steps import finish
+from txconsul.system.scheduling.time_slices import TimeSlicer
 
 MINUTE = 60 * 1_000_000_000
 

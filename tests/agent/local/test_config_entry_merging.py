@@ -12,10 +12,10 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.agent.local_agent import LocalAgent
 from txconsul.agent.local.config_entry_merging import FETCH_SECONDS, RETRY, ServiceEntries
-from txconsul.codec.config_entry import entry_from
 from txconsul.door.read_responses import ReadResponse
 from txconsul.errors import NoKnownServers
 from txconsul.records.catalog.services import ConnectProxyConfig, NodeService, ServiceConnect, ServiceDefinition
+from txconsul.records.codec.config_entry import entry_from
 from txconsul.records.config_entry.requests import ConfigEntryRequest
 from txconsul.records.mesh.service_config import ServiceConfigResponse
 from txconsul.records.query import Context

@@ -6,8 +6,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.agent.local_agent import LocalAgent
 from txconsul.agent.local.local_state import EVERYTHING
+from txconsul.basics.steps import finish
 from txconsul.records.catalog.services import CheckType, ServiceDefinition
-from txconsul.steps import finish
 
 
 class LongReloadTests(SynchronousTestCase):

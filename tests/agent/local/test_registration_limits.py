@@ -9,8 +9,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow
 from txconsul.agent.local.registration_limits import ID_BYTES_MAX
+from txconsul.api.methods.catalog import registration
 from txconsul.errors import InvalidRequest
-from txconsul.methods.catalog import registration
 from txconsul.testing import MemoryCluster
 
 TTL = {"TTL": "1h"}

@@ -11,10 +11,9 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.agent.local_agent import LocalAgent
 from txconsul.agent.local.running_checks import CheckLimits
-from txconsul.codec.json import encode
+from txconsul.api.methods.agent.services import to_agent_service
 from txconsul.configuration.definitions.conversion import from_configuration, to_configuration
 from txconsul.errors import BadRequest, InvalidRequest, NotFound
-from txconsul.methods.agent.services import to_agent_service
 from txconsul.records.agent import CheckDefinition
 from txconsul.records.catalog.services import (
     CheckType,
@@ -30,6 +29,7 @@ from txconsul.records.catalog.services import (
     Upstream,
     Weights,
 )
+from txconsul.records.codec.json import encode
 from txconsul.records.health import CRITICAL, PASSING, WARNING
 
 SECOND = 1_000_000_000

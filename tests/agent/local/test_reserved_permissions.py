@@ -4,7 +4,7 @@ from random import Random
 
 from msgspec.structs import replace
 
-from tests.methods.acl.permitted import EndpointTestCase
+from tests.api.methods.acl.permitted import EndpointTestCase
 from txconsul.agent.local.local_state import LocalState
 from txconsul.agent.local.maintenance import maintenance_id
 from txconsul.agent.local.permissions import Permissions

@@ -13,8 +13,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.waiting import DEADLINE_SECONDS
 from txconsul.agent.logs.formatting import filter_by_level
 from txconsul.agent.logs.syslog import LINE_BYTES_MAX, Syslog
-from txconsul.net import unix_sender
-from txconsul.net.unix_sender import RETRY_SECONDS
+from txconsul.system import unix_sender
+from txconsul.system.unix_sender import RETRY_SECONDS
 
 
 class SyslogTests(SynchronousTestCase):

@@ -7,8 +7,8 @@ from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.agent.mesh.queries import Queries, SharedWatches
+from txconsul.basics.steps import finish
 from txconsul.door.read_responses import ReadResponse
-from txconsul.steps import finish
 
 
 class QueriesTestCase(SynchronousTestCase):

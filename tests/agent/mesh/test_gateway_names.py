@@ -8,12 +8,12 @@ from cryptography import x509
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.agent.cluster.memory_mesh import MeshTestCase
-from tests.xds.envoy import Envoy
-from tests.xds.snapshots import known
-from txconsul.agent.mesh.leaf_certificates import LeafCertificates
+from tests.connect.envoy.envoy import Envoy
+from tests.connect.envoy.snapshots import known
+from txconsul.agent.cache.leaves.leaf_certificates import LeafCertificates
 from txconsul.agent.mesh.service_queries import without_reserved_hosts
+from txconsul.connect.envoy.envoy_protobuf import LISTENER, SECRET
 from txconsul.errors import Unavailable
-from txconsul.xds.envoy_protobuf import LISTENER, SECRET
 
 HOSTS = ["shop.example", "server.dc2.consul"]
 

@@ -4,10 +4,10 @@ from types import SimpleNamespace
 
 from tests.agent.mesh.scripted_queries import QueriesTestCase
 from txconsul.agent.mesh.gateway_queries import lacks_mesh_gateways, mesh_gateways, remote_mesh_gateways
+from txconsul.api.methods import ui
+from txconsul.api.methods.catalog import reads
+from txconsul.api.methods.mesh import federation
 from txconsul.errors import NoLeader
-from txconsul.methods import ui
-from txconsul.methods.catalog import reads
-from txconsul.methods.mesh import federation
 from txconsul.records.catalog.nodes import CheckServiceNode, Node
 
 LISTED, IN_STATE = ((CheckServiceNode(node=Node(node=name, modify_index=3)),) for name in ("listed", "in-state"))

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from tests import slow
 from tests.agent.cluster.memory_mesh import MeshTestCase
-from tests.xds.snapshots import found
+from tests.connect.envoy.snapshots import found
 from txconsul.agent.mesh import key_server_trust
-from txconsul.xds.envoy_protobuf import CLUSTER
+from txconsul.connect.envoy.envoy_protobuf import CLUSTER
 
 
 @slow

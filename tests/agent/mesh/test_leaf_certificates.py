@@ -14,15 +14,15 @@ from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.connect.making import CLUSTER, NOW, TRUST, authority
-from txconsul.agent.mesh.leaf_certificates import IN_USE_SECONDS, UNUSED_SECONDS_MAX, LeafCertificates
-from txconsul.agent.mesh.leaf_requests import SigningContext, Subject
-from txconsul.connect import signing
-from txconsul.connect.certificate_parsing import nanoseconds, read_certificate, read_key, root_record
-from txconsul.connect.leaf_signing_requests import read_leaf_subject
+from txconsul.agent.cache.leaves.leaf_certificates import IN_USE_SECONDS, UNUSED_SECONDS_MAX, LeafCertificates
+from txconsul.agent.cache.leaves.leaf_requests import SigningContext, Subject
+from txconsul.api.methods.mesh.ca import SigningTooOften
+from txconsul.connect.ca import signing
+from txconsul.connect.ca.certificate_parsing import nanoseconds, read_certificate, read_key, root_record
+from txconsul.connect.ca.leaf_signing_requests import read_leaf_subject
 from txconsul.door.read_responses import ReadResponse
 from txconsul.errors import InvalidRequest, NoKnownServers, PermissionDenied, Unavailable
 from txconsul.language.go.time import pack_time
-from txconsul.methods.mesh.ca import SigningTooOften
 from txconsul.records.mesh.certificate_requests import IndexedCARoots, IssuedCert
 from txconsul.records.query import Context, QueryOptions
 from txconsul.storage.disk_thread import Inline
@@ -330,7 +330,7 @@ class LeavesTests(SynchronousTestCase):
         The cache holds at most C{CACHED_MAX} certificates, including failed requests, and does not evict the agent's
         own certificate.
         """
-        with patch("txconsul.agent.mesh.leaf_certificates.CACHED_MAX", 3):
+        with patch("txconsul.agent.cache.leaves.leaf_certificates.CACHED_MAX", 3):
             self.leaves.adopt(Subject(node="n1"), self.get("a").value, lambda issued, roots: None)
             for name in "abcda":
                 self.get(name)

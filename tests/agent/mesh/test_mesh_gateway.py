@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from tests.agent.cluster.memory_mesh import MeshTestCase
 from txconsul.agent.mesh.queries import SharedWatches
-from txconsul.xds.envoy_protobuf import ENDPOINT
+from txconsul.connect.envoy.envoy_protobuf import ENDPOINT
 
 LIKE_SIDECAR = "web-sidecar-proxy"
 

@@ -9,12 +9,12 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow
 from tests.agent.cluster.memory_mesh import ACL, SECRET, MeshTestCase
-from tests.xds.envoy import Envoy
-from tests.xds.snapshots import found
+from tests.connect.envoy.envoy import Envoy
+from tests.connect.envoy.snapshots import found
 from txconsul.agent.mesh.xds_server import REPLACEMENT_SECONDS
-from txconsul.xds.called_clusters import KEEP_SECONDS, KEPT_MAX, CalledClusters
-from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, FILTER, LISTENER, URLS
-from txconsul.xds.resource import encode_resource
+from txconsul.connect.envoy.called_clusters import KEEP_SECONDS, KEPT_MAX, CalledClusters
+from txconsul.connect.envoy.envoy_protobuf import CLUSTER, ENDPOINT, FILTER, LISTENER, URLS
+from txconsul.connect.envoy.resource import encode_resource
 
 AUTH = "auth.default.dc1.internal"
 

@@ -6,9 +6,9 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.agent.mesh.scripted_queries import QueriesTestCase
 from tests.connect.making import authority
 from txconsul.agent.mesh.peer_queries import peers_of_service
-from txconsul.methods.peering import trust_bundles_of_service
+from txconsul.api.methods.peering import trust_bundles_of_service
+from txconsul.connect.envoy.builders.inbound import trusted_peers
 from txconsul.records.peering import PeeringTrustBundle, PeerTrust
-from txconsul.xds.builders.inbound import trusted_peers
 
 
 class PeerRootTests(QueriesTestCase):

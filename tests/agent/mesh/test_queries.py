@@ -2,12 +2,12 @@
 
 from tests.agent.mesh.scripted_queries import QueriesTestCase
 from txconsul.agent.mesh.queries import COLLECT_SECONDS_MAX, MANY_PENDING
+from txconsul.api.methods.catalog.reads import services
+from txconsul.basics.steps import finish
 from txconsul.door.authorizer import ALLOW_ALL
 from txconsul.door.read_responses import CacheStatus, ReadResponse
 from txconsul.errors import NoLeader, PermissionDenied
-from txconsul.methods.catalog.reads import services
 from txconsul.records.catalog.requests import DCSpecificRequest
-from txconsul.steps import finish
 
 
 def update(queries, datacenter, is_awaited=True):

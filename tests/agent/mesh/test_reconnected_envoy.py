@@ -10,13 +10,13 @@ from twisted.internet.task import deferLater
 
 from tests import slow
 from tests.agent.cluster.memory_mesh import PUBLIC, MeshTestCase
-from tests.xds.envoy import Envoy
-from txconsul.agent.mesh.leaf_certificates import LeafCertificates
+from tests.connect.envoy.envoy import Envoy
+from txconsul.agent.cache.leaves.leaf_certificates import LeafCertificates
 from txconsul.agent.mesh.queries import SharedWatches
 from txconsul.agent.mesh.registered_proxies import RegisteredProxies
 from txconsul.agent.mesh.xds_stream import LOADING_SECONDS, PENDING_SECONDS, PROGRESS_SECONDS
+from txconsul.connect.envoy.envoy_protobuf import CLUSTER, FILTER, LISTENER
 from txconsul.errors import NoKnownServers, PermissionDenied, StoredDataDropped, TooManyRequests, UnknownMethod
-from txconsul.xds.envoy_protobuf import CLUSTER, FILTER, LISTENER
 
 SIDECAR = "web-sidecar-proxy"
 #: Proxies, and how the description of a query that lists their services begins.

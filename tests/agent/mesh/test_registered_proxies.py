@@ -11,15 +11,15 @@ from twisted.internet.defer import Deferred
 from tests import slow
 from tests.agent.cluster.envoys import SECRET, hosts
 from tests.agent.cluster.memory_mesh import ACL, PUBLIC, MeshTestCase, named_sources
+from txconsul.agent.cache.agent_cache import AgentCache
+from txconsul.agent.cache.cache_settings import CACHED
+from txconsul.agent.cache.leaves.leaf_certificates import LeafCertificates
 from txconsul.agent.mesh import queries
-from txconsul.agent.mesh.leaf_certificates import LeafCertificates
 from txconsul.agent.mesh.queries import SharedWatch
-from txconsul.agent.requests.agent_cache import AgentCache
-from txconsul.agent.requests.cache_settings import CACHED
 from txconsul.agent.tokens.proxy_tokens import PROXY_SOURCE
+from txconsul.connect.envoy.envoy_protobuf import ENDPOINT, LISTENER
+from txconsul.connect.envoy.envoy_protobuf import SECRET as SECRETS
 from txconsul.testing.cache_disk import CacheDisk
-from txconsul.xds.envoy_protobuf import ENDPOINT, LISTENER
-from txconsul.xds.envoy_protobuf import SECRET as SECRETS
 
 GATEWAYS = ("api-gateway", "ingress-gateway", "mesh-gateway", "terminating-gateway")
 

@@ -6,8 +6,8 @@ from typing import Any
 
 from tests import slow
 from tests.agent.cluster.memory_mesh import ACL, MeshTestCase
-from tests.xds.snapshots import found
-from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, ROUTE
+from tests.connect.envoy.snapshots import found
+from txconsul.connect.envoy.envoy_protobuf import CLUSTER, ENDPOINT, ROUTE
 
 SUBSETS = {
     "v1": {"Filter": '"v1" in Service.Tags'},

@@ -10,8 +10,8 @@ from tests.agent.cluster.memory_mesh import MeshTestCase
 from txconsul.agent.mesh import upstreams
 from txconsul.agent.mesh.queries import Queries, SharedWatch
 from txconsul.agent.mesh.xds_stream import XDSStream
-from txconsul.xds.envoy_protobuf import ENDPOINT
-from txconsul.xds.output import Output
+from txconsul.connect.envoy.envoy_protobuf import ENDPOINT
+from txconsul.connect.envoy.output import Output
 
 
 class SharedWorkTests(MeshTestCase):

@@ -9,18 +9,18 @@ from twisted.internet.task import Clock
 from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.methods.acl.permitted import permitted
+from tests.api.methods.acl.permitted import permitted
+from txconsul.agent.cache.leaves.leaf_certificates import LeafCertificates
 from txconsul.agent.mesh import registered_proxies, xds_server, xds_stream
 from txconsul.agent.mesh.blocking_watch import RETRY, BlockingWatch
 from txconsul.agent.mesh.kinds import mesh_gateway_peering, terminating_gateway
-from txconsul.agent.mesh.leaf_certificates import LeafCertificates
 from txconsul.agent.mesh.queries import Queries
 from txconsul.agent.mesh.xds_stream import AUTHORIZE_SECONDS, XDSStream
+from txconsul.basics.steps import finish
 from txconsul.door.authorizer import ALLOW_ALL, TokenUnresolved
 from txconsul.door.read_responses import ReadResponse
 from txconsul.errors import InvalidRequest, NoLeader, PermissionDenied, StoredDataDropped
 from txconsul.records.catalog.services import NodeService
-from txconsul.steps import finish
 
 GATEWAY = SimpleNamespace(service=NodeService(id="proxy", service="gateway", kind="ingress-gateway"))
 

@@ -7,11 +7,11 @@ from twisted.internet.defer import succeed
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.agent.mesh.subscription_values import SubscriptionReader
+from txconsul.basics.steps import finish
 from txconsul.door.read_responses import ReadResponse
 from txconsul.records.catalog.nodes import CheckServiceNode, Node
 from txconsul.records.catalog.services import NodeService, ServiceConnect
 from txconsul.records.mesh.subscriptions import INSTANCES, ONLY_GATEWAY, MeshSubscription
-from txconsul.steps import finish
 
 
 class InstanceTests(SynchronousTestCase):

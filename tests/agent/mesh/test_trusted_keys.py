@@ -6,9 +6,9 @@ from cryptography import x509
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.connect.making import NOW, authority, key
-from txconsul.agent.mesh.trusted_keys import TrustedKeys
-from txconsul.connect import signing
-from txconsul.connect.certificate_parsing import authority_key_id, read_certificate, signing_key_id
+from txconsul.agent.cache.leaves.trusted_keys import TrustedKeys
+from txconsul.connect.ca import signing
+from txconsul.connect.ca.certificate_parsing import authority_key_id, read_certificate, signing_key_id
 from txconsul.records.mesh.ca import CARoot
 
 

@@ -24,8 +24,8 @@ from txconsul.agent.monitoring.audit_sinks import (
     AuditSinks,
 )
 from txconsul.configuration.sections.audit import AuditSink
-from txconsul.net import unix_sender
 from txconsul.storage.disk_thread import Inline
+from txconsul.system import unix_sender
 
 
 def sink(path: str, *, rotate_bytes: int = 0, archives: int = 0) -> AuditSink:

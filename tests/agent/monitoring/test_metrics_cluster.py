@@ -11,7 +11,7 @@ from tests.agent.cluster.envoys import PATH, Calling
 from tests.agent.monitoring.changing import MetricsTestCase, changes
 from tests.counting import LineCounter
 from txconsul.errors import CallLost
-from txconsul.grpc.client import SingleCall
+from txconsul.net.grpc.client import SingleCall
 
 TOKEN = "11111111-2222-3333-4444-555555555555"
 DISK = {"Name": "disk", "Status": "critical"}

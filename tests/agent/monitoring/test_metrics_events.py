@@ -12,7 +12,7 @@ from twisted.internet.protocol import DatagramProtocol, Factory, Protocol
 from tests import slow
 from tests.agent.monitoring.changing import MetricsTestCase, changes
 from tests.providers.mock_openid import CONFIG, REDIRECT, RULE, MockOpenID
-from txconsul.methods.all_methods import METHODS
+from txconsul.api.methods.all_methods import METHODS
 from txconsul.records.catalog.requests import ServiceSpecificRequest
 from txconsul.records.mesh.implicit_upstreams import IntentionUpstreamsRequest, PartitionSpecificRequest
 from txconsul.records.query import Context, QueryOptions

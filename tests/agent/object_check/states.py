@@ -6,15 +6,15 @@ from functools import cache
 from io import BytesIO
 
 from tests.agent.doctor.faults import ACL, ROOT
-from txconsul.codec.config_entry import entry_from
+from txconsul.basics.steps import finish
 from txconsul.records.acl.objects import ACLAuthMethod, ACLBindingRule, ACLPolicy
 from txconsul.records.catalog.nodes import Node
 from txconsul.records.catalog.services import ConnectProxyConfig, NodeService, Upstream
+from txconsul.records.codec.config_entry import entry_from
 from txconsul.records.operator.snapshot import SnapshotMeta
 from txconsul.state.snapshot import freeze
 from txconsul.state.snapshot_restore import load
 from txconsul.state.store import Store
-from txconsul.steps import finish
 from txconsul.storage.snapshot_archive import open_archive, write_archive
 from txconsul.testing import MemoryCluster
 

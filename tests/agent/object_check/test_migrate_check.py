@@ -10,12 +10,12 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.agent.object_check.states import ID, State
 from tests.cli.invoking import FakeAgent, answer, invoke
-from txconsul.codec.config_entry import entry_from
-from txconsul.codec.gomsgpack import pack
-from txconsul.connect.ca_settings import AuthoritySettings, state_id
+from txconsul.connect.ca.ca_settings import AuthoritySettings, state_id
 from txconsul.records.acl.objects import ACLLink, ACLToken
 from txconsul.records.catalog.prepared_queries import PreparedQuery, QueryTemplateOptions, ServiceQuery
 from txconsul.records.catalog.services import ExposeConfig
+from txconsul.records.codec.config_entry import entry_from
+from txconsul.records.codec.gomsgpack import pack
 from txconsul.records.command import Command
 from txconsul.records.kv.keys import DirEntry
 from txconsul.state.db.uuid_keys import query_key

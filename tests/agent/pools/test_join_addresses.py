@@ -13,7 +13,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.agent.checks.peers import PeerCase
 from txconsul.agent.pools.dns_over_tcp import first_nameserver, resolve_over_tcp, system_nameserver
 from txconsul.agent.pools.join_addresses import CannotJoin, CannotResolve, join_all, resolve
-from txconsul.dns.message import AAAA, ANY, CNAME, NXDOMAIN, A, Message, ResourceRecord, decode, encode, make_name
+from txconsul.api.dns.message import AAAA, ANY, CNAME, NXDOMAIN, A, Message, ResourceRecord, decode, encode, make_name
 from txconsul.gossip.addresses import BadAddress
 
 

@@ -11,8 +11,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.vectors import load
 from txconsul.agent.pools.recent_user_events import EVENTS_MAX, BadEvent, UserEvents, matches_filters, read_event
-from txconsul.codec.gomsgpack import encode, encode_new_spec, pack
 from txconsul.records.catalog.services import NodeService
+from txconsul.records.codec.gomsgpack import encode, encode_new_spec, pack
 from txconsul.records.event import EventPayload, UserEvent
 
 ID = "00000000-1111-2222-3333-4444444444"

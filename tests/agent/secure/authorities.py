@@ -7,8 +7,8 @@ from msgspec.structs import replace
 from tests.leader.secure.founded import NOW, caller, founding, id_of, key_of
 from txconsul.agent.secure.agent_file import AgentFile
 from txconsul.agent.secure.start import with_founding
-from txconsul.connect.agents_authority import credentials_for, sign_agent
-from txconsul.connect.certificate_parsing import read_certificate
+from txconsul.connect.ca.agents_authority import credentials_for, sign_agent
+from txconsul.connect.ca.certificate_parsing import read_certificate
 from txconsul.records.secure.cluster import CLIENT, SERVER, KnownDatacenter
 from txconsul.records.secure.invitation import Invitation
 

@@ -10,8 +10,8 @@ from tests import slow
 from tests.agent.secure.federation import SecuredDatacentersTestCase
 from tests.leader.secure.applicants import Applicant
 from txconsul.agent.secure import exchange
-from txconsul.connect.agents_authority import new_founding, public_key_of, setup_chain, sign_agent
-from txconsul.connect.known_datacenters import addressed_to, report_of, with_report
+from txconsul.connect.ca.agents_authority import new_founding, public_key_of, setup_chain, sign_agent
+from txconsul.connect.ca.known_datacenters import addressed_to, report_of, with_report
 from txconsul.errors import TxconsulError
 from txconsul.records.secure.cluster import CLIENT, SERVER, ServerAddresses
 from txconsul.records.secure.invitation import parse_invitation

@@ -18,9 +18,8 @@ from txconsul.agent.secure.secured_agent import RENEW_SECONDS, SecuredAgent
 from txconsul.agent.secure.state_copy import StateCopy
 from txconsul.configuration.own_files import MANAGEMENT_TOKEN_FILE, PROTECTION_FILE, SECURED_AGENT_FILE
 from txconsul.configuration.protection_file import ProtectionRecord
-from txconsul.connect.agents_authority import credentials_for, fingerprint, with_new_root
+from txconsul.connect.ca.agents_authority import credentials_for, fingerprint, with_new_root
 from txconsul.leader.secure.removal import removed_key
-from txconsul.process.child_processes import INVITATION_VARIABLE
 from txconsul.records.secure.cluster import (
     DATACENTER,
     SERVER,
@@ -33,6 +32,7 @@ from txconsul.records.secure.invitation import BadInvitation, Invitation, node_n
 from txconsul.state.secure import SecureState
 from txconsul.storage.disk_thread import Inline
 from txconsul.storage.named_files import FilesInDirectory, FilesInMemory
+from txconsul.system.process.child_processes import INVITATION_VARIABLE
 
 
 class InvitationTests(ConfigurationTestCase):

@@ -16,8 +16,8 @@ from txconsul.agent.secure.exchange import RETRY, SILENT_SECONDS, DatacenterExch
 from txconsul.agent.secure.open_connections import OpenConnections
 from txconsul.agent.secure.server_addresses import RETRY_SECONDS, ConfirmedAddresses
 from txconsul.agent.secure.trust import NotTrusted, Trust, VerifiedPeer
-from txconsul.connect.agents_authority import fingerprint
-from txconsul.connect.known_datacenters import report_of
+from txconsul.connect.ca.agents_authority import fingerprint
+from txconsul.connect.ca.known_datacenters import report_of
 from txconsul.errors import NoLeader, Unavailable
 from txconsul.records.raft.status import ServerIdentity
 from txconsul.records.secure.cluster import CLIENT, CLOSE_SECONDS, SERVER, KnownDatacenter, ServerAddresses

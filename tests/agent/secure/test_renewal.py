@@ -12,7 +12,7 @@ from tests import slow
 from tests.agent.secure.invited import DAY, InvitedTestCase
 from txconsul.agent.listeners.grpc_tls import GRPCTLSPort
 from txconsul.agent.secure.given_invitation import read_invitation
-from txconsul.connect.agents_authority import new_gossip_key, with_new_root
+from txconsul.connect.ca.agents_authority import new_gossip_key, with_new_root
 from txconsul.errors import DiskFull
 from txconsul.net.dialing import factory_for
 from txconsul.net.tls.certificates import Identity, certificates

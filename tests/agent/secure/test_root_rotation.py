@@ -2,8 +2,8 @@
 
 from tests import slow
 from tests.agent.secure.operated import DAY, OperatedTestCase, SteadyLoad, secured
-from txconsul.connect.certificate_parsing import read_certificate
-from txconsul.connect.root_lifetimes import ROOTS_MAX
+from txconsul.connect.ca.certificate_parsing import read_certificate
+from txconsul.connect.ca.root_lifetimes import ROOTS_MAX
 from txconsul.leader.secure import root_rotation
 
 

@@ -29,14 +29,13 @@ from txconsul.agent.secure.renewal import CHECK_SECONDS, REFUSED_SECONDS, VERSIO
 from txconsul.agent.secure.unused_invitation import report_unused_invitation
 from txconsul.agent.tokens.agent_tokens import AgentTokens
 from txconsul.configuration.own_files import SECURED_AGENT_FILE
-from txconsul.connect.agents_authority import fingerprint
-from txconsul.connect.known_datacenters import report_of
+from txconsul.connect.ca.agents_authority import fingerprint
+from txconsul.connect.ca.known_datacenters import report_of
 from txconsul.door.read_responses import ReadResponse
 from txconsul.door.token_resolver import ACLNotFound, RootDenied
 from txconsul.errors import BadRequest, ConfigurationError, DiskFull, NoLeader, Unavailable
 from txconsul.leader.secure.failure_limit import BURST
 from txconsul.leader.secure.removal import removed_key
-from txconsul.process.child_processes import INVITATION_VARIABLE
 from txconsul.records.acl.objects import ACLToken
 from txconsul.records.acl.requests import ACLAuthorizationResponse, ACLTokenResponse
 from txconsul.records.secure.cluster import CLIENT, DATACENTER, SERVER, KnownDatacenter, ServerAddresses, encode
@@ -46,6 +45,7 @@ from txconsul.serf.messages import MemberStatus
 from txconsul.serf.outputs import EventKind, MemberEvent
 from txconsul.storage.disk_thread import Inline
 from txconsul.storage.named_files import FilesInMemory
+from txconsul.system.process.child_processes import INVITATION_VARIABLE
 
 
 class _AgentTestCase(FoundedTestCase, ConfigurationTestCase):

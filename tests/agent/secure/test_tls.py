@@ -13,7 +13,7 @@ from tests.agent.configuring import ConfigurationTestCase
 from tests.transports.tls.hosts import refusal
 from txconsul.agent.secure.tls import SecuredTLS
 from txconsul.agent.secure.trust import Trust
-from txconsul.connect import agents_authority as authority
+from txconsul.connect.ca import agents_authority as authority
 from txconsul.net.tls.errors import untrusted_reason
 from txconsul.records.secure.cluster import CLIENT, SERVER, KnownDatacenter
 

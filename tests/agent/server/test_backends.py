@@ -18,12 +18,12 @@ from txconsul.agent.server.backends import OpenBackend, configured_backend, find
 from txconsul.configuration import AgentConfiguration, agent_flags, load
 from txconsul.errors import ConfigurationError, DiskFailed
 from txconsul.interfaces import IRaftStoreProvider
-from txconsul.process.plugin_loading import PluginError
 from txconsul.storage.directory import DataDirectory, DirectoryRefused
 from txconsul.storage.disk_thread import Inline, Worker
 from txconsul.storage.memory import MemoryDisk, MemorySnapshotStore
 from txconsul.storage.segment_backend import SegmentBackend
 from txconsul.storage.stable import StableStore
+from txconsul.system.process.plugin_loading import PluginError
 from txconsul.testing.contracts import LogStoreContract, RaftStoreProviderContract
 from txconsul.testing.contracts.stores import SERVERS, entries
 

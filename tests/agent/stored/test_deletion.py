@@ -7,17 +7,17 @@ from twisted.internet.defer import Deferred
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
+from txconsul.agent.cache.agent_cache import AgentCache
+from txconsul.agent.cache.cache_settings import CACHED
 from txconsul.agent.local.local_state import LocalState
-from txconsul.agent.requests.agent_cache import AgentCache
-from txconsul.agent.requests.cache_settings import CACHED
 from txconsul.agent.stored.items import StoredItems
 from txconsul.agent.stored.owners import ItemOwners
 from txconsul.agent.stored.response_format import item_key
 from txconsul.agent.stored.responses import MESH, StoredResponses
 from txconsul.agent.tokens.proxy_tokens import PROXY_SOURCE
+from txconsul.api.dns.catalog_lookups import DNS_SOURCE
+from txconsul.basics.caching.entry import FetchLimits
 from txconsul.basics.sized_cache import Budget
-from txconsul.caching.entry import FetchLimits
-from txconsul.dns.catalog_lookups import DNS_SOURCE
 from txconsul.door.read_responses import ReadResponse
 from txconsul.records.catalog.requests import ServiceSpecificRequest
 from txconsul.records.catalog.services import NodeService

@@ -11,19 +11,19 @@ from tests import slow
 from tests.agent.cluster.connected import Connected
 from tests.agent.cluster.secured import ROOT, ask
 from tests.agent.stored.restarting import WEB, RestartingTestCase
+from tests.api.methods.following import Server
+from tests.api.methods.read_samples import requests
+from tests.api.methods.serving import evaluated
 from tests.cli.invoking import invoke
-from tests.methods.following import Server
-from tests.methods.read_samples import requests
-from tests.methods.serving import evaluated
-from txconsul.agent.requests.cache_settings import CACHED
+from txconsul.agent.cache.cache_settings import CACHED
 from txconsul.agent.stored import responses
 from txconsul.agent.stored.response_format import decode_response, encode_response
+from txconsul.api.methods.all_methods import METHODS
+from txconsul.api.rpc.methods import CALLED
+from txconsul.basics.steps import finish
 from txconsul.door.authorizer import ALLOW_ALL
 from txconsul.door.read_responses import ReadResponse
 from txconsul.errors import TxconsulError
-from txconsul.methods.all_methods import METHODS
-from txconsul.rpc_api.methods import CALLED
-from txconsul.steps import finish
 
 
 class UseTests(RestartingTestCase):

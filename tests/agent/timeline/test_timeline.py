@@ -10,8 +10,8 @@ from tests.agent.timeline.timelines import FAST, TimelineTestCase, seconds, titl
 from txconsul.agent.doctor.examiner import Examiner
 from txconsul.agent.timeline import collector, recorder
 from txconsul.agent.timeline.events import MemberTransition
+from txconsul.api.methods.operator import timeline as endpoints
 from txconsul.language.duration import SECOND
-from txconsul.methods.operator import timeline as endpoints
 from txconsul.records.health import HealthCheck
 from txconsul.records.operator.doctor import Finding
 from txconsul.serf.server_members import ServerParts

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from tests import slow
-from tests.agent.streaming.watching import ACL, ROOT, StreamsTestCase
+from tests.agent.cache.streaming.watching import ACL, ROOT, StreamsTestCase
+from txconsul.api.methods.acl import queries
 from txconsul.door.leader_context import LeaderContext
-from txconsul.methods.acl import queries
 
 ID = "aaaaaaaa-bbbb-cccc-dddd-eeeeeeeeeeee"
 

@@ -20,7 +20,7 @@ from tests.waiting import eventually
 from txconsul.agent.checks.programs import program_starter
 from txconsul.agent.watches.actions import handler_of
 from txconsul.agent.watches.watch_definitions import configured_watches
-from txconsul.watches.change_detection import Cursor, WatchUpdate
+from txconsul.records.watches.change_detection import Cursor, WatchUpdate
 
 CHANGE = WatchUpdate(7, None, b'{"a":["\\u003c"]}\n', Cursor("d"))
 

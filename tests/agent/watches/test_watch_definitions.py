@@ -7,7 +7,7 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.agent.watches.watch_definitions import ConfiguredWatch, configured_watches
-from txconsul.watches.plan import BadWatch
+from txconsul.records.watches.plan import BadWatch
 
 
 class ConfiguredTests(SynchronousTestCase):

@@ -15,9 +15,9 @@ from txconsul.agent.watches.last_reported_state import Cursors
 from txconsul.agent.watches.watch_definitions import ConfiguredWatch, configured_watches
 from txconsul.agent.watches.watcher import Watcher, Watchers
 from txconsul.errors import CallLost
-from txconsul.http.request import Request
-from txconsul.http.response import HTTPResponse
-from txconsul.watches.change_detection import Cursor, WatchUpdate
+from txconsul.net.http_server.request import Request
+from txconsul.net.http_server.response import HTTPResponse
+from txconsul.records.watches.change_detection import Cursor, WatchUpdate
 
 KEY = {"type": "key", "key": "a b", "token": "t", "datacenter": "dc2", "args": ["x"]}
 SERVICES = {"type": "services", "args": ["x"]}

@@ -11,12 +11,12 @@ from twisted.internet.defer import succeed
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.cli.invoking import Outcome
-from tests.http.controlled import ROOT, Controlled
+from tests.net.http_server.controlled import ROOT, Controlled
 from tests.providers.sample_plugins import Believing
 from txconsul.cli.api_client import APIClient, APIRequest, APIResponse
 from txconsul.cli.command_table import COMMANDS
 from txconsul.cli.dispatch import dispatch
-from txconsul.net.http.agent_settings import ClientSettings
+from txconsul.net.http_client.agent_settings import ClientSettings
 
 
 class ACLCommandTests(SynchronousTestCase):

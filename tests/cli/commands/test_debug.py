@@ -15,7 +15,7 @@ from tests.cli.invoking import FakeAgent, Outcome, answer, invoke
 from txconsul.cli.api_client import APIRequest, APIResponse
 from txconsul.cli.commands import debug
 from txconsul.cli.interrupts import Interrupted
-from txconsul.net.http.errors import TransportFailed
+from txconsul.net.http_client.errors import TransportFailed
 
 MONITOR = "GET /v1/agent/monitor?loglevel=INFO"
 ENDED = b"\nRemote side ended the monitor! The agent has exited, or the token may no longer read its log.\n"

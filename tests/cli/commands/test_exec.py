@@ -12,7 +12,7 @@ from tests.cli.exec_agent import ExecAgent, use_clock
 from tests.cli.invoking import FakeAgent, Outcome, answer, invoke
 from tests.waiting import DEADLINE_SECONDS
 from txconsul.cli import sessions
-from txconsul.net.http.agent_settings import ClientSettings
+from txconsul.net.http_client.agent_settings import ClientSettings
 
 
 def run(agent: ExecAgent, *words: str, stdin: bytes = b"") -> Outcome:

@@ -10,7 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.cli.invoking import invoke
 from txconsul.cli.commands.operator import export_for_consul
-from txconsul.connect.agents_authority import chain_problem, fingerprint
+from txconsul.connect.ca.agents_authority import chain_problem, fingerprint
 from txconsul.testing import MemoryCluster
 from txconsul.testing.memory_agent import BEGAN_UTC
 

@@ -15,7 +15,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.cli.invoking import FakeAgent, answer, invoke
 from txconsul.cli.api_client import APIResponse
 from txconsul.cli.commands.kv import import_export
-from txconsul.net.http.errors import TransportFailed
+from txconsul.net.http_client.errors import TransportFailed
 
 
 def entry(key: str, value: bytes = b"", **more: object) -> dict[str, object]:

@@ -9,13 +9,13 @@ from types import SimpleNamespace
 
 from tests.cli.invoking import answer
 from tests.cli.snapshot_files import SnapshotCommandTestCase, archive_of, state_of
+from txconsul.api.methods.kv.keys import EXPIRY_CONDITION
 from txconsul.cli.commands import progress
 from txconsul.cli.commands.kv import restorer
 from txconsul.cli.dispatch import dispatch
 from txconsul.cli.kv_requests import OPERATIONS_MAX
 from txconsul.client.keys.semaphore_layout import SEMAPHORE_FLAGS
 from txconsul.client.locks import MUTEX_FLAGS
-from txconsul.methods.kv.keys import EXPIRY_CONDITION
 from txconsul.records.command import Command
 from txconsul.records.operator.snapshot import SnapshotMeta
 from txconsul.storage.crc64 import CRC64

@@ -14,8 +14,8 @@ from tests.waiting import DEADLINE_SECONDS
 from txconsul.cli.commands import lock as lock_command
 from txconsul.cli.locks import command_lock
 from txconsul.client import locks
-from txconsul.net.http.agent_settings import ClientSettings
-from txconsul.net.http.errors import TransportFailed
+from txconsul.net.http_client.agent_settings import ClientSettings
+from txconsul.net.http_client.errors import TransportFailed
 
 MUTEX = 3304740253564472344
 SEMAPHORE = 16210313421097356768

@@ -11,7 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.cli.invoking import invoke
 from tests.cli.other_users import can_give_files_to
 from txconsul.cli.commands.migrate import copy
-from txconsul.codec import gomsgpack
+from txconsul.records.codec import gomsgpack
 from txconsul.records.raft.log import Configuration, Entry, Server
 from txconsul.storage.directory import DataDirectory
 from txconsul.system import IS_LINUX

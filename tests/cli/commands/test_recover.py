@@ -8,7 +8,7 @@ from pathlib import Path
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.cli.invoking import Outcome, invoke
-from txconsul.codec import gomsgpack
+from txconsul.records.codec import gomsgpack
 from txconsul.records.raft.log import Configuration, Entry, EntryType, Server
 from txconsul.storage.directory import DataDirectory, store_node_id
 from txconsul.storage.disk_thread import Inline

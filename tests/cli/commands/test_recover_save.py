@@ -10,6 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.cli.invoking import invoke
 from txconsul.agent.server.raft_data.progress import ProgressFile, RaftProgress
+from txconsul.basics.steps import finish
 from txconsul.records.command import Command
 from txconsul.records.config_entry.mesh import MeshConfigEntry
 from txconsul.records.config_entry.requests import ConfigEntryRequest
@@ -19,7 +20,6 @@ from txconsul.state.commands import encode_command
 from txconsul.state.history.authors import LEADER, with_author
 from txconsul.state.history.recorder import ChangeHistory
 from txconsul.state.machine import StateMachine
-from txconsul.steps import finish
 from txconsul.storage.directory import DataDirectory
 from txconsul.storage.disk_thread import Inline
 from txconsul.storage.segments import SegmentLog

@@ -12,8 +12,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.cli.invoking import FakeAgent, Outcome, answer, invoke
 from txconsul.cli.commands.services import check_address, host_and_port, split_host_port
-from txconsul.codec.json import decode
 from txconsul.records.catalog.services import ServiceDefinition, ServicePort
+from txconsul.records.codec.json import decode
 
 REGISTER = "PUT /v1/agent/service/register"
 

@@ -24,7 +24,7 @@ from tests.cli.invoking import FakeAgent, answer, invoke
 from tests.vectors import load
 from txconsul.cli.commands.snapshot import save
 from txconsul.cli.commands.snapshot.inspect import KeyGrouping, RecordTotals, survey
-from txconsul.codec.gomsgpack import BadMessage, pack
+from txconsul.records.codec.gomsgpack import BadMessage, pack
 from txconsul.records.command import Command
 
 META = {

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from tests import released, slow
 from tests.cli.snapshot_files import SnapshotCommandTestCase, archive_of, state_of
-from txconsul.codec.gomsgpack import pack
+from txconsul.records.codec.gomsgpack import pack
 from txconsul.records.command import Command
 
 #: It has config entries of each kind, and a peering.

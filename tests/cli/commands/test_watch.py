@@ -18,11 +18,11 @@ from txconsul.cli.child_process import exit_message, run_child, shell_words
 from txconsul.cli.command_call import Failed
 from txconsul.cli.commands.watch import CursorFile, follow
 from txconsul.cli.interrupts import Interrupted, Interruptions, interruptible
-from txconsul.net.http.agent_settings import ClientSettings
-from txconsul.net.http.errors import TransportFailed
-from txconsul.process.child_processes import CannotStartProgram, start_program
-from txconsul.watches.change_detection import ChangeDetector, Cursor, WatchUpdate
-from txconsul.watches.plan import parse
+from txconsul.net.http_client.agent_settings import ClientSettings
+from txconsul.net.http_client.errors import TransportFailed
+from txconsul.records.watches.change_detection import ChangeDetector, Cursor, WatchUpdate
+from txconsul.records.watches.plan import parse
+from txconsul.system.process.child_processes import CannotStartProgram, start_program
 
 LEADER = {f"GET /v1/status/leader{dc}": answer('"127.0.0.1:8300"') for dc in ("", "?dc=dc2&stale=")}
 

@@ -21,10 +21,12 @@ from twisted.trial.unittest import TestCase
 from tests.interop.consul.beside_consul import consul
 from tests.real.process import DEADLINE_SECONDS, ESTABLISHED, Process, ProcessTestCase, environment
 from tests.rpc.connections import no_tls
+from txconsul.api.methods.all_methods import METHODS as DECLARED
+from txconsul.api.rpc.forwarder import Forwarder
+from txconsul.api.rpc.methods import CALLED
 from txconsul.door.door_context import NextHop
 from txconsul.door.method_registry import Read
 from txconsul.errors import InvalidRequest, NoLeader, NotFound, PermissionDenied, ServerUnreachable
-from txconsul.methods.all_methods import METHODS as DECLARED
 from txconsul.net.direct import DirectNetwork
 from txconsul.records.acl.builtin_policies import ANONYMOUS, MANAGEMENT
 from txconsul.records.acl.objects import ACLRole, ACLServiceIdentity, ACLToken
@@ -54,8 +56,6 @@ from txconsul.records.query import Context
 from txconsul.rpc.dialer import Dialer, Peer
 from txconsul.rpc.pool import ConnectionPool
 from txconsul.rpc.router import Router
-from txconsul.rpc_api.forwarder import Forwarder
-from txconsul.rpc_api.methods import CALLED
 from txconsul.serf.coordinate import ORIGIN
 from txconsul.serf.members import Member
 from txconsul.serf.messages import MemberStatus

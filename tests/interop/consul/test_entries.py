@@ -13,7 +13,7 @@ from random import Random
 from typing import Any
 from urllib.error import HTTPError
 
-from tests.api.asking import Asking
+from tests.api.http.asking import Asking
 from tests.interop.consul_server import ConsulServerTestCase
 
 CHANGES = 400

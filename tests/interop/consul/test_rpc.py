@@ -18,14 +18,14 @@ from twisted.trial.unittest import TestCase
 
 from tests.real.process import DEADLINE_SECONDS, Process, environment
 from tests.rpc.connections import no_tls
-from txconsul.codec.gomsgpack import pack, unpack
 from txconsul.errors import CallTimedOut, RemoteError, ServerUnreachable
 from txconsul.net.direct import DirectNetwork
+from txconsul.records.codec.gomsgpack import pack, unpack
 from txconsul.records.operator.snapshot_requests import SnapshotRequest
 from txconsul.rpc.dialer import Dialer, Peer
 from txconsul.rpc.pool import IDLE_STREAMS_MAX, ConnectionPool
 from txconsul.rpc.snapshot.client import SnapshotClient
-from txconsul.yamux.stream import INITIAL_WINDOW
+from txconsul.rpc.yamux.stream import INITIAL_WINDOW
 
 #: A loopback address of its own, where the usual ports are free; other runs have others.
 _ADDRESS = f"127.{192 + os.getpid() // 256 % 32}.{os.getpid() % 256}.1"

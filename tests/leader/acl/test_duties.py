@@ -7,9 +7,10 @@ from typing import Any
 from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.http.controlled import ROOT, Controlled
-from tests.methods.serving import SECOND, Served
+from tests.api.methods.serving import SECOND, Served
+from tests.net.http_server.controlled import ROOT, Controlled
 from tests.state.acl_commands import uuid
+from txconsul.api.methods.acl.changes import list_changes
 from txconsul.door.acl_context import ACLContext
 from txconsul.door.token_resolver import StateTokenResolver
 from txconsul.errors import DiskFull
@@ -18,7 +19,6 @@ from txconsul.leader.acl.expiry import ACLExpiry
 from txconsul.leader.acl.initialization import RETRY_SECONDS
 from txconsul.leader.acl.replication import ACLReplication
 from txconsul.leader.replication import ReplicationSource
-from txconsul.methods.acl.changes import list_changes
 from txconsul.records.acl.builtin_policies import ANONYMOUS_SECRET
 from txconsul.records.acl.objects import ACLLink, ACLNodeIdentity, ACLServiceIdentity, ACLTemplatedPolicy
 from txconsul.records.query import Context

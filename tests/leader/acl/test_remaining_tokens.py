@@ -6,9 +6,9 @@ from msgspec.structs import replace
 from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.api.methods.serving import BEGINNING, SECOND, Served
 from tests.door.guarded import an_id
 from tests.leader.restricting import restrict
-from tests.methods.serving import BEGINNING, SECOND, Served
 from txconsul.language.go.time import pack_time
 from txconsul.leader.acl.replication import RemainingTokens, has_remaining_tokens, newest_replicated_token
 from txconsul.leader.cluster_identity import ClusterIdentity

@@ -8,7 +8,7 @@ from twisted.internet.defer import Deferred, fail, succeed
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.methods.serving import Served
+from tests.api.methods.serving import Served
 from txconsul.errors import NoLeader
 from txconsul.leader.catalog.coordinates import BATCH_SIZE, BATCHES_MAX, PERIOD_SECONDS, CoordinateUpdates
 from txconsul.records.catalog.coordinates import Coordinate, CoordinateBatch

@@ -10,8 +10,8 @@ from twisted.internet.defer import Deferred, succeed
 from twisted.logger import capturedLogs, formatEvent
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.api.methods.serving import Served
 from tests.leader.fake_raft import Raft
-from tests.methods.serving import Served
 from txconsul.errors import DiskFull
 from txconsul.leader.autopilot import Autopilot
 from txconsul.leader.catalog.member_registration import own_registration

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.methods.serving import BEGINNING, SECOND, Served
+from tests.api.methods.serving import BEGINNING, SECOND, Served
 from txconsul.errors import DiskFull
 from txconsul.leader.kv.expiry import BATCH, KeyExpiry
 from txconsul.records.kv.keys import DirEntry, ExpiringWriteRequest, KVSRequest

@@ -10,8 +10,8 @@ from twisted.internet.defer import fail, maybeDeferred, succeed
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow
+from tests.api.methods.serving import Served
 from tests.leader.restricting import restrict
-from tests.methods.serving import Served
 from txconsul.acl.shared_rate import TokenBucket
 from txconsul.errors import InvalidRequest, NoPathToDatacenter, RetryElsewhere
 from txconsul.leader.kv.replication import CHECK_SECONDS, OPS_MAX, VALUE_BYTES, KeyReplicator, transactions

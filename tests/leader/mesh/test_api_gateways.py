@@ -7,18 +7,18 @@ from typing import Any
 from twisted.internet.defer import fail
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.api.methods.serving import Served
 from tests.counting import LineCounter, at_most_lines
-from tests.methods.serving import Served
-from txconsul.codec.config_entry import entry_from
 from txconsul.door.long_reads import STEP_ROWS
 from txconsul.errors import DiskFull, InvalidRequest
 from txconsul.language.go.time import pack_time
 from txconsul.leader.mesh.api_gateways import APIGateways
 from txconsul.leader.state_watcher import RETRY_SECONDS
+from txconsul.records.codec.config_entry import entry_from
 from txconsul.records.command import Command
 from txconsul.records.config_entry.requests import ConfigEntryRequest
-from txconsul.scheduling.time_slices import TimeSlicer
 from txconsul.state.commands import encode_command
+from txconsul.system.scheduling.time_slices import TimeSlicer
 
 GATEWAY = {"Kind": "api-gateway", "Name": "gw", "Listeners": [{"Name": "raw", "Port": 1, "Protocol": "tcp"}]}
 ROUTE = {"Kind": "tcp-route", "Name": "r", "Parents": [{"Name": "gw"}], "Services": [{"Name": "db"}]}

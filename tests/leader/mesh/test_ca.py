@@ -10,13 +10,13 @@ from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.api.methods.serving import Served
 from tests.connect.making import CLUSTER, NOW, request
-from tests.methods.serving import Served
-from txconsul.connect.certificate_parsing import read_certificate
-from txconsul.connect.spiffe import AgentID, ServiceID, trust_domain
+from txconsul.api.methods.mesh.ca import NotInitialized, SigningTooOften, StateReadOnly
+from txconsul.connect.ca.certificate_parsing import read_certificate
+from txconsul.connect.ca.spiffe import AgentID, ServiceID, trust_domain
 from txconsul.errors import DiskFull, InvalidRequest, NotYetWritten
 from txconsul.leader.mesh.ca import CHECK_SECONDS, RETRY_SECONDS, CertificateAuthority
-from txconsul.methods.mesh.ca import NotInitialized, SigningTooOften, StateReadOnly
 from txconsul.net.memory import Wire
 from txconsul.providers.ca_providers import CAPlugins
 from txconsul.records.catalog.requests import DCSpecificRequest

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.methods.serving import Served
+from tests.api.methods.serving import Served
 from txconsul.errors import NoLeader
 from txconsul.leader.mesh.federation_state_sync import Federation
 from txconsul.leader.state_watcher import RETRY_SECONDS

@@ -10,8 +10,8 @@ from twisted.internet.defer import Deferred, fail
 from simulation.years.proxies import verification_error
 from tests.connect.making import NOW, TRUST, request, supplied_root
 from tests.leader.mesh.two_authorities import TwoAuthoritiesTestCase
-from txconsul.connect.certificate_parsing import read_certificate
-from txconsul.connect.spiffe import ServiceID
+from txconsul.connect.ca.certificate_parsing import read_certificate
+from txconsul.connect.ca.spiffe import ServiceID
 from txconsul.errors import DiskFull
 from txconsul.leader.mesh.ca import CHECK_SECONDS, CLOCK_CHECK_SECONDS, CertificateAuthority
 from txconsul.records.mesh.ca import CARoot

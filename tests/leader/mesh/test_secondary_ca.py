@@ -10,13 +10,13 @@ from twisted.internet.defer import succeed
 
 from tests.connect.making import NOW, key, supplied_root
 from tests.leader.mesh.two_authorities import TwoAuthoritiesTestCase
-from txconsul.connect import root_records
-from txconsul.connect.certificate_parsing import read_certificate
-from txconsul.connect.signing import sign
+from txconsul.api.methods.mesh.ca import NotInitialized, NotPrimaryDatacenter
+from txconsul.connect.ca import root_records
+from txconsul.connect.ca.certificate_parsing import read_certificate
+from txconsul.connect.ca.signing import sign
 from txconsul.errors import InvalidRequest, PermissionDenied
 from txconsul.leader.mesh import secondary_ca
 from txconsul.leader.mesh.ca import CHECK_SECONDS, CLOCK_CHECK_SECONDS, RETRY_SECONDS
-from txconsul.methods.mesh.ca import NotInitialized, NotPrimaryDatacenter
 from txconsul.records.mesh.certificate_requests import CASignRequest
 from txconsul.records.query import Context
 

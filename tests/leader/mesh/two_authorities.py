@@ -9,10 +9,10 @@ from cryptography import x509
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.api.methods.serving import Served
 from tests.connect.making import CLUSTER, NOW, TRUST, request
-from tests.methods.serving import Served
-from txconsul.connect.certificate_parsing import authority_key_id, read_certificate
-from txconsul.connect.spiffe import ServiceID
+from txconsul.connect.ca.certificate_parsing import authority_key_id, read_certificate
+from txconsul.connect.ca.spiffe import ServiceID
 from txconsul.errors import NoPathToDatacenter
 from txconsul.leader.mesh.ca import CertificateAuthority
 from txconsul.leader.mesh.secondary_ca import SecondaryAuthority

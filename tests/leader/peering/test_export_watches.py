@@ -8,8 +8,8 @@ from random import Random
 from twisted.trial.unittest import SynchronousTestCase
 
 from simulation.reads.recording import Recording
-from tests.methods.command_samples import PEER, SERVICES
-from tests.methods.following import Server
+from tests.api.methods.command_samples import PEER, SERVICES
+from tests.api.methods.following import Server
 from txconsul.errors import InvalidRequest
 from txconsul.leader.peering import exports
 

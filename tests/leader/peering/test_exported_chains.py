@@ -7,10 +7,10 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.state.driving import Driven
-from txconsul.codec.json import from_json
 from txconsul.leader.peering.exports import keys, present_state, resources_of, resources_of_all
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.services import ConnectProxyConfig, NodeService, PeeringServiceMeta
+from txconsul.records.codec.json import from_json
 from txconsul.records.command import Command
 from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.config_entry.exported_services import ExportedServicesConfigEntry

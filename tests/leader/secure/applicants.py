@@ -5,7 +5,7 @@ from uuid import UUID
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.connect.agents_authority import new_private_key, self_signed
+from txconsul.connect.ca.agents_authority import new_private_key, self_signed
 from txconsul.records.secure.invitation import parse_invitation
 from txconsul.records.secure.setup import REDEEM, RENEW, SetupRefused, SetupRequest
 from txconsul.rpc.setup.client import ExpectedServer, SetupIdentity, setup_call

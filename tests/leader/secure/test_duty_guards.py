@@ -4,8 +4,9 @@ from msgspec.structs import replace
 from twisted.internet.defer import Deferred, succeed
 
 from tests.leader.secure.founded import NOW, FoundedTestCase, founding, id_of, invitation, record
-from txconsul.connect.agents_authority import ROOT_SECONDS
-from txconsul.connect.root_lifetimes import LAST_CERTIFICATE_SECONDS
+from txconsul.api.methods.secure.errors import AgentNotFound, RemovalRefused, RotationRefused
+from txconsul.connect.ca.agents_authority import ROOT_SECONDS
+from txconsul.connect.ca.root_lifetimes import LAST_CERTIFICATE_SECONDS
 from txconsul.errors import NoLeader
 from txconsul.leader.secure import removal, root_rotation
 from txconsul.leader.secure.founding import FoundingDuty
@@ -14,7 +15,6 @@ from txconsul.leader.secure.replication_token import ReplicationTokenDuty
 from txconsul.leader.secure.root_rotation import DISTRUST_SECONDS, POLL_SECONDS, RootRotation
 from txconsul.leader.secure.tokens import secret_of, write_agent_tokens, write_global_tokens, write_policies
 from txconsul.leader.state_watcher import RETRY_SECONDS
-from txconsul.methods.secure.errors import AgentNotFound, RemovalRefused, RotationRefused
 from txconsul.records.acl.objects import ACLPolicy, ACLPolicyBatchSetRequest
 from txconsul.records.command import Command
 from txconsul.records.raft.status import ServerIdentity

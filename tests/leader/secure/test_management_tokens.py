@@ -2,8 +2,9 @@
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.api.methods.serving import Served
 from tests.leader.secure.founded import id_of
-from tests.methods.serving import Served
+from txconsul.basics.steps import finish
 from txconsul.language.go.time import pack_time
 from txconsul.leader.secure.management_tokens import Circumstances, choose_management_tokens
 from txconsul.leader.secure.saved_contents import SavedContents
@@ -11,7 +12,6 @@ from txconsul.records.acl.builtin_policies import MANAGEMENT
 from txconsul.records.acl.objects import ACLLink, ACLToken
 from txconsul.records.operator.autopilot import SystemMetadataEntry
 from txconsul.state.acl.deletion_notes import note_key
-from txconsul.steps import finish
 
 
 def token(name, **fields):

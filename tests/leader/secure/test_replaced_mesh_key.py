@@ -2,7 +2,7 @@
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.methods.serving import Served
+from tests.api.methods.serving import Served
 from txconsul.leader.secure.replaced_mesh_key import has_newer_roots
 from txconsul.leader.secure.saved_contents import SavedContents
 from txconsul.records.mesh.ca import CAConfiguration, CARoot

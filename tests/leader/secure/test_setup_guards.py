@@ -4,19 +4,19 @@ from msgspec.structs import replace
 
 from tests.leader.secure.founded import NOW, caller, founding, id_of, invitation, member, record
 from tests.leader.secure.setting_up import SetupTestCase
-from txconsul.connect import known_datacenters
+from txconsul.api.methods.secure.errors import (
+    BadInvitationRequest,
+    CannotForgetDatacenter,
+    InvitationNotFound,
+    TooManyInvitations,
+)
+from txconsul.connect.ca import known_datacenters
 from txconsul.language.duration import SECOND
 from txconsul.leader.secure import invitations
 from txconsul.leader.secure.failure_limit import BURST
 from txconsul.leader.secure.invitations import KEPT_SECONDS, InvitationExpiry, is_open
 from txconsul.leader.secure.removal import removed_key
 from txconsul.leader.secure.writer import NotYetFounded
-from txconsul.methods.secure.errors import (
-    BadInvitationRequest,
-    CannotForgetDatacenter,
-    InvitationNotFound,
-    TooManyInvitations,
-)
 from txconsul.records.secure.cluster import DATACENTER, SERVER, KnownDatacenter, ServerCopy
 from txconsul.records.secure.invitation import InvitationRequest, parse_invitation
 from txconsul.records.secure.setup import SetupRequest

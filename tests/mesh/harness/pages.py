@@ -11,11 +11,11 @@ from unittest import SkipTest
 
 from tests import ROOT
 from tests.mesh.harness.agent import new_directory
-from txconsul.codec.json import to_json
 from txconsul.configuration import load
 from txconsul.configuration.definitions.conversion import from_configuration
 from txconsul.configuration.flags import AgentFlags
 from txconsul.records.catalog.services import ServiceDefinition
+from txconsul.records.codec.json import to_json
 
 #: A code block with its language, or a heading with its level.
 _PART = re.compile(r"^ *```(\w*)\n(.*?)^ *```$|^(#+) ([^\n]*)$", re.MULTILINE | re.DOTALL)

@@ -11,12 +11,13 @@ from tests.mutations.guards.conditions import Mutant, Probed
 #: The code that decides who may do what, as patterns below C{txconsul}. All its conditions are mutated.
 DECIDING = (
     "*/secure",
+    "api/*/secure",
     "state/secure.py",
     "configuration/secured.py",
     "agent/protection",
     "acl",
     "door",
-    "methods/acl",
+    "api/methods/acl",
     "agent/local/permissions.py",
     # The caches of tokens.
     "agent/tokens",
@@ -27,12 +28,12 @@ DECIDING = (
     "providers/oidc",
     "agent/auto_config/authorizer.py",
     # The signing of certificates.
-    "connect/agents_authority.py",
-    "connect/known_datacenters.py",
-    "connect/leaf_signing_requests.py",
-    "connect/signing.py",
-    "connect/spiffe.py",
-    "methods/mesh/ca.py",
+    "connect/ca/agents_authority.py",
+    "connect/ca/known_datacenters.py",
+    "connect/ca/leaf_signing_requests.py",
+    "connect/ca/signing.py",
+    "connect/ca/spiffe.py",
+    "api/methods/mesh/ca.py",
     # The verification of TLS peers.
     "net/tls/certificates.py",
     "net/tls/chains.py",
@@ -45,7 +46,7 @@ DECIDING = (
     "agent/certificates/mutual_tls.py",
 )
 #: Code with other jobs, of which only the checks of permissions are mutated.
-CHECKING_PERMISSIONS = ("methods", "agent", "rpc_api", "api")
+CHECKING_PERMISSIONS = ("agent", "api")
 
 
 def files(root: Path, paths: Iterable[Path]) -> list[str]:

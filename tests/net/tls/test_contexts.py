@@ -27,9 +27,9 @@ from tests.net.tls.issued import (
     is_readable,
     key_pem,
 )
-from txconsul.http.response import HTTPResponse
-from txconsul.http.server import HTTPFactory
 from txconsul.net.direct import DirectNetwork
+from txconsul.net.http_server.response import HTTPResponse
+from txconsul.net.http_server.server import HTTPFactory
 from txconsul.net.tls.certificates import TLSUnusable, certificates, pair
 from txconsul.net.tls.client import ClientTLS
 from txconsul.net.tls.contexts import CIPHER_SUITES, server_options, wrap

@@ -16,7 +16,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from zope.interface import implementer
 
 from tests.net.tls.issued import CA, SERVER
-from txconsul.net.http.http1 import HTTPClientProtocol
+from txconsul.net.http_client.http1 import HTTPClientProtocol
 from txconsul.net.memory import Wire
 from txconsul.net.tls.certificates import Identity
 from txconsul.net.tls.client import ClientTLS

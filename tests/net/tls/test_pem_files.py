@@ -12,8 +12,8 @@ from tests.net.tls.issued import authority, certificate_pem, key_pem
 from txconsul.cli.commands.mesh.envoy_addresses import _read_authority
 from txconsul.cli.commands.tls.certificates import read_authority
 from txconsul.language.pem import certificate_blocks
-from txconsul.net.http.agent_settings import ClientSettings
-from txconsul.net.http.socket_tls import tls_context
+from txconsul.net.http_client.agent_settings import ClientSettings
+from txconsul.net.http_client.socket_tls import tls_context
 from txconsul.net.tls.certificates import identity
 
 ROOT, OTHER = authority("Root"), authority("Other")

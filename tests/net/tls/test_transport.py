@@ -15,6 +15,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.net.fake_pollers import Poller, Producer, Recorder
 from tests.net.tls.chains import INTERMEDIATE, SERVER, identity, with_wrong_signature
+from txconsul.basics.steps import SLICE_SECONDS
 from txconsul.net.stream import Stream
 from txconsul.net.tls import transport
 from txconsul.net.tls.chains import current_store
@@ -22,7 +23,6 @@ from txconsul.net.tls.contexts import server_options
 from txconsul.net.tls.handshakes import HandshakeQueue
 from txconsul.net.tls.records import PublicRecords
 from txconsul.net.tls.transport import TLSTransport
-from txconsul.steps import SLICE_SECONDS
 
 
 class Client:

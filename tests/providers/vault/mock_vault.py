@@ -13,9 +13,9 @@ from typing import Any, NamedTuple
 from cryptography import x509
 from twisted.internet.protocol import Factory, Protocol
 
-from txconsul.connect import signing
-from txconsul.connect.certificate_parsing import read_certificate, read_request
-from txconsul.connect.spiffe import AuthorityID
+from txconsul.connect.ca import signing
+from txconsul.connect.ca.certificate_parsing import read_certificate, read_request
+from txconsul.connect.ca.spiffe import AuthorityID
 from txconsul.interfaces import INetwork
 
 #: A token that never expires.

@@ -13,8 +13,8 @@ from tests.agent.cluster.job_statuses import statuses
 from tests.providers.vault.chains import verify
 from tests.providers.vault.mock_vault import MockVault, refusing
 from tests.providers.vault.vault_case import CONFIGURATION, VAULT, VaultCase, settings
-from txconsul.connect.certificate_parsing import read_certificate, signing_key_id
-from txconsul.connect.spiffe import ServerID
+from txconsul.connect.ca.certificate_parsing import read_certificate, signing_key_id
+from txconsul.connect.ca.spiffe import ServerID
 from txconsul.errors import ConfigurationError
 from txconsul.leader.mesh import ca
 from txconsul.providers.vault.client import REQUEST_SECONDS

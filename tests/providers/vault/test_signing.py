@@ -11,8 +11,8 @@ from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.connect.making import NOW, TRUST, authority, request
-from txconsul.connect.certificate_parsing import read_request
-from txconsul.connect.spiffe import ServiceID
+from txconsul.connect.ca.certificate_parsing import read_request
+from txconsul.connect.ca.spiffe import ServiceID
 from txconsul.providers.vault import authority as vault
 from txconsul.providers.vault.client import VaultRefused
 

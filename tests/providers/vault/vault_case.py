@@ -11,7 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.providers.vault.chains import verify
 from tests.providers.vault.mock_vault import ROOT_TOKEN, MockVault
-from txconsul.connect.certificate_parsing import authority_key_id, read_certificate
+from txconsul.connect.ca.certificate_parsing import authority_key_id, read_certificate
 from txconsul.testing import MemoryAgent, MemoryCluster
 from txconsul.testing.memory_agent import BEGAN_UTC
 

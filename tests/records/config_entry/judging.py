@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from txconsul.codec import json
-from txconsul.codec.config_entry import entry_from
 from txconsul.errors import InvalidRequest
+from txconsul.records.codec import json
+from txconsul.records.codec.config_entry import entry_from
 
 
 def problem(kind: str, **fields: Any) -> str:

@@ -7,14 +7,14 @@ from sys import getrefcount
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.records.config_entry.judging import problem
-from txconsul.codec import json
-from txconsul.codec.config_entry import entry_from
-from txconsul.codec.gohash import go_hash
+from txconsul.connect.envoy.errors import BadSetting
+from txconsul.connect.envoy.extensions.versions import satisfies
 from txconsul.records.catalog.services import NodeService
+from txconsul.records.codec import json
+from txconsul.records.codec.config_entry import entry_from
+from txconsul.records.codec.gohash import go_hash
 from txconsul.records.config_entry import resolver
 from txconsul.records.weak_decode import BadValue
-from txconsul.xds.errors import BadSetting
-from txconsul.xds.extensions.versions import satisfies
 
 LONG = "k" * 10_000
 #: A pattern that backtracks needs hours for each of these.

@@ -14,7 +14,6 @@ from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import vectors
-from txconsul.codec import gomsgpack
 from txconsul.raft.messages import (
     AppendEntries,
     AppendEntriesReply,
@@ -27,6 +26,7 @@ from txconsul.raft.messages import (
     TimeoutNow,
     VoteReply,
 )
+from txconsul.records.codec import gomsgpack
 from txconsul.records.raft.log import Configuration, Entry, Server, Suffrage
 from txconsul.rpc.raft import decoding as raft_decoding
 from txconsul.rpc.raft.decoding import (

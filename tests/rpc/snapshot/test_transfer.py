@@ -15,10 +15,10 @@ from tests import tries, vectors
 from tests.rpc.connections import no_tls
 from tests.rpc.snapshot.fake_door import PIECE, Door, archive_of
 from tests.rpc.wire import PEER, WireCase
-from txconsul.codec import gomsgpack
-from txconsul.codec.gomsgpack import BadMessage
 from txconsul.errors import CallLost, RemoteError, ServerUnreachable
 from txconsul.net.memory.stream import MemoryStream
+from txconsul.records.codec import gomsgpack
+from txconsul.records.codec.gomsgpack import BadMessage
 from txconsul.records.operator.snapshot_requests import SnapshotRequest
 from txconsul.rpc.dialer import Dialer
 from txconsul.rpc.pieces import STUCK_SECONDS, TURN_BYTES_MAX

@@ -20,16 +20,16 @@ from typing import Any
 from twisted.python.failure import Failure
 
 from tests.simulation.collisions.writes import IDS, IMPORT, CollidingWrites, Request, escaped
-from txconsul.codec.gomsgpack import pack
-from txconsul.codec.json import from_json
+from txconsul.basics.steps import finish
 from txconsul.records.catalog.nodes import DeregisterRequest, RegisterRequest
+from txconsul.records.codec.gomsgpack import pack
+from txconsul.records.codec.json import from_json
 from txconsul.records.command import IGNORABLE, Command
 from txconsul.state.commands import encode_command
 from txconsul.state.db.sorted_rows import OrderedRows
 from txconsul.state.db.table import Index
 from txconsul.state.machine import StateMachine
 from txconsul.state.snapshot import PAUSE, frozen_values
-from txconsul.steps import finish
 from txconsul.testing import MemoryCluster
 
 WRITES_OF_ROUND = 40

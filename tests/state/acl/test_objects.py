@@ -13,9 +13,9 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests import vectors
 from tests.state.acl_commands import AccessControlled, acl_commands, uuid
 from tests.state.driving import rows
+from txconsul.api.methods.acl.tokens import token_list_keys
 from txconsul.errors import InvalidRequest
 from txconsul.language.go.time import pack_time
-from txconsul.methods.acl.tokens import token_list_keys
 from txconsul.records.acl.builtin_policies import ANONYMOUS, BUILTIN_POLICIES, MANAGEMENT, TEMPLATES
 from txconsul.records.acl.objects import (
     ACLAuthMethodBatchDeleteRequest,

@@ -10,9 +10,10 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import tries
 from tests.state.driving import Driven
-from txconsul.codec import json
+from txconsul.basics.steps import finish
 from txconsul.records.catalog.nodes import CheckServiceNode, Node
 from txconsul.records.catalog.services import ConnectProxyConfig, NodeService, ServiceConnect, Upstream
+from txconsul.records.codec import json
 from txconsul.records.command import Command
 from txconsul.records.config_entry.intentions import ServiceIntentionsConfigEntry, SourceIntention
 from txconsul.records.config_entry.requests import ConfigEntryRequest
@@ -27,7 +28,6 @@ from txconsul.state.catalog.service_summaries import STEP_CHECKS, Summaries
 from txconsul.state.mesh import intentions
 from txconsul.state.mesh.topology import service_neighbours, service_topology
 from txconsul.state.store import Store
-from txconsul.steps import finish
 
 
 def proxy(id: str, destination: str, *upstreams: str, mode: str = "") -> NodeService:

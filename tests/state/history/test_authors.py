@@ -2,7 +2,7 @@
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.codec.gomsgpack import pack
+from txconsul.records.codec.gomsgpack import pack
 from txconsul.records.command import Command
 from txconsul.records.config_entry.kinds import KINDS
 from txconsul.records.config_entry.requests import ConfigEntryRequest

@@ -9,8 +9,9 @@ import msgspec
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.counting import at_most_lines
-from txconsul.codec.config_entry import entry_from
+from txconsul.basics.steps import finish
 from txconsul.records.acl.objects import ACLPolicy, ACLPolicyBatchSetRequest
+from txconsul.records.codec.config_entry import entry_from
 from txconsul.records.command import Command
 from txconsul.records.config_entry.requests import ConfigEntryRequest
 from txconsul.state.commands import encode_command
@@ -18,7 +19,6 @@ from txconsul.state.history import recorder, rows
 from txconsul.state.history.authors import LEADER, with_author
 from txconsul.state.history.recorder import ChangeHistory
 from txconsul.state.machine import StateMachine
-from txconsul.steps import finish
 
 
 class Recording:

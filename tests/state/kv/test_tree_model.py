@@ -10,6 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import seeds, slow
 from tests.state.driving import Driven, key_op
+from txconsul.basics.steps import finish
 from txconsul.records.command import Command
 from txconsul.records.txn import TxnRequest
 from txconsul.state import snapshot
@@ -17,7 +18,6 @@ from txconsul.state.db import ordered_table, sorted_rows
 from txconsul.state.db.watches import kv_prefix
 from txconsul.state.machine import StateMachine
 from txconsul.state.schema import tables
-from txconsul.steps import finish
 
 KEYS = [bytes([a, b, c]) for a in b"abc" for b in b"abcd" for c in b"abcd"]
 SESSION = "s1"

@@ -8,8 +8,8 @@ from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.state.driving import Driven
-from txconsul.codec.config_entry import entry_from
 from txconsul.errors import InvalidRequest
+from txconsul.records.codec.config_entry import entry_from
 from txconsul.records.command import Command
 from txconsul.records.config_entry.requests import ConfigEntryRequest
 

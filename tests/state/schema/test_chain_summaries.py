@@ -7,11 +7,11 @@ from typing import Any
 
 from tests import seeds, slow
 from tests.state.mesh.entries import EntriesTestCase
-from txconsul.codec.config_entry import entry_from
 from txconsul.connect import discovery_chain
 from txconsul.connect.chain_config_entries import CHAIN_KINDS, entries_of_chain
 from txconsul.connect.discovery_chain import Chain
 from txconsul.errors import InvalidRequest
+from txconsul.records.codec.config_entry import entry_from
 from txconsul.records.command import Command
 from txconsul.records.config_entry.base import HTTP_LIKE
 from txconsul.records.config_entry.kinds import KINDS

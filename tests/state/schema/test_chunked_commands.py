@@ -11,8 +11,8 @@ from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import vectors
-from txconsul.codec.gomsgpack import encode
 from txconsul.errors import Corrupt, InvalidRequest, UnknownCommand
+from txconsul.records.codec.gomsgpack import encode
 from txconsul.records.command import IGNORABLE, Command
 from txconsul.records.kv.keys import DirEntry, KVSRequest
 from txconsul.state.commands import COMMANDS

@@ -10,7 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow
 from tests.state.driving import Driven, key_op
-from txconsul.codec.gomsgpack import encode
+from txconsul.records.codec.gomsgpack import encode
 from txconsul.records.kv.keys import DirEntry
 from txconsul.state.db import ordered_table, sorted_rows
 from txconsul.state.db.watches import kv_key

@@ -7,8 +7,8 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.state.driving import Driven
-from txconsul.codec.config_entry import entry_from
 from txconsul.records.catalog.services import ConnectProxyConfig, NodeService, ServiceAddress, ServiceConnect
+from txconsul.records.codec.config_entry import entry_from
 from txconsul.records.command import Command
 from txconsul.records.config_entry.requests import ConfigEntryRequest
 from txconsul.records.operator.autopilot import SystemMetadataEntry, SystemMetadataRequest

@@ -10,9 +10,9 @@ from twisted.python.failure import Failure
 from tests.agent.certificates.issued import CA, MESH, shown
 from tests.transports.mesh_gateway.datacenters import FederationTestCase
 from tests.transports.tls.hosts import issue
-from txconsul.grpc.client import CallFailed, SingleCall
-from txconsul.grpc.server import StatusCode
 from txconsul.net.dialing import factory_for
+from txconsul.net.grpc.client import CallFailed, SingleCall
+from txconsul.net.grpc.server import StatusCode
 from txconsul.net.tls.certificates import Identity
 from txconsul.net.tls.client import ClientTLS
 from txconsul.net.tls.transport import TLSTransport

@@ -9,8 +9,8 @@ from twisted.python.failure import Failure
 
 from txconsul.language.host_port import split_address
 from txconsul.net.dialing import DialTarget, factory_for
-from txconsul.net.interfaces import IStreamTransport
 from txconsul.net.memory import Wire
+from txconsul.system.reactor_types import IStreamTransport
 
 
 class FakeProxy:

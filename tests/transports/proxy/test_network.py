@@ -22,8 +22,8 @@ from tests.transports.subscribing import assert_subscribes
 from txconsul.errors import ConfigurationError
 from txconsul.interfaces import INetwork
 from txconsul.metrics.metrics import Metrics
-from txconsul.net.http.proxy_handshake import TunnelProxy
-from txconsul.net.http.tunnels import ProxyError
+from txconsul.net.http_client.proxy_handshake import TunnelProxy
+from txconsul.net.http_client.tunnels import ProxyError
 from txconsul.net.memory import Wire
 from txconsul.testing import MemoryCluster
 from txconsul.testing.clock import SimulatedClock

@@ -7,7 +7,7 @@ from traceback import format_exception
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.net.http.proxy_handshake import TunnelProxy
+from txconsul.net.http_client.proxy_handshake import TunnelProxy
 from txconsul.transports.proxy.options import parse_direct_networks, read_proxy
 
 

@@ -16,7 +16,7 @@ from simulation.agents_tls import openssl_time
 from tests.agent.certificates.issued import CA, CLIENT, VERIFIED, Files
 from txconsul.agent.certificates.internal_tls import InternalTLS
 from txconsul.configuration import AgentConfiguration, HostInfo, agent_flags, load
-from txconsul.connect import signing
+from txconsul.connect.ca import signing
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.memory import Wire
 from txconsul.testing.clock import SimulatedClock

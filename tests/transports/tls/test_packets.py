@@ -10,10 +10,10 @@ from twisted.protocols.tls import TLSMemoryBIOFactory
 
 from tests import slow
 from tests.transports.tls.hosts import PORT, Host, HostsTestCase
+from txconsul.basics.steps import SLICE_SECONDS
 from txconsul.interfaces import ISecureNetwork
 from txconsul.net.dialing import factory_for
 from txconsul.net.tls import handshakes
-from txconsul.steps import SLICE_SECONDS
 from txconsul.testing.contracts.streams import Collector, Echo
 from txconsul.transports.framing import outgoing, wire
 

@@ -16,8 +16,8 @@ from typing import Any, NamedTuple
 from google.protobuf import json_format
 from google.protobuf.message import Message
 
-from txconsul.codec.gomsgpack import BadMessage, pack, unpack
-from txconsul.codec.protobuf import build_message, declare_messages, parse_message, reader, writer
+from txconsul.records.codec.gomsgpack import BadMessage, pack, unpack
+from txconsul.records.codec.protobuf import build_message, declare_messages, parse_message, reader, writer
 from txconsul.records.mesh.ca import CARoot
 from txconsul.records.mesh.certificate_requests import IndexedCARoots, IssuedCert, SignedResponse
 

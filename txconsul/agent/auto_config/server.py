@@ -28,8 +28,12 @@ from txconsul.agent.certificates.automatic import RESPONSE_SECONDS
 from txconsul.agent.certificates.internal_tls import InternalTLS
 from txconsul.agent.environment import Environment
 from txconsul.agent.pools.pools import Pools
+from txconsul.api.methods.acl.token_preparation import fresh_token_id
+from txconsul.api.methods.acl.tokens import propose
+from txconsul.api.methods.mesh import ca
+from txconsul.api.rpc.methods import AUTO_CONFIG
 from txconsul.configuration.agent_configuration import AgentConfiguration
-from txconsul.connect.spiffe import AgentID
+from txconsul.connect.ca.spiffe import AgentID
 from txconsul.door.method_registry import call_method
 from txconsul.door.server_context import ServerContext
 from txconsul.errors import InvalidRequest, NoLeader, TxconsulError, Unavailable
@@ -38,10 +42,6 @@ from txconsul.language.duration import SECOND, format_duration
 from txconsul.language.go.quote import quote
 from txconsul.language.go.time import pack_time
 from txconsul.language.host_port import join_address
-from txconsul.methods.acl.token_preparation import fresh_token_id
-from txconsul.methods.acl.tokens import propose
-from txconsul.methods.mesh import ca
-from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.acl.objects import ACLNodeIdentity, ACLToken, ACLTokenBatchSetRequest
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.command import Command
@@ -51,8 +51,8 @@ from txconsul.rpc.call import Body
 from txconsul.rpc.dialer import Dialer, Peer
 from txconsul.rpc.one_shot_call import one_shot_call
 from txconsul.rpc.router import Router
-from txconsul.rpc_api.methods import AUTO_CONFIG
 from txconsul.state.acl.hashes import token_hash
+from txconsul.system.throttled_log import ThrottledLog
 
 #: The requests that a follower forwards at the same time. Each has a connection, and needs no permission. They must not
 #: use up the follower's C{limits.rpc_max_conns_per_client} at the leader, which its other connections need.

@@ -11,16 +11,16 @@ from enum import Enum, auto
 
 from twisted.internet.interfaces import IReactorTime
 
+from txconsul.api.methods.mesh import ca
+from txconsul.api.rpc.methods import CALLED
 from txconsul.door.read_responses import ReadResponse
 from txconsul.errors import CallLost, RemoteError, ServerUnreachable, TxconsulError, is_tls_error
-from txconsul.methods.mesh import ca
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.mesh.certificate_requests import IndexedCARoots
 from txconsul.records.query import QueryOptions
 from txconsul.rpc.dialer import Dialer, Peer
 from txconsul.rpc.one_shot_call import one_shot_call
 from txconsul.rpc.server_port_protocols import FirstByte
-from txconsul.rpc_api.methods import CALLED
 
 #: Timeout in seconds for one server. A server without a leader responds only after its C{rpc_hold_timeout}.
 RESPONSE_SECONDS = 10.0

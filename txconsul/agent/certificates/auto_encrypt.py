@@ -17,14 +17,14 @@ from twisted.logger import Logger
 from txconsul.agent.certificates.automatic import RESPONSE_SECONDS
 from txconsul.agent.certificates.internal_tls import InternalTLS
 from txconsul.agent.tokens.agent_tokens import AgentTokens
+from txconsul.api.methods.mesh.ca import sign_agent_certificate
+from txconsul.api.rpc.methods import WITHOUT_CERTIFICATE
 from txconsul.leader.state_watcher import StateWatcher
-from txconsul.methods.mesh.ca import sign_agent_certificate
 from txconsul.metrics.jobs import Job
 from txconsul.net.tls.certificates import TLSUnusable, certificates
 from txconsul.records.mesh.certificate_requests import CASignRequest, SignedResponse
 from txconsul.rpc.dialer import Dialer, Peer
 from txconsul.rpc.one_shot_call import one_shot_call
-from txconsul.rpc_api.methods import WITHOUT_CERTIFICATE
 from txconsul.state.db.watches import table
 from txconsul.state.store import Store
 

@@ -24,17 +24,16 @@ from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.internet.task import deferLater
 from twisted.logger import Logger, LogLevel
 
+from txconsul.agent.cache.leaves.leaf_certificates import LeafCertificates
+from txconsul.agent.cache.leaves.leaf_requests import SigningContext, Subject
 from txconsul.agent.certificates.acceptance import Acceptance, AcceptanceCheck
 from txconsul.agent.certificates.internal_tls import InternalTLS
 from txconsul.agent.certificates.stored_certificate import StoredCertificate
-from txconsul.agent.mesh.leaf_certificates import LeafCertificates
-from txconsul.agent.mesh.leaf_requests import SigningContext, Subject
-from txconsul.agent.timers import ReportingMultiService, cancel, in_background
 from txconsul.basics.backoff import Backoff
 from txconsul.configuration.agent_configuration import AgentConfiguration
-from txconsul.connect import signing
-from txconsul.connect.ca_settings import AuthoritySettings
-from txconsul.connect.spiffe import UNKNOWN_DOMAIN
+from txconsul.connect.ca import signing
+from txconsul.connect.ca.ca_settings import AuthoritySettings
+from txconsul.connect.ca.spiffe import UNKNOWN_DOMAIN
 from txconsul.errors import ServerUnreachable, TxconsulError, error_text, is_tls_error
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
@@ -42,6 +41,7 @@ from txconsul.language.go.time import unpack_time
 from txconsul.metrics.jobs import Job
 from txconsul.net.tls.certificates import Identity, TLSUnusable, certificates, pair
 from txconsul.records.mesh.certificate_requests import IndexedCARoots, IssuedCert, SignedResponse
+from txconsul.system.scheduling.timers import ReportingMultiService, cancel, in_background
 
 #: Timeout in seconds for the initial request to one server.
 RESPONSE_SECONDS = 15.0

@@ -16,10 +16,10 @@ from cryptography.x509 import Certificate
 from twisted.internet.interfaces import IReactorTime
 from twisted.logger import LogLevel
 
-from txconsul.agent.timers import PeriodicService
-from txconsul.methods.operator.doctor import expires_soon
+from txconsul.api.methods.operator.doctor import expires_soon
 from txconsul.metrics.jobs import NoJob
 from txconsul.metrics.metrics import Gauge
+from txconsul.system.scheduling.timers import PeriodicService
 
 _DAY = 86400.0
 #: Seconds between two checks.

@@ -12,20 +12,20 @@ from twisted.logger import Logger
 from txconsul.agent.certificates.internal_tls import InternalTLS
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.pools.tags import AUTO_ENCRYPT_TAG
-from txconsul.agent.timers import cancel
+from txconsul.api.methods.mesh import ca
 from txconsul.basics.backoff import Backoff
 from txconsul.door.method_registry import call_method
 from txconsul.gossip.pool import GossipPool
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
-from txconsul.methods.mesh import ca
 from txconsul.metrics.jobs import Job
 from txconsul.net.tls.certificates import certificates
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.query import Context, QueryOptions
-from txconsul.scheduling.query_loop import follow
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.outputs import Event, EventKind, MemberEvent
+from txconsul.system.scheduling.query_loop import follow
+from txconsul.system.scheduling.timers import cancel
 
 #: Seconds between two queries. Until the first response, gossip with some agents fails, so it is short.
 PAUSE_SECONDS = 1.0

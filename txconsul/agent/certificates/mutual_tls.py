@@ -17,8 +17,8 @@ from OpenSSL import SSL, crypto
 from twisted.internet.interfaces import IOpenSSLClientConnectionCreator, IOpenSSLServerConnectionCreator
 from zope.interface import implementer
 
-from txconsul.connect.certificate_parsing import BadCertificate, extension, uris_of
-from txconsul.connect.spiffe import AgentID, BadSpiffeID, SpiffeID, parse_spiffe_id
+from txconsul.connect.ca.certificate_parsing import BadCertificate, extension, uris_of
+from txconsul.connect.ca.spiffe import AgentID, BadSpiffeID, SpiffeID, parse_spiffe_id
 from txconsul.net.tls.authorities import CurrentAuthorities
 from txconsul.net.tls.certificates import Identity
 from txconsul.net.tls.chains import BOTH_USAGES, NEEDS_BOTH_USAGES, current_store, verified_chain

@@ -15,7 +15,7 @@ from cryptography.exceptions import UnsupportedAlgorithm
 from OpenSSL import crypto
 
 from txconsul.configuration.agent_configuration import AgentConfiguration
-from txconsul.connect.certificate_parsing import BadCertificate, extension
+from txconsul.connect.ca.certificate_parsing import BadCertificate, extension
 from txconsul.net.tls.certificates import Identity, TLSUnusable, identity
 from txconsul.net.tls.chains import build_chain, current_store
 

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING
 
 from twisted.internet.defer import Deferred, DeferredLock
 
+from txconsul.connect.ca.spiffe import ServerID, trust_domain
 from txconsul.connect.peering_token import server_name
-from txconsul.connect.spiffe import ServerID, trust_domain
 from txconsul.leader.state_watcher import StateWatcher
 from txconsul.metrics.jobs import Job
 from txconsul.net.tls.certificates import ANONYMOUS, Identity, pair

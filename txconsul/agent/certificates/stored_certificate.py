@@ -8,8 +8,8 @@ from hashlib import sha256
 import msgspec
 from msgspec.structs import replace
 
+from txconsul.agent.cache.leaves.leaf_requests import Subject
 from txconsul.agent.certificates.internal_tls import InternalTLS
-from txconsul.agent.mesh.leaf_requests import Subject
 from txconsul.agent.stored.files import decode_value
 from txconsul.agent.stored.items import StoredItems
 from txconsul.agent.stored.unconfirmed import UnconfirmedItems

@@ -9,7 +9,7 @@ A new built-in type needs:
   3. The fields of its definition in L{txconsul.records.catalog.services} and L{txconsul.records.health}. Their keys in
      configuration files follow from these fields.
   4. Its name in C{check_problem} of L{txconsul.configuration.definition_validation}, which otherwise refuses the
-     definition, and in C{_INTERVAL_KINDS} of L{txconsul.methods.catalog.registration}, which gives a check in the
+     definition, and in C{_INTERVAL_KINDS} of L{txconsul.api.methods.catalog.registration}, which gives a check in the
      catalog its type.
   5. A definition in C{CHECKS} of C{tests/agent/cluster/restarted.py}, since each type is tested across a restart.
 
@@ -32,10 +32,10 @@ from txconsul.errors import BadRequest, InvalidRequest, TxconsulError
 from txconsul.interfaces import ICheck, ICheckKind, INetwork
 from txconsul.language.duration import SECOND
 from txconsul.net.dialing import OutgoingTLS, TLSOptions
-from txconsul.process.plugin_loading import CHECKS, PluginError
 from txconsul.providers.plugin_calls import PluginCaller, plugin_log
 from txconsul.providers.plugin_proxies import check_proxy
 from txconsul.records.catalog.services import CheckType
+from txconsul.system.process.plugin_loading import CHECKS, PluginError
 
 #: Default timeouts of a run, in seconds: of programs, and of all other checks.
 PROGRAM_SECONDS = 30.0
@@ -184,7 +184,7 @@ def _make_script(options: CheckOptions) -> ICheck:
 
 def _make_grpc(options: CheckOptions) -> ICheck:
     from txconsul.agent.checks.grpc import GRPCCheck  # most agents need neither HTTP/2 nor protobuf
-    from txconsul.http2.frames import ALPN
+    from txconsul.net.http2.frames import ALPN
 
     definition = options.definition
     return GRPCCheck(
@@ -196,7 +196,7 @@ def _make_grpc(options: CheckOptions) -> ICheck:
 
 
 def _make_h2ping(options: CheckOptions) -> ICheck:
-    from txconsul.http2.frames import ALPN
+    from txconsul.net.http2.frames import ALPN
 
     definition = options.definition
     tls = options.tls(ALPN) if definition.h2_ping_use_tls else None

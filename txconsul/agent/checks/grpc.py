@@ -16,13 +16,13 @@ from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from txconsul.agent.checks.http_connection import close_first
-from txconsul.codec.protobuf import build_message, declare_messages
 from txconsul.errors import CallLost, PeerMisbehaved, TxconsulError, drop_frames
-from txconsul.grpc.client import SingleCall, UnaryConversation
-from txconsul.grpc.framing import CallFailed, status_and_message
 from txconsul.interfaces import ICheck, INetwork
 from txconsul.language.host_port import split_address
 from txconsul.net.dialing import LOOPBACK, CannotDial, DialTarget, TLSOptions, dial, factory_for
+from txconsul.net.grpc.client import SingleCall, UnaryConversation
+from txconsul.net.grpc.framing import CallFailed, status_and_message
+from txconsul.records.codec.protobuf import build_message, declare_messages
 from txconsul.records.health import CRITICAL, PASSING, CheckResult
 
 PATH = "/grpc.health.v1.Health/Check"

@@ -10,11 +10,11 @@ from collections.abc import Mapping
 
 from txconsul.agent.checks.http_response import CheckResponse, usual_reason
 from txconsul.errors import PeerMisbehaved
-from txconsul.http2.errors import ErrorCode, error_name
-from txconsul.http2.frames import ENABLE_PUSH, HTTP2Stream
-from txconsul.http2.header_compression import encode_headers
-from txconsul.http2.text_protocol import HTTP2Protocol
-from txconsul.net.http.client import OutgoingRequest
+from txconsul.net.http2.errors import ErrorCode, error_name
+from txconsul.net.http2.frames import ENABLE_PUSH, HTTP2Stream
+from txconsul.net.http2.header_compression import encode_headers
+from txconsul.net.http2.text_protocol import HTTP2Protocol
+from txconsul.net.http_client.client import OutgoingRequest
 
 #: Headers that HTTP/2 forbids, or has in another form.
 _ONLY_HTTP1 = frozenset({"connection", "host", "keep-alive", "proxy-connection", "te", "upgrade"})

@@ -12,9 +12,9 @@ from twisted.python.failure import Failure
 from txconsul.agent.checks.http_response import CheckResponse, TolerantReader
 from txconsul.errors import PeerMisbehaved, drop_frames
 from txconsul.net.dialing import as_go_error
-from txconsul.net.http.client import OutgoingRequest
-from txconsul.net.interfaces import IStreamTransport
+from txconsul.net.http_client.client import OutgoingRequest
 from txconsul.net.tls.transport import TLSTransport
+from txconsul.system.reactor_types import IStreamTransport
 
 _HTTP2 = b"h2"
 ONLY_HTTP1 = (b"http/1.1",)

@@ -2,7 +2,8 @@
 Reads the response to an HTTP check, without I/O.
 
 It accepts what Go's client and curl accept, since a check must not fail while users are served. That is safe only
-because nothing else follows on the connection. All other clients use the strict L{txconsul.net.http.response_reader}.
+because nothing else follows on the connection. All other clients use the strict
+L{txconsul.net.http_client.response_reader}.
 
 Source: RFC 9112, sections 2.2, 5.2, 6.3 and 7.1.
 """

@@ -78,7 +78,7 @@ class H2PingCheck(_PortCheck):
     """An HTTP/2 server must respond to a ping."""
 
     async def _run(self) -> CheckResult:
-        from txconsul.grpc.client import SinglePing  # most agents do not need HTTP/2
+        from txconsul.net.grpc.client import SinglePing  # most agents do not need HTTP/2
 
         factory = factory_for(SinglePing)
         try:

@@ -21,11 +21,11 @@ from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from txconsul.agent.checks.output_limits import OutputTail
-from txconsul.agent.timers import cancel
 from txconsul.basics.backoff import Backoff
-from txconsul.net.interfaces import IReactor
-from txconsul.process.child_processes import signal_group, start_program
+from txconsul.system.process.child_processes import signal_group, start_program
 from txconsul.system.processes import open_process
+from txconsul.system.reactor_types import IReactor
+from txconsul.system.scheduling.timers import cancel
 
 #: Bytes of output that are read at once.
 READ_BYTES_MAX = 1 << 16

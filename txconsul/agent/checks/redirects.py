@@ -12,7 +12,7 @@ from __future__ import annotations
 from string import punctuation
 from urllib.parse import SplitResult, quote, urljoin, urlsplit
 
-from txconsul.net.http.proxy_settings import PORTS
+from txconsul.net.http_client.proxy_settings import PORTS
 
 _SHOWN_CHARACTERS_MAX = 100
 

@@ -14,11 +14,11 @@ from zope.interface import implementer
 
 from txconsul.agent.checks.output_limits import OutputTail
 from txconsul.agent.checks.programs import Start
-from txconsul.agent.timers import cancel
 from txconsul.interfaces import ICheck
 from txconsul.language.duration import SECOND, format_duration
-from txconsul.process.child_processes import CannotStartProgram
 from txconsul.records.health import CRITICAL, PASSING, WARNING, CheckResult
+from txconsul.system.process.child_processes import CannotStartProgram
+from txconsul.system.scheduling.timers import cancel
 
 
 def status_of_exit(code: int | None) -> str:

@@ -11,8 +11,8 @@ from collections.abc import Callable
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 
 from txconsul.agent.checks.grace import CheckTimeout
-from txconsul.agent.timers import cancel
 from txconsul.records.health import CRITICAL
+from txconsul.system.scheduling.timers import cancel
 
 _EXPIRED = "TTL expired"
 

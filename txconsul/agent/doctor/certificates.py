@@ -8,10 +8,10 @@ from contextlib import suppress
 from cryptography.x509 import Certificate
 
 from txconsul.agent.listeners.https import ListenerCertificates
-from txconsul.connect.certificate_parsing import BadCertificate, read_certificate, signing_key_id
+from txconsul.api.methods.operator.doctor.missing.validity import is_early
+from txconsul.connect.ca.certificate_parsing import BadCertificate, read_certificate, signing_key_id
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import unpack_time
-from txconsul.methods.operator.doctor.missing.validity import is_early
 from txconsul.net.tls.certificates import Identity
 from txconsul.records.mesh.ca import CARoot
 from txconsul.records.operator.doctor import (

@@ -12,7 +12,7 @@ from txconsul.net.shared_results import SharedResults
 from txconsul.records.operator.probes import CommittedEntry
 
 if TYPE_CHECKING:
-    from txconsul.consensus.consensus import Consensus
+    from txconsul.raft.runner.consensus import Consensus
 
 #: A committed entry is evidence for so many seconds. So there is at most one barrier in this time.
 EVIDENCE_SECONDS = 1.0

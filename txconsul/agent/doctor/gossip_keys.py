@@ -13,6 +13,7 @@ from txconsul.agent.doctor.own_obstacle import PING_SECONDS, obstacle_in
 from txconsul.agent.doctor.problem_groups import ProblemGroups
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.timed_calls import within
+from txconsul.basics.steps import Steps
 from txconsul.door.server_context import ServerContext
 from txconsul.errors import CallTimedOut
 from txconsul.gossip.pool import GossipPool
@@ -29,7 +30,6 @@ from txconsul.serf.members import Member
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.outputs import Event, EventKind, MemberEvent, RingChanged
 from txconsul.serf.server_members import server_of
-from txconsul.steps import Steps
 
 #: The least seconds between two queries for the keys, and the most responses a second on average.
 QUERY_SECONDS, RESPONSE_RATE = 5.0, 100.0

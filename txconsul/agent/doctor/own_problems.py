@@ -7,11 +7,11 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from txconsul.agent.agent_warnings import AgentWarnings
 from txconsul.agent.introspection.host_info import DiskUsage
 from txconsul.agent.local.local_state import LocalState
+from txconsul.api.methods.operator.doctor.agents import is_nearly_full
+from txconsul.api.methods.operator.doctor.certificates import expires_soon
+from txconsul.api.methods.operator.doctor.clients import CERTIFICATE_NAMES
+from txconsul.api.methods.operator.doctor.missing.validity import is_early
 from txconsul.errors import NO_SPACE, NoLeader, PermissionDenied, is_acl_not_found
-from txconsul.methods.operator.doctor.agents import is_nearly_full
-from txconsul.methods.operator.doctor.certificates import expires_soon
-from txconsul.methods.operator.doctor.clients import CERTIFICATE_NAMES
-from txconsul.methods.operator.doctor.missing.validity import is_early
 from txconsul.metrics.entrances import Entrances
 from txconsul.records.operator.client_problems import (
     DIFFERENT_SETTINGS,

@@ -9,19 +9,19 @@ from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
 
 from txconsul.agent.pools.pools import Pools
-from txconsul.agent.requests.routing import Routing
+from txconsul.agent.routing.routing import Routing
 from txconsul.agent.timed_calls import within
-from txconsul.agent.timers import PeriodicService, cancel, in_background
-from txconsul.connect.certificate_parsing import root_record
+from txconsul.api.methods.operator.doctor.primaries import NO_COMMON_PRIMARY, compare_primaries
+from txconsul.connect.ca.certificate_parsing import root_record
 from txconsul.errors import TxconsulError
-from txconsul.methods.operator.doctor.primaries import NO_COMMON_PRIMARY, compare_primaries
 from txconsul.metrics.jobs import NoJob
-from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.operator.doctor import PrimaryChoice
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.server_members import ServerParts, server_of
 from txconsul.swim.messages import MemberState
+from txconsul.system.scheduling.timers import PeriodicService, cancel, in_background
+from txconsul.system.throttled_log import ThrottledLog
 
 #: Seconds between two comparisons.
 COMPARE_SECONDS = 5.0

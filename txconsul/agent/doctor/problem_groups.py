@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
+from txconsul.api.methods.operator.doctor.clients import worst_figure
 from txconsul.door.authorizer import Authorizer
-from txconsul.methods.operator.doctor.clients import worst_figure
 from txconsul.records.operator.client_problems import (
     GROUP_NAMES_MAX,
     OF_SERVICES,

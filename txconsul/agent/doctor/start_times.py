@@ -6,9 +6,9 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from txconsul.api.methods.operator.doctor.grouping import OUTAGES
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time, unpack_time
-from txconsul.methods.operator.doctor.grouping import OUTAGES
 from txconsul.records.operator.doctor import Diagnosis, Finding
 
 #: A finding has ended if diagnoses have lacked it for so many seconds. One diagnosis may have another token.

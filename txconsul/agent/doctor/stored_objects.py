@@ -4,17 +4,17 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from txconsul.api.methods.mesh.config_entries import may_read_entry
+from txconsul.api.methods.mesh.entry_warnings import entry_warnings
+from txconsul.basics.steps import Steps
 from txconsul.configuration.references import has_reference, is_one_reference
 from txconsul.connect.chain_config_entries import PROXY_DEFAULTS
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.long_reads import in_steps
 from txconsul.language.go.quote import quote
-from txconsul.methods.mesh.config_entries import may_read_entry
-from txconsul.methods.mesh.entry_warnings import entry_warnings
 from txconsul.records.acl.claim_warnings import binding_rule_warnings
 from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry
 from txconsul.records.operator.object_problems import ObjectWarnings, WarnedObjects
-from txconsul.steps import Steps
 
 if TYPE_CHECKING:
     from txconsul.state.store import Store

@@ -12,11 +12,11 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import deferLater
 from twisted.logger import Logger
 
-from txconsul.agent.timers import cancel, in_background
 from txconsul.errors import TxconsulError
 from txconsul.metrics.jobs import Job
-from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.txn import TxnOp, TxnResponse
+from txconsul.system.scheduling.timers import cancel, in_background
+from txconsul.system.throttled_log import ThrottledLog
 
 #: Seconds for which changes are collected, and the pause after an error.
 _COLLECT_SECONDS, _RETRY_SECONDS = 0.25, 1.0

@@ -24,25 +24,25 @@ from txconsul.agent.external_checks.external_check import ExternalCheck, ShareCo
 from txconsul.agent.external_checks.ping import ping
 from txconsul.agent.external_checks.restricted_check import ExternalEnvironment
 from txconsul.agent.external_checks.result_writer import CatalogChange, ResultWriter
-from txconsul.agent.timers import cancel
 from txconsul.agent.tokens.agent_tokens import AgentTokens
 from txconsul.agent.tokens.default_token import WatchableCaller, with_token
+from txconsul.api.methods import txn
+from txconsul.api.methods.catalog.external_checks import share_checks
 from txconsul.basics.backoff import Backoff
+from txconsul.basics.steps import Steps
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.door.method_registry import call_method
 from txconsul.errors import TxconsulError, Unavailable, is_unknown_method
 from txconsul.interfaces import INetwork
-from txconsul.methods import txn
-from txconsul.methods.catalog.external_checks import share_checks
 from txconsul.metrics.jobs import Job
 from txconsul.net.dialing import OutgoingTLS
 from txconsul.net.tls.certificates import identity
 from txconsul.records.catalog.external_checks import LEASE_SECONDS, PAGE_ROWS, POLL_SECONDS, ShareReply, ShareRequest
 from txconsul.records.query import Context
 from txconsul.records.txn import TxnOp, TxnRequest, TxnResponse
-from txconsul.scheduling.query_loop import Incomplete, ServersBack, follow
-from txconsul.scheduling.time_slices import TimeSlicer
-from txconsul.steps import Steps
+from txconsul.system.scheduling.query_loop import Incomplete, ServersBack, follow
+from txconsul.system.scheduling.time_slices import TimeSlicer
+from txconsul.system.scheduling.timers import cancel
 
 _RETRY = Backoff(0.1, 10.0)
 #: Seconds for a reply. A lease is long enough for another attempt.

@@ -10,14 +10,14 @@ from google.protobuf.message import Message
 from msgspec.structs import replace
 
 from txconsul.agent.grpc_services.calls import Request, unary, with_status
-from txconsul.codec.protobuf import build_message, declare_messages
+from txconsul.api.methods.acl.login import login, logout
 from txconsul.door.method_registry import call_method
 from txconsul.errors import BadRequest, InvalidRequest, PermissionDenied, is_acl_not_found
-from txconsul.grpc.server import GRPCError, Serve, StatusCode
 from txconsul.interfaces import ICaller
 from txconsul.language.go.quote import quote
-from txconsul.methods.acl.login import login, logout
+from txconsul.net.grpc.server import GRPCError, Serve, StatusCode
 from txconsul.records.acl.requests import ACLLoginParams, ACLLoginRequest, ACLLogoutRequest
+from txconsul.records.codec.protobuf import build_message, declare_messages
 from txconsul.records.query import Context
 
 _MESSAGES = declare_messages(

@@ -9,12 +9,12 @@ from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 
 from txconsul.agent.grpc_services.calls import context_of, require_token, with_status
-from txconsul.agent.timers import cancel, in_background
+from txconsul.basics.steps import Steps
 from txconsul.door.door_context import DoorContext
 from txconsul.errors import TxconsulError, Unavailable
-from txconsul.grpc.server import ResponseSource, ServerCall
-from txconsul.scheduling.alarm import Alarm
-from txconsul.steps import Steps
+from txconsul.net.grpc.server import ResponseSource, ServerCall
+from txconsul.system.scheduling.alarm import Alarm
+from txconsul.system.scheduling.timers import cancel, in_background
 
 #: Seconds between two checks of each stream's token. It is also checked before each message.
 AUTHORIZE_SECONDS = 5.0

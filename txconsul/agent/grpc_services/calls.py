@@ -12,19 +12,19 @@ from typing import Any
 from google.protobuf.message import Message
 from twisted.internet.defer import Deferred
 
-from txconsul.codec.gomsgpack import BadMessage
-from txconsul.codec.protobuf import parse_message
+from txconsul.api.methods.mesh.ca import ConnectDisabled, NotInitialized, SigningTooOften
 from txconsul.door.authorizer import Authorizer, TokenUnresolved
 from txconsul.door.door_context import DoorContext
 from txconsul.door.token_resolver import ACLNotFound, RootDenied
 from txconsul.errors import ACLDisabled, BadRequest, TxconsulError
-from txconsul.grpc.server import GRPCError, Serve, ServerCall, StatusCode
-from txconsul.grpc.unary import UnaryResponse
-from txconsul.methods.mesh.ca import ConnectDisabled, NotInitialized, SigningTooOften
+from txconsul.net.grpc.server import GRPCError, Serve, ServerCall, StatusCode
+from txconsul.net.grpc.unary import UnaryResponse
 from txconsul.records.acl.builtin_policies import ANONYMOUS
+from txconsul.records.codec.gomsgpack import BadMessage
+from txconsul.records.codec.protobuf import parse_message
 from txconsul.records.query import Context, FromAddress
 
-#: A decoded request. Its fields are only known from a table; see L{txconsul.codec.protobuf}.
+#: A decoded request. Its fields are only known from a table; see L{txconsul.records.codec.protobuf}.
 Request = Any
 
 #: Parts of error texts, and their status. Errors from other servers can only be recognized by their text.

@@ -12,17 +12,17 @@ from twisted.internet.defer import Deferred
 from txconsul.agent.grpc_services.broadcast import Broadcast
 from txconsul.agent.grpc_services.calls import Request, unary
 from txconsul.agent.mesh.blocking_watch import BlockingWatch
-from txconsul.codec.protobuf import build_message, declare_messages
+from txconsul.api.methods.mesh import ca
 from txconsul.door.door_context import DoorContext
 from txconsul.door.method_registry import as_server, call_method
 from txconsul.door.read_responses import ReadResponse
 from txconsul.errors import BadRequest
-from txconsul.grpc.server import ResponseSource, Serve, ServerCall
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import unpack_time
-from txconsul.methods.mesh import ca
+from txconsul.net.grpc.server import ResponseSource, Serve, ServerCall
 from txconsul.records.catalog.requests import DCSpecificRequest
+from txconsul.records.codec.protobuf import build_message, declare_messages
 from txconsul.records.mesh.ca import CARoot
 from txconsul.records.mesh.certificate_requests import CASignRequest, IndexedCARoots
 from txconsul.records.query import Context, QueryOptions

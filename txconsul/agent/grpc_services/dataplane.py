@@ -15,18 +15,18 @@ from twisted.internet.task import deferLater
 from twisted.logger import Logger
 
 from txconsul.agent.grpc_services.calls import Request, require_token, resolve_token, unary
-from txconsul.codec.json import to_json
-from txconsul.codec.protobuf import build_message, declare_messages
+from txconsul.api.methods.mesh.central_config import merge_service
+from txconsul.connect.envoy.bootstrap.access_log import admin_access_logs
+from txconsul.connect.envoy.errors import BadSetting
 from txconsul.door.rate_limits import DATAPLANE_BOOTSTRAP, RateLimiter
 from txconsul.errors import BadRequest, NotCaughtUp
-from txconsul.grpc.server import GRPCError, Serve, StatusCode
 from txconsul.language.go.quote import quote
-from txconsul.methods.mesh.central_config import merge_service
+from txconsul.net.grpc.server import GRPCError, Serve, StatusCode
 from txconsul.records.catalog.nodes import Node
 from txconsul.records.catalog.services import AccessLogsConfig, NodeService
+from txconsul.records.codec.json import to_json
+from txconsul.records.codec.protobuf import build_message, declare_messages
 from txconsul.records.query import Context
-from txconsul.xds.bootstrap.access_log import admin_access_logs
-from txconsul.xds.errors import BadSetting
 
 if TYPE_CHECKING:
     from txconsul.door.server_context import ServerContext

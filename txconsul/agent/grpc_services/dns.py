@@ -10,10 +10,10 @@ from google.protobuf.message import Message
 from twisted.internet.defer import Deferred
 
 from txconsul.agent.grpc_services.calls import Request, unary
-from txconsul.codec.protobuf import build_message, declare_messages
-from txconsul.dns.server import DNSServer
+from txconsul.api.dns.server import DNSServer
 from txconsul.errors import BadRequest
-from txconsul.grpc.server import Serve
+from txconsul.net.grpc.server import Serve
+from txconsul.records.codec.protobuf import build_message, declare_messages
 from txconsul.records.query import Context
 
 _MESSAGES = declare_messages(

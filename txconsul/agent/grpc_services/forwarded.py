@@ -7,7 +7,7 @@ from txconsul.agent.grpc_services.connect_ca import ConnectCAService
 from txconsul.agent.grpc_services.leadership import operator_methods
 from txconsul.door.door_context import DoorContext
 from txconsul.door.rate_limits import RateLimiter
-from txconsul.grpc.server import Serve
+from txconsul.net.grpc.server import Serve
 
 
 def forwarded_methods(door: RateLimiter, agent: DoorContext) -> dict[str, Serve]:

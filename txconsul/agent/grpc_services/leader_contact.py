@@ -9,7 +9,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from txconsul.errors import TooManyRequests
-from txconsul.scheduling.alarm import Alarm
+from txconsul.system.scheduling.alarm import Alarm
 
 if TYPE_CHECKING:
     from txconsul.door.server_context import ServerContext

@@ -9,11 +9,11 @@ from __future__ import annotations
 from google.protobuf.message import Message
 
 from txconsul.agent.grpc_services.calls import Request, unary
-from txconsul.codec.protobuf import build_message, declare_messages
+from txconsul.api.methods.operator.cluster import transfer_leader
 from txconsul.door.method_registry import call_method
-from txconsul.grpc.server import Serve
 from txconsul.interfaces import ICaller
-from txconsul.methods.operator.cluster import transfer_leader
+from txconsul.net.grpc.server import Serve
+from txconsul.records.codec.protobuf import build_message, declare_messages
 from txconsul.records.operator.raft import TransferLeaderRequest
 from txconsul.records.query import Context
 

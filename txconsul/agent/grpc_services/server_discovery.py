@@ -11,11 +11,11 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from txconsul.agent.grpc_services.broadcast import Broadcast
 from txconsul.agent.grpc_services.calls import parse_request
-from txconsul.codec.protobuf import build_message, declare_messages
-from txconsul.grpc.server import ResponseSource, Serve, ServerCall
 from txconsul.language.host_port import split_address
-from txconsul.scheduling.alarm import Alarm
+from txconsul.net.grpc.server import ResponseSource, Serve, ServerCall
+from txconsul.records.codec.protobuf import build_message, declare_messages
 from txconsul.serf.messages import MemberStatus
+from txconsul.system.scheduling.alarm import Alarm
 
 if TYPE_CHECKING:
     from txconsul.door.server_context import ServerContext

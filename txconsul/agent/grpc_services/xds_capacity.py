@@ -18,11 +18,11 @@ from twisted.internet.defer import DeferredList, maybeDeferred
 
 from txconsul.agent.grpc_services.leader_contact import is_recent
 from txconsul.agent.grpc_services.server_discovery import ready_servers
-from txconsul.agent.requests.routing import Routing
+from txconsul.agent.routing.routing import Routing
 from txconsul.metrics.metrics import Gauge
-from txconsul.scheduling.alarm import Alarm
 from txconsul.serf.server_members import ServerParts, by_id
 from txconsul.state.schema.usage import MESH
+from txconsul.system.scheduling.alarm import Alarm
 
 if TYPE_CHECKING:
     from txconsul.door.server_context import ServerContext

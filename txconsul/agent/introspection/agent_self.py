@@ -26,10 +26,10 @@ from txconsul.agent.logs.streams import LogStreams
 from txconsul.agent.monitoring.telemetry import Telemetry
 from txconsul.agent.pools.members import member_of, members_of
 from txconsul.agent.pools.pools import Pools
-from txconsul.codec.json import PlainMap
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.errors import NotFound
 from txconsul.records.catalog.coordinates import Position
+from txconsul.records.codec.json import PlainMap
 from txconsul.storage.disk_thread import Worker
 from txconsul.storage.limited_worker import LimitedWorker
 

@@ -21,9 +21,9 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import deferLater
 from twisted.logger import Logger
 
-from txconsul.agent.full_collection import Garbage
-from txconsul.codec.pprof import Frame, Measure, Samples, encode_profile, profile_text
+from txconsul.agent.memory.full_collection import Garbage
 from txconsul.errors import BadRequest, NotFound, TooManyRequests, TxconsulError
+from txconsul.records.codec.pprof import Frame, Measure, Samples, encode_profile, profile_text
 
 #: The default duration in seconds: Go's for CPU time. For memory, one second is enough for an overview.
 CPU_SECONDS = 30

@@ -22,10 +22,10 @@ from txconsul.errors import TxconsulError, Unavailable
 from txconsul.gossip.addresses import BadAddress, address_of, parse
 from txconsul.interfaces import INetwork
 from txconsul.language.credentials import hide_credentials
-from txconsul.process.child_processes import CannotStartProgram
-from txconsul.process.plugin_loading import PluginError
 from txconsul.providers.plugin_calls import PluginCaller, PluginTimedOut
 from txconsul.system.private_files import unnamed_file
+from txconsul.system.process.child_processes import CannotStartProgram
+from txconsul.system.process.plugin_loading import PluginError
 
 #: Timeout for a program or a provider, so that one that hangs does not block the other entries.
 SECONDS_MAX = 60.0

@@ -12,7 +12,7 @@ from twisted.python.failure import Failure
 
 from txconsul.agent.destination_worker import CHECK_SECONDS, HANG_SECONDS, HANGS
 from txconsul.agent.joining.discovery import is_discovered, redact_entry
-from txconsul.agent.timers import cancel
+from txconsul.system.scheduling.timers import cancel
 
 _log = Logger("txconsul.agent.joining")
 

@@ -22,7 +22,7 @@ from txconsul.interfaces import IAddressProvider, INetwork
 from txconsul.language.credentials import hide_credentials
 from txconsul.language.go.strconv import parse_bool
 from txconsul.language.host_port import join_address
-from txconsul.net.http.retry_after import pause_before_repeat
+from txconsul.net.http_client.retry_after import pause_before_repeat
 from txconsul.system.authorities import trust_system
 
 if TYPE_CHECKING:

@@ -21,10 +21,10 @@ from txconsul.errors import mask_secrets
 from txconsul.language.credentials import hide_credentials
 from txconsul.language.host_port import join_address
 from txconsul.language.text_file_decoding import BadText, decode_text
-from txconsul.process.child_processes import CannotStartProgram, signal_group, start_program
 from txconsul.system.authorities import system_authorities
 from txconsul.system.paths import exists
 from txconsul.system.private_files import unnamed_file
+from txconsul.system.process.child_processes import CannotStartProgram, signal_group, start_program
 
 #: Where a pod has the files of its service account.
 SERVICE_ACCOUNT = "/var/run/secrets/kubernetes.io/serviceaccount"

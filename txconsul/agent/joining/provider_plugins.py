@@ -8,8 +8,8 @@ from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
 from txconsul.interfaces import IAddressProvider, INetwork
-from txconsul.process.plugin_loading import ADDRESS_PROVIDERS
 from txconsul.storage.disk_thread import DiskThread
+from txconsul.system.process.plugin_loading import ADDRESS_PROVIDERS
 
 #: The callers that wait for each running thread, by their agent's network and the settings of the lookup.
 _running: dict[tuple[INetwork, frozenset[tuple[str, str]]], list[Deferred[list[str]]]] = {}

@@ -22,11 +22,11 @@ from twisted.python.failure import Failure
 
 from txconsul.agent.joining.discovery import redact_entry
 from txconsul.agent.joining.entry_lookups import EntryLookups
-from txconsul.agent.timers import cancel
 from txconsul.basics.backoff import Backoff
 from txconsul.errors import TxconsulError, Unavailable
 from txconsul.language.duration import SECOND, format_duration
 from txconsul.metrics.jobs import Job
+from txconsul.system.scheduling.timers import cancel
 
 #: The pause after the first failed attempt. It doubles each time, up to C{retry_interval}. So agents that start
 #: together find each other soon.

@@ -24,7 +24,6 @@ from txconsul.agent.joining.wan_join import wan_join
 from txconsul.agent.pools.join_addresses import resolve
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.server_contact import ServerContact
-from txconsul.agent.timers import ReportingMultiService
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.errors import TxconsulError
 from txconsul.gossip.addresses import parse
@@ -35,6 +34,7 @@ from txconsul.language.host_port import join_address
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.outputs import Event, MemberEvent
 from txconsul.serf.server_members import server_of
+from txconsul.system.scheduling.timers import ReportingMultiService
 
 #: The default of C{retry_interval}. With a longer one, users want few attempts, so the search leaves C{retry_join} out.
 SEARCH_INTERVAL_MAX = 30.0

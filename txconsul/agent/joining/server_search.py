@@ -22,7 +22,6 @@ from txconsul.agent.joining.discovery import is_discovered
 from txconsul.agent.joining.retry_join import Find
 from txconsul.agent.pools.join_addresses import resolve
 from txconsul.agent.pools.pools import Pools
-from txconsul.agent.timers import cancel, in_background
 from txconsul.errors import TxconsulError
 from txconsul.gossip.pool import GossipPool, JoinFailed
 from txconsul.gossip.protocol import addr_of, host_of, printable
@@ -31,12 +30,13 @@ from txconsul.language.host_port import join_address
 from txconsul.metrics.jobs import NoJob
 from txconsul.records.operator.client_problems import OTHER_CLUSTER
 from txconsul.remedies.membership import move_agent
-from txconsul.scheduling.alarm import Alarm
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.outputs import Event, EventKind, MemberEvent, RejoinRefused
 from txconsul.serf.rejoining import FOLLOW_REBUILT_SECONDS, OtherCluster
 from txconsul.serf.server_members import server_of
 from txconsul.swim.members import Address
+from txconsul.system.scheduling.alarm import Alarm
+from txconsul.system.scheduling.timers import cancel, in_background
 
 #: The least seconds between two rounds. A random part of one second is added, and of C{SECONDS_PER_MEMBER} for each
 #: alive member: one agent that finds a server is enough for its whole pool.

@@ -18,6 +18,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul import CONSUL_VERSION, __version__
+from txconsul.agent.cache.cache_settings import fetch_limits
 from txconsul.agent.certificates.mesh_roots import MeshRoots
 from txconsul.agent.environment import Environment
 from txconsul.agent.introspection.agent_self import agent_info
@@ -39,9 +40,7 @@ from txconsul.agent.logs.thread import LogThread
 from txconsul.agent.monitoring.telemetry import as_text
 from txconsul.agent.protection.comparison import EarlierStarts, ProtectionComparison
 from txconsul.agent.reloadable import Change, Part, at_once
-from txconsul.agent.requests.cache_settings import fetch_limits
 from txconsul.agent.server.stores import Stores
-from txconsul.agent.timers import ReportingMultiService, cancel
 from txconsul.agent.watches.actions import handler_of
 from txconsul.agent.watches.last_reported_state import Cursors
 from txconsul.agent.watches.watch_definitions import ConfiguredWatch, configured_watches
@@ -50,9 +49,10 @@ from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.errors import ConfigurationError
 from txconsul.interfaces import INetwork
 from txconsul.metrics.jobs import Job
-from txconsul.process.own_process import PidFile
-from txconsul.scheduling.time_slices import TimeSlicer
 from txconsul.storage.disk_thread import Worker
+from txconsul.system.process.own_process import PidFile
+from txconsul.system.scheduling.time_slices import TimeSlicer
+from txconsul.system.scheduling.timers import ReportingMultiService, cancel
 
 if TYPE_CHECKING:
     from txconsul.agent.auto_config.client import ReceivedConfiguration

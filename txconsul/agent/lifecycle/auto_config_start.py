@@ -7,11 +7,11 @@ from collections.abc import Awaitable, Callable, Mapping
 from twisted.logger import Logger
 
 from txconsul.agent.auto_config.client import AutoConfigRequest, ReceivedConfiguration
+from txconsul.agent.cache.leaves.leaf_requests import SigningContext
 from txconsul.agent.certificates.automatic import request_until_issued
 from txconsul.agent.certificates.internal_tls import InternalTLS
 from txconsul.agent.environment import Environment
 from txconsul.agent.links import make_links
-from txconsul.agent.mesh.leaf_requests import SigningContext
 from txconsul.agent.server.stores import Stores
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.interfaces import INetwork

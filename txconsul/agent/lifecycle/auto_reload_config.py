@@ -15,11 +15,11 @@ from contextlib import suppress
 from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.internet.interfaces import IReactorTime
 
-from txconsul.agent.timers import PeriodicService
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.configuration.own_files import DATA_FILES, is_own_file
 from txconsul.metrics.jobs import NoJob
 from txconsul.storage.disk_thread import Inline, Worker
+from txconsul.system.scheduling.timers import PeriodicService
 
 #: Seconds between two polls.
 INTERVAL_SECONDS = 1.0

@@ -18,8 +18,8 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.agent.pools.pools import Pools
-from txconsul.agent.timers import in_background
 from txconsul.configuration.agent_configuration import AgentConfiguration
+from txconsul.system.scheduling.timers import in_background
 
 if TYPE_CHECKING:
     from txconsul.agent.server.stopping.server_leave import ServerLeave

@@ -10,10 +10,10 @@ from twisted.internet.interfaces import IReactorTime
 
 import txconsul
 from txconsul.agent.agent_warnings import AgentWarnings
-from txconsul.agent.timers import PeriodicService
 from txconsul.metrics.jobs import NoJob
 from txconsul.records.operator.client_problems import NEEDS_RESTART
 from txconsul.storage.disk_thread import Worker
+from txconsul.system.scheduling.timers import PeriodicService
 
 CHECK_SECONDS = 10.0
 

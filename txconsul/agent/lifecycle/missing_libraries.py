@@ -7,7 +7,7 @@ from importlib import import_module
 
 from txconsul.agent.joining.auto_join_settings import BadAutoJoinSettings, parse
 from txconsul.configuration import AgentConfiguration
-from txconsul.process.plugin_loading import ADDRESS_PROVIDERS, PluginError
+from txconsul.system.process.plugin_loading import ADDRESS_PROVIDERS, PluginError
 
 #: The module that the agent imports for each extra. The address providers have the names of their extras.
 _MODULES = {"aws": "botocore.session", "k8s": "kubernetes.client"}

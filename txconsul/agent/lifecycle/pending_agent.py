@@ -17,9 +17,9 @@ from twisted.python.failure import Failure
 from txconsul.agent.lifecycle.agent import Agent, reopen_log
 from txconsul.agent.logs.file import LogFile
 from txconsul.agent.server.stores import Stores
-from txconsul.agent.timers import cancel
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.providers.network_services import NetworkServices
+from txconsul.system.scheduling.timers import cancel
 
 if TYPE_CHECKING:
     from txconsul.agent.auto_config.client import ReceivedConfiguration

@@ -20,10 +20,10 @@ from twisted.python.failure import Failure
 
 from txconsul.agent.monitoring.telemetry import Telemetry, rules_for
 from txconsul.agent.reloadable import Change, Part, at_once
+from txconsul.basics.steps import Steps, finish
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.errors import ConfigurationError, TxconsulError, Unavailable
 from txconsul.metrics.jobs import Job
-from txconsul.steps import Steps, finish
 from txconsul.storage.disk_thread import Inline, Worker
 
 if TYPE_CHECKING:

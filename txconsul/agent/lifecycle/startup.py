@@ -15,13 +15,13 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.agent.environment import Environment, this_process
-from txconsul.agent.full_collection import FullCollections, UnhandledErrors
-from txconsul.agent.garbage_collector import PeriodicFreezer
 from txconsul.agent.lifecycle.agent import Agent
 from txconsul.agent.lifecycle.start_remedies import add_remedy, agent_facts
 from txconsul.agent.logs.file import LogFile
 from txconsul.agent.logs.watch import LogDestination, LogWatch
-from txconsul.agent.memory_release import MemoryRelease
+from txconsul.agent.memory.full_collection import FullCollections, UnhandledErrors
+from txconsul.agent.memory.garbage_collector import PeriodicFreezer
+from txconsul.agent.memory.memory_release import MemoryRelease
 from txconsul.agent.monitoring.long_turns import LongTurns
 from txconsul.agent.pools.pools import check_keyrings
 from txconsul.agent.protection.secured_raft_data import refuse_secured_raft_data
@@ -32,11 +32,11 @@ from txconsul.errors import EntryFailed, TxconsulError
 from txconsul.interfaces import INetwork
 from txconsul.language.file_contents import without_file_contents
 from txconsul.net.direct import DirectNetwork
-from txconsul.net.interfaces import IReactor
-from txconsul.process.own_process import stop_once
 from txconsul.system.host import ID_FILES, machine_id
 from txconsul.system.memory import map_large_blocks
 from txconsul.system.owners import chown_command, explain_denial, other_owner
+from txconsul.system.process.own_process import stop_once
+from txconsul.system.reactor_types import IReactor
 
 if TYPE_CHECKING:
     from txconsul.agent.lifecycle.pending_agent import PendingAgent, Preparation

@@ -30,6 +30,7 @@ from txconsul.agent.local.running_checks import validate_check
 from txconsul.agent.monitoring.metric_sinks import sinks_for
 from txconsul.agent.unsupported_settings import check
 from txconsul.agent.watches.watch_definitions import configured_watches
+from txconsul.api.dns.message import make_name
 from txconsul.configuration import AgentConfiguration, HostInfo, load
 from txconsul.configuration.flags import AgentFlags
 from txconsul.configuration.merged_values import MergedValues
@@ -37,7 +38,6 @@ from txconsul.configuration.own_files import log_path
 from txconsul.configuration.sections.transports import DEFAULT_TRANSPORT
 from txconsul.configuration.secured import is_set_up
 from txconsul.configuration.start_validation import validate_tls
-from txconsul.dns.message import make_name
 from txconsul.errors import ConfigurationError, TxconsulError
 from txconsul.interfaces import INetwork
 from txconsul.metrics.metrics import Metrics

@@ -9,18 +9,18 @@ from twisted.internet.interfaces import IReactorTime
 
 from txconsul.agent.destination_worker import NewWorker
 from txconsul.agent.environment import Environment
-from txconsul.api.request_dispatch import APIDispatcher
+from txconsul.api.http.request_dispatch import APIDispatcher
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.configuration.sections.audit import AuditSink
 from txconsul.door.authorizer import Authorizer
-from txconsul.http.request import Request
-from txconsul.http.response import HTTPResponse
-from txconsul.http.server import Application, HTTPFactory, refuse_unreadable
 from txconsul.metrics.jobs import Job
+from txconsul.net.http_server.request import Request
+from txconsul.net.http_server.response import HTTPResponse
+from txconsul.net.http_server.server import Application, HTTPFactory, refuse_unreadable
 
 if TYPE_CHECKING:
     from txconsul.agent.monitoring.audit_sinks import AuditSinks
-    from txconsul.api.audit_log import AuditLog
+    from txconsul.api.http.audit_log import AuditLog
 
 
 class Auditing:
@@ -36,7 +36,7 @@ class Auditing:
         new_worker: NewWorker,
     ) -> None:
         """
-        @param authorizer: see L{txconsul.api.audit_log.AuditLog}.
+        @param authorizer: see L{txconsul.api.http.audit_log.AuditLog}.
         @param facility: of syslog.
         @param new_worker: makes the worker of each sink.
         """
@@ -81,7 +81,7 @@ class Auditing:
             return
         from txconsul.agent.logs.syslog import known_facility
         from txconsul.agent.monitoring.audit_sinks import AuditSinks
-        from txconsul.api.audit_log import AuditLog
+        from txconsul.api.http.audit_log import AuditLog
 
         self._configured_sinks = sinks
         if self._sinks is None:

@@ -8,18 +8,18 @@ from msgspec.structs import replace
 
 from txconsul.agent.environment import Environment
 from txconsul.agent.reloadable import Change, Part
+from txconsul.api.dns.catalog_lookups import IDoor
+from txconsul.api.dns.server import DNSServer
+from txconsul.api.dns.settings import DNSSettings, valid_ttl
 from txconsul.basics.sized_cache import Budget
 from txconsul.configuration.agent_configuration import AgentConfiguration
-from txconsul.dns.catalog_lookups import IDoor
-from txconsul.dns.server import DNSServer
-from txconsul.dns.settings import DNSSettings, valid_ttl
 from txconsul.errors import ConfigurationError
 from txconsul.interfaces import INetwork
 from txconsul.language.ip_addresses import parse_ip, unmapped
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.host_names import datagram_address
 from txconsul.net.lookups import look_up
-from txconsul.scheduling.load_meter import Load
+from txconsul.system.scheduling.load_meter import Load
 
 #: The default port of DNS servers.
 DNS_PORT = 53

@@ -30,7 +30,7 @@ from txconsul.net.tls.errors import tls_connection
 from txconsul.records.operator.entrances import CONNECTIONS
 
 if TYPE_CHECKING:
-    from txconsul.grpc.server import GRPCServer
+    from txconsul.net.grpc.server import GRPCServer
 
 #: The most seconds for a handshake.
 HANDSHAKE_SECONDS = 5.0

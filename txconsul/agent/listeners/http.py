@@ -5,10 +5,12 @@ from __future__ import annotations
 from ipaddress import ip_network
 
 from txconsul.agent.listeners.ui_metrics_proxy import metrics_fetcher
-from txconsul.api.request_target import ReadDefaults
-from txconsul.api.route_definition import Route
-from txconsul.api.route_table import ROUTES, ROUTES_WITH_ACL
-from txconsul.api.settings import HTTPSettings
+from txconsul.api.http.request_target import ReadDefaults
+from txconsul.api.http.route_definition import Route
+from txconsul.api.http.route_table import ROUTES, ROUTES_WITH_ACL
+from txconsul.api.http.settings import HTTPSettings
+from txconsul.api.ui.files import disabled_routes, web_routes
+from txconsul.api.ui.metrics_proxy import NO_METRICS, metrics_route
 from txconsul.configuration.addresses import is_wildcard
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.interfaces import INetwork
@@ -17,8 +19,6 @@ from txconsul.language.duration import SECOND
 from txconsul.language.host_port import join_address
 from txconsul.storage.disk_thread import Worker
 from txconsul.storage.limited_worker import LimitedWorker
-from txconsul.ui.files import disabled_routes, web_routes
-from txconsul.ui.metrics_proxy import NO_METRICS, metrics_route
 
 
 def http_settings(configuration: AgentConfiguration) -> HTTPSettings:

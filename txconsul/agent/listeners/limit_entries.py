@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator, Sequence
 
 from twisted.logger import Logger
 
+from txconsul.api.rpc.methods import METHOD_NAMES, METHODS
 from txconsul.door.limits.addresses import AddressLimits
 from txconsul.door.rate_limits import SUBSCRIBE, ServerRateLimits
 from txconsul.language.go.quote import quote
@@ -18,7 +19,6 @@ from txconsul.records.config_entry.rate_limits import (
 )
 from txconsul.records.operator.doctor import RefusingLimit
 from txconsul.records.query import Context
-from txconsul.rpc_api.methods import METHOD_NAMES, METHODS
 
 #: The doctor names an entry for so many seconds after it has refused a request.
 REFUSING_SECONDS = 60.0

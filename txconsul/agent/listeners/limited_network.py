@@ -11,10 +11,10 @@ from twisted.internet.interfaces import IListeningPort, IProtocol, IProtocolFact
 from zope.interface import implementer
 
 from txconsul.configuration.agent_configuration import AgentConfiguration
-from txconsul.http.server import TOO_MANY_CONNECTIONS
 from txconsul.interfaces import INetwork
 from txconsul.metrics.entrances import Entrance
 from txconsul.net.connection_limit import ConnectionLimit, LimitedFactory, connections_allowed
+from txconsul.net.http_server.server import TOO_MANY_CONNECTIONS
 
 #: Half of the connections are reserved for the enabled ports, in these shares. Any port may use the other half.
 SHARES = {"HTTP": 16, "HTTPS": 16, "RPC": 12, "WAN": 12, "gRPC": 4, "gRPC with TLS": 4, "DNS": 2, "gossip": 2}

@@ -32,28 +32,28 @@ from txconsul.agent.listeners.ports import Ports
 from txconsul.agent.logs.formatting import LEVELS
 from txconsul.agent.logs.streams import LogStreams
 from txconsul.agent.reloadable import Change, Part, at_once
-from txconsul.api.body_limits import Bodies, SpoolFile
-from txconsul.api.client_request_counts import RequestCounting
-from txconsul.api.large_bodies import authorize_archive
-from txconsul.api.request_dispatch import APIDispatcher
-from txconsul.api.request_log import RequestLog
+from txconsul.api.dns.catalog_lookups import IDoor
+from txconsul.api.dns.server import DNSServer
+from txconsul.api.http.body_limits import Bodies, SpoolFile
+from txconsul.api.http.client_request_counts import RequestCounting
+from txconsul.api.http.large_bodies import authorize_archive
+from txconsul.api.http.request_dispatch import APIDispatcher
+from txconsul.api.http.request_log import RequestLog
 from txconsul.configuration.addresses import wildcard_last
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.configuration.listen_addresses import datagram_addresses
 from txconsul.configuration.sections.agent import HTTP
-from txconsul.dns.catalog_lookups import IDoor
-from txconsul.dns.server import DNSServer
 from txconsul.errors import Unavailable
-from txconsul.http.connection_time_limits import TimeLimits
-from txconsul.http.server import Application, HTTPFactory
 from txconsul.interfaces import INetwork
 from txconsul.metrics.jobs import Job
 from txconsul.metrics.metrics import Metrics
+from txconsul.net.http_server.connection_time_limits import TimeLimits
+from txconsul.net.http_server.server import Application, HTTPFactory
 from txconsul.net.tls.contexts import RenewableOptions, wrap
-from txconsul.process.own_process import CannotStart
 from txconsul.records.operator import entrances
 from txconsul.records.operator.doctor import RequestCounts
-from txconsul.scheduling.load_meter import Load
+from txconsul.system.process.own_process import CannotStart
+from txconsul.system.scheduling.load_meter import Load
 
 if TYPE_CHECKING:
     from txconsul.agent.certificates.server_certificate import ServerCertificateRenewal

@@ -17,7 +17,7 @@ from txconsul.configuration.addresses import ListenAddress
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.configuration.sections.agent import UnixSockets
 from txconsul.interfaces import INetwork
-from txconsul.process.own_process import CannotStart
+from txconsul.system.process.own_process import CannotStart
 from txconsul.system.umask import mode_by_umask
 
 if TYPE_CHECKING:

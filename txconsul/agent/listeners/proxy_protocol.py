@@ -25,7 +25,7 @@ from txconsul.net.dual_stack import strip_ipv4_mapping
 from txconsul.net.factory_wrapper import FactoryWrapper
 from txconsul.net.protocol_switch import ProtocolSwitch
 from txconsul.net.remote_address import host_of
-from txconsul.net.throttled_log import ThrottledLog
+from txconsul.system.throttled_log import ThrottledLog
 
 #: Seconds from the start of a connection to the end of its header.
 HEADER_SECONDS_MAX = 5.0

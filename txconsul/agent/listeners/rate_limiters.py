@@ -12,11 +12,11 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 
+from txconsul.api.methods.all_methods import METHODS
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.door.dispatcher import Door
 from txconsul.door.method_registry import as_server
 from txconsul.door.rate_limits import ClientRateLimit, LimitedRequests, RateLimiter, ServerRateLimits, TokenLookups
-from txconsul.methods.all_methods import METHODS
 from txconsul.metrics.metrics import Metrics
 from txconsul.records.config_entry.rate_limits import LIMIT_KINDS
 from txconsul.records.operator.doctor import LimitedCount, RequestCounts

@@ -12,8 +12,8 @@ if TYPE_CHECKING:
     from twisted.internet.ssl import CertificateOptions
 
     from txconsul.agent.mesh.update_rate import UpdateRate
-    from txconsul.http.server import HTTPFactory
     from txconsul.net.connection_limit import ClientLimit
+    from txconsul.net.http_server.server import HTTPFactory
     from txconsul.net.tls.contexts import RenewableOptions
 
 

@@ -7,12 +7,12 @@ from urllib.parse import urlsplit
 
 from twisted.internet.defer import Deferred, TimeoutError
 
+from txconsul.api.ui.metrics_proxy import Fetch
 from txconsul.errors import PeerMisbehaved
 from txconsul.interfaces import INetwork
 from txconsul.net.dialing import CannotDial, OutgoingTLS, TLSOptions
-from txconsul.net.http.client import HTTPClient
-from txconsul.net.throttled_log import ThrottledLog
-from txconsul.ui.metrics_proxy import Fetch
+from txconsul.net.http_client.client import HTTPClient
+from txconsul.system.throttled_log import ThrottledLog
 
 TIMEOUT_SECONDS = 30.0
 #: A longer response is refused.

@@ -21,7 +21,6 @@ from txconsul.agent.local.config_entry_merging import ServiceEntries
 from txconsul.agent.local.local_state import LocalState
 from txconsul.agent.pools.coordinate_sender import CoordinateSender
 from txconsul.agent.pools.pools import Pools
-from txconsul.agent.timers import ReportingMultiService
 from txconsul.agent.tokens.agent_tokens import AgentTokens
 from txconsul.agent.tokens.default_token import with_token
 from txconsul.configuration.agent_configuration import AgentConfiguration
@@ -30,6 +29,7 @@ from txconsul.door.rate_limits import RateLimiter
 from txconsul.interfaces import INetwork
 from txconsul.leader.catalog.member_registration import own_registration
 from txconsul.records.catalog.nodes import RegisterRequest
+from txconsul.system.scheduling.timers import ReportingMultiService
 
 
 def registration_of(configuration: AgentConfiguration, node_id: str) -> RegisterRequest:

@@ -16,28 +16,28 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import deferLater
 from twisted.logger import Logger
 
-from txconsul.agent.timers import cancel
 from txconsul.agent.tokens.proxy_tokens import PROXY_SOURCE
+from txconsul.api.methods.mesh.central_config import (
+    is_merged,
+    merge_proxy,
+    resolve_service_config,
+    service_config_request,
+)
 from txconsul.basics.backoff import Backoff
+from txconsul.basics.steps import Steps
 from txconsul.connect.service_config import resolve
 from txconsul.door.method_registry import call_method
 from txconsul.door.read_responses import ReadResponse
 from txconsul.errors import PermissionDenied, drop_frames
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
-from txconsul.methods.mesh.central_config import (
-    is_merged,
-    merge_proxy,
-    resolve_service_config,
-    service_config_request,
-)
 from txconsul.metrics.jobs import Job
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.mesh.service_config import ServiceConfigRequest, ServiceConfigResponse
 from txconsul.records.query import Context, QueryOptions
-from txconsul.scheduling.query_loop import follow
-from txconsul.scheduling.time_slices import TimeSlicer
-from txconsul.steps import Steps
+from txconsul.system.scheduling.query_loop import follow
+from txconsul.system.scheduling.time_slices import TimeSlicer
+from txconsul.system.scheduling.timers import cancel
 
 #: The pause after a failed query.
 RETRY = Backoff(5.0, 5.0)

@@ -6,13 +6,13 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import NamedTuple
 
 from txconsul.agent.local.registration_rules import validate_runnable
+from txconsul.basics.steps import Steps, finish
 from txconsul.configuration.definitions.conversion import from_configuration
 from txconsul.configuration.definitions.plan import ServicePlan, plan_registration
 from txconsul.errors import InvalidRequest, TxconsulError
 from txconsul.language.go.quote import quote
 from txconsul.records.agent import CheckDefinition
 from txconsul.records.catalog.services import CheckType, ServiceDefinition
-from txconsul.steps import Steps, finish
 
 
 class FileDefinitions(NamedTuple):

@@ -14,6 +14,7 @@ from txconsul.agent.local.persistence import DefinitionFiles, PersistedCheck, Pe
 from txconsul.agent.local.registration_rules import tagged_addresses
 from txconsul.agent.local.registration_table import RegisteredCheck, RegisteredService, RegistrationTable
 from txconsul.agent.local.running_checks import RunningChecks
+from txconsul.basics.steps import Steps, finish
 from txconsul.configuration.definitions.sidecar import SUFFIX
 from txconsul.errors import TxconsulError
 from txconsul.records.catalog.services import (
@@ -21,7 +22,6 @@ from txconsul.records.catalog.services import (
     with_default_port,
 )
 from txconsul.records.health import CRITICAL
-from txconsul.steps import Steps, finish
 
 
 class DefinitionLoader:

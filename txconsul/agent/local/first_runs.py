@@ -10,8 +10,8 @@ from twisted.internet.interfaces import IDelayedCall, IReactorTime
 
 from txconsul.agent.checks.check_runner import CheckRunner
 from txconsul.agent.local.local_state import LocalState
-from txconsul.agent.timers import cancel
 from txconsul.records.health import CRITICAL
+from txconsul.system.scheduling.timers import cancel
 
 #: Seconds from the start for which a check without a result keeps the catalog's status.
 KEEP_SECONDS = 10.0

@@ -12,15 +12,15 @@ from collections.abc import Callable, Iterable, Mapping
 
 from txconsul.agent.local.local_state import LocalState
 from txconsul.agent.local.maintenance import is_maintenance_id, maintenance_id
-from txconsul.configuration.definitions.plan import ServicePlan, complete_sidecar, plan_registration
-from txconsul.configuration.definitions.sidecar import ids_of, with_sidecars
-from txconsul.door.authorizer import Authorizer
-from txconsul.methods.acl.write_permissions import (
+from txconsul.api.methods.acl.write_permissions import (
     require_for_mesh_gateway,
     require_new_service_names,
     require_service_write,
 )
-from txconsul.methods.mesh.envoy_customizations import require_for_service
+from txconsul.api.methods.mesh.envoy_customizations import require_for_service
+from txconsul.configuration.definitions.plan import ServicePlan, complete_sidecar, plan_registration
+from txconsul.configuration.definitions.sidecar import ids_of, with_sidecars
+from txconsul.door.authorizer import Authorizer
 from txconsul.records.agent import CheckDefinition
 from txconsul.records.catalog.services import SERVERS_SERVICE, NodeService, ServiceDefinition
 from txconsul.records.health import SERF_HEALTH, HealthCheck

@@ -26,10 +26,10 @@ from zlib import crc32
 from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 
-from txconsul.codec import json
 from txconsul.errors import Corrupt
 from txconsul.records.base import OMIT_JSON, Record
 from txconsul.records.catalog.services import CheckType, NodeService
+from txconsul.records.codec import json
 from txconsul.records.health import HealthCheck
 from txconsul.storage.directory import sync_directory
 from txconsul.storage.file_writer import TEMPORARY, Changes, Content, FileName, FileWriter, RedoLog

@@ -11,12 +11,12 @@ from ipaddress import ip_address
 
 import msgspec
 
+from txconsul.api.methods.mesh.service_validation import check_tagged_addresses, port_problem, service_problem
 from txconsul.configuration.addresses import is_wildcard
 from txconsul.configuration.definition_validation import check_problem, weight_problem
 from txconsul.configuration.definitions.conversion import to_configuration
 from txconsul.configuration.definitions.plan import ServicePlan
 from txconsul.errors import BadRequest, InvalidRequest
-from txconsul.methods.mesh.service_validation import check_tagged_addresses, port_problem, service_problem
 from txconsul.records.catalog.metadata_validation import service_metadata_problem
 from txconsul.records.catalog.services import CheckType, NodeService, ServiceAddress
 from txconsul.records.health import CRITICAL, PASSING, WARNING

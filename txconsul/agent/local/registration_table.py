@@ -20,12 +20,13 @@ from txconsul.agent.local.registration_rules import STATUSES, tagged_addresses, 
 from txconsul.agent.local.running_checks import RunningChecks
 from txconsul.agent.local.sidecar_ports import SidecarPorts
 from txconsul.agent.local.stored_tokens import default_tokens
+from txconsul.api.methods.mesh.service_validation import dns_name_warning, port_problem
+from txconsul.basics.steps import Steps
 from txconsul.configuration.definitions.plan import ServicePlan, complete_sidecar
 from txconsul.configuration.definitions.sidecar import LISTENING_CHECK, ids_of, with_sidecars
 from txconsul.errors import NotFound
 from txconsul.language.duration import SECOND, format_duration
 from txconsul.language.go.quote import quote
-from txconsul.methods.mesh.service_validation import dns_name_warning, port_problem
 from txconsul.records.agent import CheckDefinition
 from txconsul.records.catalog.services import (
     CheckType,
@@ -33,7 +34,6 @@ from txconsul.records.catalog.services import (
     Weights,
 )
 from txconsul.records.health import CRITICAL, HealthCheck
-from txconsul.steps import Steps
 
 
 class RegisteredService(msgspec.Struct, eq=False):

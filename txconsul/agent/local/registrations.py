@@ -25,7 +25,6 @@ from txconsul.agent.local.registration_rules import STATUSES, validate_service
 from txconsul.agent.local.registration_table import RegisteredCheck, RegistrationTable
 from txconsul.agent.local.running_checks import RunningChecks
 from txconsul.agent.local.stored_changes import StoredChanges
-from txconsul.agent.timers import PeriodicService, cancel
 from txconsul.configuration.definition_validation import check_problem
 from txconsul.configuration.definitions.conversion import to_configuration
 from txconsul.configuration.definitions.plan import plan_registration
@@ -40,8 +39,9 @@ from txconsul.records.catalog.services import (
     ServiceDefinition,
 )
 from txconsul.records.health import HealthCheck
-from txconsul.scheduling.time_slices import TimeSlicer
 from txconsul.storage.file_writer import WriteFailed
+from txconsul.system.scheduling.time_slices import TimeSlicer
+from txconsul.system.scheduling.timers import PeriodicService, cancel
 
 #: Seconds between two searches for services that have been critical for too long (Consul's C{check_reap_interval}).
 REAP_SECONDS = 30.0

@@ -33,11 +33,11 @@ from txconsul.errors import InvalidRequest
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
 from txconsul.metrics.entrances import Entrance
-from txconsul.process.child_processes import CannotStartProgram
 from txconsul.records.catalog.services import CheckType
 from txconsul.records.health import PASSING, HealthCheck
 from txconsul.records.operator.entrances import FAULT
-from txconsul.scheduling.query_loop import ServersBack
+from txconsul.system.process.child_processes import CannotStartProgram
+from txconsul.system.scheduling.query_loop import ServersBack
 
 #: Seconds after its timeout at which a built-in check is cancelled.
 TIMEOUT_GRACE_SECONDS = 1.0

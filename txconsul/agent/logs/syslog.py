@@ -15,8 +15,8 @@ from twisted.logger import ILogObserver, LogEvent, Logger, LogLevel
 from zope.interface import implementer
 
 from txconsul.agent.logs.formatting import json_line, text_message
-from txconsul.net.unix_sender import UnixSender
 from txconsul.system.sockets import UNIX_DATAGRAM_BYTES_MAX
+from txconsul.system.unix_sender import UnixSender
 
 #: Where syslog programs listen.
 SOCKETS = ("/dev/log", "/var/run/syslog", "/var/run/log")

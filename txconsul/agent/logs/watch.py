@@ -9,8 +9,8 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 
 from txconsul.agent.destination_worker import CHECK_SECONDS, HANG_SECONDS, HANGS
-from txconsul.agent.timers import PeriodicService
 from txconsul.metrics.jobs import Job
+from txconsul.system.scheduling.timers import PeriodicService
 
 _log = Logger("txconsul.agent")
 

@@ -10,7 +10,7 @@ from twisted.internet.interfaces import IReactorTime
 from txconsul.basics.backoff import Backoff
 from txconsul.door.read_responses import ReadResponse
 from txconsul.errors import PermissionDenied, StoredDataDropped, TxconsulError
-from txconsul.scheduling.query_loop import follow
+from txconsul.system.scheduling.query_loop import follow
 
 #: The pause after a failed query.
 RETRY = Backoff(5.0, 5.0)

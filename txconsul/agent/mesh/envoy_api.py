@@ -16,13 +16,13 @@ from typing import Any
 from twisted.internet.defer import Deferred
 
 from txconsul.agent.mesh.queries import Queries
+from txconsul.api.methods.mesh.envoy_customizations import is_json_setting, of_service
+from txconsul.connect.envoy.envoy_json import LOADING, NOT_INSTALLED, EnvoyAPI, Place, describe
+from txconsul.connect.envoy.errors import BadSetting
+from txconsul.connect.envoy.proxy_config import BOOTSTRAP_JSON
 from txconsul.door.read_responses import ReadResponse
-from txconsul.methods.mesh.envoy_customizations import is_json_setting, of_service
 from txconsul.records.catalog.services import NodeService
 from txconsul.storage.disk_thread import Worker
-from txconsul.xds.envoy_json import LOADING, NOT_INSTALLED, EnvoyAPI, Place, describe
-from txconsul.xds.errors import BadSetting
-from txconsul.xds.proxy_config import BOOTSTRAP_JSON
 
 
 def envoy_api_for(queries: Queries, service: NodeService) -> EnvoyAPI:

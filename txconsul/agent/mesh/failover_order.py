@@ -5,9 +5,9 @@ from __future__ import annotations
 from txconsul.agent.mesh.gateway_queries import mesh_gateways
 from txconsul.agent.mesh.queries import Queries
 from txconsul.agent.mesh.service_queries import service_instances
+from txconsul.connect.envoy.builders.locality import first_locality, locality_of, order_by_region
 from txconsul.records.config_entry.locality import ORDER_BY_LOCALITY
 from txconsul.records.mesh.discovery_chain import CompiledDiscoveryChain, DiscoveryTarget
-from txconsul.xds.builders.locality import first_locality, locality_of, order_by_region
 
 
 def failover_orders(queries: Queries, chain: CompiledDiscoveryChain) -> dict[str, tuple[str, ...]]:

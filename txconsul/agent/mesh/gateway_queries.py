@@ -12,13 +12,13 @@ from typing import Any, NamedTuple
 
 from twisted.internet.task import deferLater
 
+from txconsul.agent.cache.stored_entries import as_response
 from txconsul.agent.mesh.queries import Queries, SharedWatch
-from txconsul.agent.requests.stored_entries import as_response
+from txconsul.api.methods import ui
+from txconsul.api.methods.catalog import reads
+from txconsul.api.methods.mesh import federation
 from txconsul.door.method_registry import Method
 from txconsul.door.read_responses import ReadResponse
-from txconsul.methods import ui
-from txconsul.methods.catalog import reads
-from txconsul.methods.mesh import federation
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.consul_rpc_bodies import ServiceDumpBody

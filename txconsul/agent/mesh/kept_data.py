@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections import Counter
 
 from txconsul.agent.mesh.proxy_sources import ProxySources
+from txconsul.basics.steps import Steps
 from txconsul.records.query import ReadRequest
-from txconsul.steps import Steps
 
 #: A method with its request, or the name of a service whose certificate a terminating gateway has.
 Need = tuple[str, ReadRequest] | str

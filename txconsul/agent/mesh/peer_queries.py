@@ -10,12 +10,12 @@ from twisted.internet.task import deferLater
 from twisted.logger import Logger
 
 from txconsul.agent.mesh.queries import WAIT_SECONDS, Queries
-from txconsul.connect.certificate_parsing import UNREADABLE
+from txconsul.api.methods import peering
+from txconsul.api.methods.catalog import reads
+from txconsul.connect.ca.certificate_parsing import UNREADABLE
 from txconsul.door.method_registry import Method
 from txconsul.door.read_responses import ReadResponse
 from txconsul.errors import TxconsulError
-from txconsul.methods import peering
-from txconsul.methods.catalog import reads
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.requests import ServiceSpecificRequest
 from txconsul.records.peering import (

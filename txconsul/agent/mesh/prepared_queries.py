@@ -13,13 +13,22 @@ from twisted.internet.task import deferLater
 
 from txconsul.agent.mesh.queries import Queries
 from txconsul.agent.tokens.proxy_tokens import PROXY_SOURCE
-from txconsul.caching.entry import RETENTION_SECONDS
+from txconsul.api.methods.catalog.prepared_queries import QueryNotFound
+from txconsul.api.methods.catalog.query_execution import execute
+from txconsul.basics.caching.entry import RETENTION_SECONDS
+from txconsul.connect.envoy.builders.endpoints import Instances
+from txconsul.connect.envoy.builders.upstreams import (
+    ResolvedUpstream,
+    UpstreamTarget,
+    resolved_upstream,
+    service_target,
+    single_target_chain,
+)
+from txconsul.connect.envoy.proxy_config import UpstreamSettings
 from txconsul.connect.sni import internal_server_name
 from txconsul.door.method_registry import call_method
 from txconsul.door.read_responses import ReadResponse
 from txconsul.language.duration import SECOND
-from txconsul.methods.catalog.prepared_queries import QueryNotFound
-from txconsul.methods.catalog.query_execution import execute
 from txconsul.records.catalog.nodes import CheckServiceNode, instance_key
 from txconsul.records.catalog.prepared_queries import PreparedQueryExecuteRequest, PreparedQueryExecuteResponse
 from txconsul.records.catalog.services import Upstream
@@ -27,15 +36,6 @@ from txconsul.records.health import WARNING, HealthCheck
 from txconsul.records.mesh.discovery_chain import DiscoveryTarget
 from txconsul.records.query import Context, QueryOptions
 from txconsul.state.schema.gateway_kinds import TERMINATING
-from txconsul.xds.builders.endpoints import Instances
-from txconsul.xds.builders.upstreams import (
-    ResolvedUpstream,
-    UpstreamTarget,
-    resolved_upstream,
-    service_target,
-    single_target_chain,
-)
-from txconsul.xds.proxy_config import UpstreamSettings
 
 #: Seconds between two executions of a query.
 POLL_SECONDS = 10

@@ -8,8 +8,8 @@ from typing import NamedTuple
 from twisted.internet.defer import Deferred, succeed
 from twisted.internet.interfaces import IReactorTime
 
+from txconsul.agent.cache.agent_cache import AgentCache
 from txconsul.agent.local.exposed_checks import ExposedChecks
-from txconsul.agent.requests.agent_cache import AgentCache
 from txconsul.door.agent_context import Leaves, LocalServices
 from txconsul.door.authorizer import Authorizer
 from txconsul.records.catalog.services import Locality

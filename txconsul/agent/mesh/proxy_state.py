@@ -26,16 +26,16 @@ from txconsul.agent.mesh.kinds import api_gateway, ingress_gateway, mesh_gateway
 from txconsul.agent.mesh.proxy_registration import RegisteredProxy
 from txconsul.agent.mesh.queries import Queries
 from txconsul.agent.mesh.service_queries import config_entry
+from txconsul.api.methods.mesh import ca
+from txconsul.api.methods.mesh.central_config import merge_proxy, resolve_service_config, service_config_request
+from txconsul.basics.steps import Steps
+from txconsul.connect.envoy.builders.locality import first_locality
+from txconsul.connect.envoy.config_snapshot import ConfigSnapshot, Proxy, make_proxy
 from txconsul.errors import InvalidRequest
-from txconsul.methods.mesh import ca
-from txconsul.methods.mesh.central_config import merge_proxy, resolve_service_config, service_config_request
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.config_entry.mesh import MeshConfigEntry
 from txconsul.records.mesh.service_config import ServiceConfigResponse
-from txconsul.steps import Steps
-from txconsul.xds.builders.locality import first_locality
-from txconsul.xds.config_snapshot import ConfigSnapshot, Proxy, make_proxy
 
 #: The function that collects the data of each kind of proxy. It returns None while required data is missing.
 KINDS: dict[str, Callable[[Queries, Proxy], Steps[ConfigSnapshot | None]]] = {

@@ -18,8 +18,8 @@ from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from txconsul.agent.mesh.blocking_watch import BlockingWatch, Query
 from txconsul.agent.mesh.kept_data import KeptData, Need
 from txconsul.agent.mesh.proxy_sources import ProxySources
-from txconsul.agent.timers import cancel
 from txconsul.agent.tokens.proxy_tokens import PROXY_SOURCE
+from txconsul.basics.steps import Steps
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.method_registry import Method, call_method
 from txconsul.door.read_responses import ReadResponse
@@ -27,7 +27,7 @@ from txconsul.errors import PermissionDenied, RequestRefused, StoredDataDropped,
 from txconsul.language.duration import SECOND
 from txconsul.records.catalog.services import Locality
 from txconsul.records.query import Context, QueryOptions, ReadRequest
-from txconsul.steps import Steps
+from txconsul.system.scheduling.timers import cancel
 
 #: Maximum duration of one blocking query, in seconds.
 WAIT_SECONDS = 600

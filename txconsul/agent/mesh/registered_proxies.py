@@ -29,15 +29,15 @@ from txconsul.agent.mesh.queries import Queries, SharedWatches
 from txconsul.agent.mesh.update_rate import UpdateRate
 from txconsul.agent.tokens.agent_tokens import AgentTokens
 from txconsul.agent.tokens.proxy_tokens import ProxyTokens
+from txconsul.basics.steps import Steps
+from txconsul.connect.envoy.builders.upstreams import missing_gateways
+from txconsul.connect.envoy.config_snapshot import ConfigSnapshot
+from txconsul.connect.envoy.kinds.sidecar import Sidecar
 from txconsul.door.authorizer import TokenUnresolved
 from txconsul.errors import PermissionDenied, TxconsulError
 from txconsul.metrics.entrances import Entrance
 from txconsul.metrics.jobs import NoJob
 from txconsul.records.operator.entrances import NO_ROUTE
-from txconsul.steps import Steps
-from txconsul.xds.builders.upstreams import missing_gateways
-from txconsul.xds.config_snapshot import ConfigSnapshot
-from txconsul.xds.kinds.sidecar import Sidecar
 
 
 class RegisteredProxies(Service):

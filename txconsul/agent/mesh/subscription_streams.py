@@ -13,18 +13,18 @@ from hashlib import blake2b
 from twisted.application.service import Service
 from twisted.internet.defer import CancelledError, Deferred
 
+from txconsul.agent.cache.agent_cache import AgentCache
 from txconsul.agent.mesh.subscription_values import SubscribedValue, SubscriptionReader
-from txconsul.agent.requests.agent_cache import AgentCache
 from txconsul.agent.tokens.stream_tokens import StreamTokens
 from txconsul.basics.backoff import Backoff
-from txconsul.codec import json
+from txconsul.basics.steps import Steps
 from txconsul.door.door_context import DoorContext
 from txconsul.errors import PermissionDenied, StoredDataDropped, TxconsulError, is_acl_not_found
 from txconsul.metrics.jobs import NoJob
+from txconsul.records.codec import json
 from txconsul.records.mesh.subscriptions import HEARTBEAT_SECONDS, MeshSubscribeRequest
-from txconsul.scheduling.alarm import Alarm
-from txconsul.scheduling.query_loop import follow
-from txconsul.steps import Steps
+from txconsul.system.scheduling.alarm import Alarm
+from txconsul.system.scheduling.query_loop import follow
 
 #: The pauses after a failed query.
 RETRY = Backoff(0.5, 5.0)

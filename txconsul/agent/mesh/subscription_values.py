@@ -13,8 +13,10 @@ from typing import Any
 from msgspec import Struct
 from twisted.internet.defer import Deferred
 
-from txconsul.api.wan_addresses import with_wan_address
-from txconsul.codec import json
+from txconsul.api.http.wan_addresses import with_wan_address
+from txconsul.api.methods.catalog import reads
+from txconsul.api.methods.mesh import ca, config_entries, discovery_chain, intentions
+from txconsul.basics.steps import Steps
 from txconsul.door.authorizer import TokenUnresolved
 from txconsul.door.door_context import DoorContext
 from txconsul.door.long_reads import in_steps
@@ -23,10 +25,9 @@ from txconsul.door.read_responses import ReadResponse
 from txconsul.errors import PermissionDenied
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
-from txconsul.methods.catalog import reads
-from txconsul.methods.mesh import ca, config_entries, discovery_chain, intentions
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.requests import DCSpecificRequest, ServiceSpecificRequest
+from txconsul.records.codec import json
 from txconsul.records.config_entry.requests import ConfigEntryQuery
 from txconsul.records.health import CRITICAL, WARNING
 from txconsul.records.mesh import subscriptions as kinds
@@ -36,7 +37,6 @@ from txconsul.records.mesh.intentions import IntentionMatchEntry, IntentionQuery
 from txconsul.records.mesh.subscriptions import InstanceRow, MeshSubscription, missing_read_permission
 from txconsul.records.query import NOWHERE, Context, QueryOptions, QuerySource
 from txconsul.state.schema.gateway_kinds import TERMINATING
-from txconsul.steps import Steps
 
 #: The longest blocking query, in seconds.
 WAIT_SECONDS = 600

@@ -10,7 +10,15 @@ from txconsul.agent.mesh.peer_queries import imported_instances
 from txconsul.agent.mesh.queries import Queries
 from txconsul.agent.mesh.service_queries import config_entry, service_instances
 from txconsul.agent.mesh.upstreams import resolve_upstream
-from txconsul.methods.mesh import gateways, implicit_upstreams
+from txconsul.api.methods.mesh import gateways, implicit_upstreams
+from txconsul.basics.steps import Steps
+from txconsul.connect.envoy.builders.endpoints import Instances
+from txconsul.connect.envoy.config_snapshot import Proxy
+from txconsul.connect.envoy.kinds.destinations import ExternalDestination
+from txconsul.connect.envoy.kinds.original_destination import TRANSPARENT
+from txconsul.connect.envoy.kinds.transparent_proxy import Outbound
+from txconsul.connect.envoy.kinds.upstream_addresses import ImplicitUpstream
+from txconsul.connect.envoy.proxy_config import upstream_settings
 from txconsul.records.catalog.requests import ServiceSpecificRequest
 from txconsul.records.catalog.services import MeshGatewayConfig, Upstream
 from txconsul.records.config_entry.base import HTTP_LIKE
@@ -18,14 +26,6 @@ from txconsul.records.config_entry.resolver import ServiceResolverConfigEntry, S
 from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
 from txconsul.records.mesh.implicit_upstreams import IntentionUpstreamsRequest, PartitionSpecificRequest
 from txconsul.records.mesh.intentions import ANY
-from txconsul.steps import Steps
-from txconsul.xds.builders.endpoints import Instances
-from txconsul.xds.config_snapshot import Proxy
-from txconsul.xds.kinds.destinations import ExternalDestination
-from txconsul.xds.kinds.original_destination import TRANSPARENT
-from txconsul.xds.kinds.transparent_proxy import Outbound
-from txconsul.xds.kinds.upstream_addresses import ImplicitUpstream
-from txconsul.xds.proxy_config import upstream_settings
 
 
 def collect_outbound(queries: Queries, proxy: Proxy) -> Steps[Outbound | None]:

@@ -8,8 +8,8 @@ from math import inf
 
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 
-from txconsul.agent.timers import cancel
-from txconsul.scheduling.time_slices import TimeSlicer
+from txconsul.system.scheduling.time_slices import TimeSlicer
+from txconsul.system.scheduling.timers import cancel
 
 #: Seconds in which changes are collected before they are sent, since several often come together.
 GATHER_SECONDS = 0.1

@@ -10,15 +10,9 @@ from txconsul.agent.mesh.peer_queries import imported_instances, peer_trust
 from txconsul.agent.mesh.prepared_queries import query_upstream
 from txconsul.agent.mesh.queries import Queries
 from txconsul.agent.mesh.service_queries import known_instances, service_instances
-from txconsul.errors import NoPathToDatacenter
-from txconsul.methods.mesh import discovery_chain
-from txconsul.records.catalog.services import MeshGatewayConfig, PeeringServiceMeta, Upstream
-from txconsul.records.config_entry.locality import FAILOVER
-from txconsul.records.config_entry.resolver import ServiceResolverSubset
-from txconsul.records.mesh.discovery_chain import CompiledDiscoveryChain, DiscoveryChainRequest, DiscoveryTarget
-from txconsul.records.peering import PeerTrust
-from txconsul.xds.builders.endpoints import Instances
-from txconsul.xds.builders.upstreams import (
+from txconsul.api.methods.mesh import discovery_chain
+from txconsul.connect.envoy.builders.endpoints import Instances
+from txconsul.connect.envoy.builders.upstreams import (
     PREPARED_QUERY,
     ResolvedUpstream,
     UpstreamTarget,
@@ -29,7 +23,13 @@ from txconsul.xds.builders.upstreams import (
     single_target_chain,
     upstream_name,
 )
-from txconsul.xds.proxy_config import UpstreamSettings, upstream_settings
+from txconsul.connect.envoy.proxy_config import UpstreamSettings, upstream_settings
+from txconsul.errors import NoPathToDatacenter
+from txconsul.records.catalog.services import MeshGatewayConfig, PeeringServiceMeta, Upstream
+from txconsul.records.config_entry.locality import FAILOVER
+from txconsul.records.config_entry.resolver import ServiceResolverSubset
+from txconsul.records.mesh.discovery_chain import CompiledDiscoveryChain, DiscoveryChainRequest, DiscoveryTarget
+from txconsul.records.peering import PeerTrust
 
 
 def resolve_upstream(

@@ -22,16 +22,16 @@ from txconsul.agent.mesh.proxy_registration import LocalRegistration, Registrati
 from txconsul.agent.mesh.registered_proxies import RegisteredProxies
 from txconsul.agent.mesh.update_rate import FIRST_GATHER_SECONDS, UpdateRate
 from txconsul.agent.mesh.xds_stream import StreamContext, XDSStream
-from txconsul.agent.timers import cancel
+from txconsul.connect.envoy.delta import Deltas, read_request
+from txconsul.connect.envoy.output import ProxyResources
 from txconsul.door.authorizer import TokenUnresolved
 from txconsul.errors import BadRequest, PermissionDenied, TooManyRequests, TxconsulError
-from txconsul.grpc.metrics import GRPCMetrics
-from txconsul.grpc.server import DEFAULT_KEEPALIVE, GRPCServer, Keepalive, ServerCall
 from txconsul.metrics.metrics import Metrics
-from txconsul.net.throttled_log import ThrottledLog
+from txconsul.net.grpc.metrics import GRPCMetrics
+from txconsul.net.grpc.server import DEFAULT_KEEPALIVE, GRPCServer, Keepalive, ServerCall
 from txconsul.records.operator.entrances import PROXIES
-from txconsul.xds.delta import Deltas, read_request
-from txconsul.xds.output import ProxyResources
+from txconsul.system.scheduling.timers import cancel
+from txconsul.system.throttled_log import ThrottledLog
 
 #: The longest time in seconds that a gateway's replaced listener waits for the clusters of the new one. With the
 #: stream's wait for new queries, its service stays reachable for less than five seconds.
@@ -137,7 +137,7 @@ def _redact(reason: str) -> str:
 
 
 class _Envoy:
-    """One connected Envoy; see L{txconsul.grpc.framing.Conversation}."""
+    """One connected Envoy; see L{txconsul.net.grpc.framing.Conversation}."""
 
     message_bytes_max = _REQUEST_BYTES_MAX
 

@@ -19,19 +19,19 @@ from txconsul.agent.mesh.queries import Queries, SharedWatches
 from txconsul.agent.mesh.registered_proxies import RegisteredProxies
 from txconsul.agent.mesh.update_rate import UpdateRate
 from txconsul.agent.stored.unconfirmed import TRY_SECONDS
-from txconsul.agent.timers import cancel
+from txconsul.basics.steps import Steps
+from txconsul.connect.envoy.called_clusters import CalledClusters
+from txconsul.connect.envoy.config_snapshot import ConfigSnapshot
+from txconsul.connect.envoy.connection_renewal import ConnectionRenewals
+from txconsul.connect.envoy.delta import Deltas, envoy_version, named_admin_address
+from txconsul.connect.envoy.envoy_json import LOADING
+from txconsul.connect.envoy.envoy_protobuf import FILTER
+from txconsul.connect.envoy.output import Output, ProxyResources, SharedParts
 from txconsul.door.authorizer import Authorizer, TokenUnresolved
 from txconsul.errors import InvalidRequest, PermissionDenied, TooManyRequests, TxconsulError
 from txconsul.metrics.entrances import Entrance
 from txconsul.records.operator.entrances import EXTENSION, FAULT, NO_ROUTE
-from txconsul.steps import Steps
-from txconsul.xds.called_clusters import CalledClusters
-from txconsul.xds.config_snapshot import ConfigSnapshot
-from txconsul.xds.connection_renewal import ConnectionRenewals
-from txconsul.xds.delta import Deltas, envoy_version, named_admin_address
-from txconsul.xds.envoy_json import LOADING
-from txconsul.xds.envoy_protobuf import FILTER
-from txconsul.xds.output import Output, ProxyResources, SharedParts
+from txconsul.system.scheduling.timers import cancel
 
 #: The longest time in seconds that an update waits for the first results of queries that are not required. Without
 #: this, Envoy would lose an upstream for a moment whenever its queries are new.

@@ -21,10 +21,10 @@ from twisted.python.failure import Failure
 from txconsul.agent.destination_worker import HANG_SECONDS, HANGS, DestinationWorker, NewWorker, raise_if_refused
 from txconsul.agent.logs.file import CannotLog, LogFile
 from txconsul.agent.logs.syslog import Syslog
-from txconsul.agent.timers import cancel
 from txconsul.configuration.sections.audit import AuditSink
 from txconsul.errors import error_text
 from txconsul.metrics.jobs import Job
+from txconsul.system.scheduling.timers import cancel
 
 #: Seconds for which events are collected, and their bytes that are written at once.
 FLUSH_SECONDS, FLUSH_BYTES = 0.1, 1 << 18

@@ -23,8 +23,8 @@ from twisted.logger import Logger
 
 from txconsul.metrics.jobs import NoJob
 from txconsul.metrics.metrics import Metrics
-from txconsul.scheduling.alarm import Alarm
 from txconsul.system.private_names import is_tested
+from txconsul.system.scheduling.alarm import Alarm
 from txconsul.system.thread_timer import ThreadTimer, open_thread_timer
 
 #: A longer turn is reported.

@@ -16,8 +16,8 @@ from txconsul.interfaces import IMetricExporter, IMetricExporterFactory, INetwor
 from txconsul.language.go.quote import quote
 from txconsul.metrics.jobs import Job
 from txconsul.metrics.metrics import Reported
-from txconsul.process.plugin_loading import METRIC_EXPORTERS
 from txconsul.providers.plugin_calls import PluginCaller, PluginTimedOut, start_call
+from txconsul.system.process.plugin_loading import METRIC_EXPORTERS
 
 #: The longest time in seconds that the start waits for a sink. It is longer than Twisted waits for a connection.
 CONNECT_SECONDS_MAX = 45.0

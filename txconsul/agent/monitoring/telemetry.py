@@ -15,12 +15,12 @@ from twisted.internet.interfaces import IDelayedCall, IReactorTime
 
 from txconsul.agent.event_stream import EventStream
 from txconsul.agent.monitoring.metric_sinks import MetricSink
-from txconsul.agent.timers import cancel
-from txconsul.codec import json
 from txconsul.configuration.sections.agent import TelemetrySection
 from txconsul.errors import Unavailable
 from txconsul.metrics.metrics import INTERVAL_SECONDS, Metrics
 from txconsul.metrics.prefix_filter import PrefixRules
+from txconsul.records.codec import json
+from txconsul.system.scheduling.timers import cancel
 
 #: Intervals that are stored for a slow client.
 QUEUED_INTERVALS_MAX = 6

@@ -10,10 +10,10 @@ from txconsul.acl.ignored_restrictions import ignored_restrictions
 from txconsul.acl.rules import read_rules, read_stored
 from txconsul.acl.token_policies import policies_of
 from txconsul.agent.object_check.kinds import CheckContext, ObjectKind, Problems, differs, fails
+from txconsul.api.methods.acl.binding_rule_evaluation import validate_binding_rule
 from txconsul.configuration.definitions.sidecar import SUFFIX
 from txconsul.errors import InvalidRequest
 from txconsul.leader.repairs import tokens_with_lost_rules
-from txconsul.methods.acl.binding_rule_evaluation import validate_binding_rule
 from txconsul.records.acl.objects import ACLAuthMethod, ACLBindingRule, ACLPolicy
 from txconsul.records.weak_decode import plain_name
 

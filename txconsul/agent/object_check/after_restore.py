@@ -12,12 +12,12 @@ from twisted.internet.defer import Deferred
 from twisted.internet.task import deferLater
 from twisted.logger import Logger
 
-from txconsul.agent.timers import cancel, in_background
+from txconsul.basics.steps import Steps
 from txconsul.language.go.quote import quote
 from txconsul.leader.repairs import repairs
 from txconsul.metrics.jobs import NoJob
 from txconsul.records.operator.object_problems import FAILS, BrokenObjects, ObjectProblem
-from txconsul.steps import Steps
+from txconsul.system.scheduling.timers import cancel, in_background
 
 if TYPE_CHECKING:
     from txconsul.door.authorizer import Authorizer

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from txconsul.agent.object_check.kinds import differs
+from txconsul.connect.envoy.proxy_config import proxy_settings
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.config_entry.api_gateway_routes import HTTPFilters, HTTPRouteConfigEntry
 from txconsul.records.config_entry.base import HTTP_LIKE
@@ -13,7 +14,6 @@ from txconsul.records.config_entry.router import ServiceRouteMatch, ServiceRoute
 from txconsul.records.mesh.discovery_chain import CompiledDiscoveryChain
 from txconsul.records.operator.object_problems import ObjectProblem
 from txconsul.state.store import Store
-from txconsul.xds.proxy_config import proxy_settings
 
 #: What a provider without C{ClockSkewSeconds} stores.
 _DEFAULT_SKEW_SECONDS = 30

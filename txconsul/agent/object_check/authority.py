@@ -7,7 +7,7 @@ import os
 from cryptography import x509
 
 from txconsul.agent.object_check.kinds import CheckContext, ObjectKind, Problems
-from txconsul.connect.certificate_parsing import read_certificate
+from txconsul.connect.ca.certificate_parsing import read_certificate
 from txconsul.errors import InvalidRequest, TxconsulError
 from txconsul.providers.builtin_ca import BuiltinCA
 from txconsul.providers.ca_providers import CAProviders

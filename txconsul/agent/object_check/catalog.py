@@ -6,10 +6,10 @@ import re
 from collections.abc import Iterator
 
 from txconsul.agent.object_check.kinds import CheckContext, ObjectKind, Problems, differs, fails
-from txconsul.http.parser import TARGET_BYTES_MAX
+from txconsul.api.methods.catalog.large_removals import ROWS_MAX, rows_of_node
+from txconsul.api.methods.kv.keys import has_dot_segments
 from txconsul.language.go.quote import quote
-from txconsul.methods.catalog.large_removals import ROWS_MAX, rows_of_node
-from txconsul.methods.kv.keys import has_dot_segments
+from txconsul.net.http_server.parser import TARGET_BYTES_MAX
 from txconsul.records.catalog.prepared_queries import PreparedQuery
 from txconsul.state.query_template import QueryTemplate
 

@@ -17,9 +17,9 @@ from txconsul.agent.object_check.config_entries import CONFIG_ENTRIES, UNKNOWN_K
 from txconsul.agent.object_check.kinds import CheckContext, ObjectKind, Problems, fails, own_fault
 from txconsul.agent.object_check.letter_case import POLICY_SPELLINGS, TOKEN_SPELLINGS
 from txconsul.agent.object_check.proxies import DISCOVERY_CHAINS, ProxyBuilder
+from txconsul.basics.steps import Steps
 from txconsul.door.long_reads import in_steps
 from txconsul.errors import TxconsulError
-from txconsul.steps import Steps
 
 _KINDS: tuple[ObjectKind[Any], ...] = (
     *(POLICIES, TOKENS, LEGACY_TOKENS, AUTH_METHODS, BINDING_RULES),

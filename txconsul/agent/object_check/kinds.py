@@ -6,11 +6,11 @@ from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass
 from typing import Any
 
+from txconsul.basics.steps import Steps
 from txconsul.door.acl_context import AuthMethodTypes
 from txconsul.providers.ca_providers import CAPlugins
 from txconsul.records.operator.object_problems import DIFFERS, FAILS, ObjectProblem
 from txconsul.state.store import Store
-from txconsul.steps import Steps
 from txconsul.storage.disk_thread import Worker
 
 Problems = list[ObjectProblem]

@@ -9,10 +9,10 @@ from txconsul.acl.authorizer import PolicyAuthorizer
 from txconsul.acl.rules import read_stored
 from txconsul.acl.token_policies import policies_of
 from txconsul.agent.object_check.kinds import CheckContext, ObjectKind, Problems, differs
+from txconsul.basics.steps import Steps
 from txconsul.door.long_reads import in_steps
 from txconsul.errors import InvalidRequest
 from txconsul.language.go.quote import quote
-from txconsul.steps import Steps
 
 #: Returns the refused services, each with the rule that refuses it.
 type _Refusals = Callable[[], list[tuple[str, str]]]

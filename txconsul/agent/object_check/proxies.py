@@ -25,22 +25,22 @@ from txconsul.agent.mesh.queries import Queries, SharedWatches
 from txconsul.agent.object_check import applied_settings
 from txconsul.agent.object_check.config_entries import mesh_write_advice, needs_mesh_write
 from txconsul.agent.object_check.kinds import CheckContext, ObjectKind, Problems, differs, fails, own_fault
+from txconsul.api.methods.mesh import discovery_chain
+from txconsul.api.methods.mesh.central_config import merge_service
+from txconsul.api.methods.mesh.envoy_customizations import Customizations, of_service, without_customizations
+from txconsul.basics.steps import Steps
+from txconsul.connect.envoy.builders.addresses import is_ip
+from txconsul.connect.envoy.builders.secrets import KEPT_BY_ENVOY
+from txconsul.connect.envoy.output import Output, ProxyResources, SharedParts
 from txconsul.door.authorizer import ALLOW_ALL
 from txconsul.door.method_registry import METHODS, Read
 from txconsul.door.read_responses import ReadResponse
-from txconsul.methods.mesh import discovery_chain
-from txconsul.methods.mesh.central_config import merge_service
-from txconsul.methods.mesh.envoy_customizations import Customizations, of_service, without_customizations
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.mesh.certificate_requests import IssuedCert
 from txconsul.records.mesh.discovery_chain import DiscoveryChainRequest
 from txconsul.records.operator.object_problems import ObjectProblem
 from txconsul.records.query import ReadRequest
 from txconsul.state.store import Store
-from txconsul.steps import Steps
-from txconsul.xds.builders.addresses import is_ip
-from txconsul.xds.builders.secrets import KEPT_BY_ENVOY
-from txconsul.xds.output import Output, ProxyResources, SharedParts
 
 _CHAIN_KINDS = ("service-router", "service-splitter", "service-resolver")
 #: A log line about an extension that Consul would apply. One whose constraint on a version is not met is skipped there.

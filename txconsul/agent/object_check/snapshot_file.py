@@ -13,6 +13,7 @@ from twisted.python.failure import Failure
 
 from txconsul.agent.object_check.check import Progress, find_problems
 from txconsul.agent.object_check.kinds import CheckContext, Problems
+from txconsul.basics.steps import finish
 from txconsul.configuration import AgentConfiguration
 from txconsul.leader.repairs import apply_repairs
 from txconsul.net.memory import Wire
@@ -21,7 +22,6 @@ from txconsul.providers.ca_providers import CAPlugins
 from txconsul.records.catalog.services import SERVERS_SERVICE
 from txconsul.state.snapshot_restore import load
 from txconsul.state.store import Store
-from txconsul.steps import finish
 from txconsul.storage.disk_thread import Inline
 
 

@@ -16,13 +16,13 @@ from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from txconsul.agent.timers import cancel
+from txconsul.api.methods.catalog import coordinates
 from txconsul.door.method_registry import call_method
 from txconsul.interfaces import ICaller
-from txconsul.methods.catalog import coordinates
 from txconsul.metrics.jobs import Job
 from txconsul.records.catalog.coordinates import CoordinateUpdateRequest, Position
 from txconsul.records.query import Context
+from txconsul.system.scheduling.timers import cancel
 
 #: The total rate of updates a second, and the minimum interval in seconds (Consul's C{sync_coordinate_rate_target} and
 #: C{sync_coordinate_interval_min}).

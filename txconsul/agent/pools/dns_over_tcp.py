@@ -13,9 +13,9 @@ from ipaddress import IPv4Address, IPv6Address
 from pathlib import Path
 from random import SystemRandom
 
-from txconsul.dns.message import AAAA, ANY, A, BadName, Malformed, Message, Question, decode, encode, make_name
-from txconsul.dns.recursor import Recursor
-from txconsul.dns.settings import DNSSettings
+from txconsul.api.dns.message import AAAA, ANY, A, BadName, Malformed, Message, Question, decode, encode, make_name
+from txconsul.api.dns.recursor import Recursor
+from txconsul.api.dns.settings import DNSSettings
 from txconsul.interfaces import INetwork
 
 RESOLV_CONF = "/etc/resolv.conf"

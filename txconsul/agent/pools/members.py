@@ -10,9 +10,9 @@ from collections.abc import Iterator
 from ipaddress import ip_address
 from socket import inet_ntoa
 
-from txconsul.codec.json import PlainMap
 from txconsul.gossip.pool import GossipPool
 from txconsul.records.catalog.coordinates import Coordinate, DatacenterMap
+from txconsul.records.codec.json import PlainMap
 from txconsul.serf.members import Member
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.server_members import server_of

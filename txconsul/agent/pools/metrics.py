@@ -14,7 +14,6 @@ from functools import partial
 from twisted.internet.interfaces import IReactorTime
 
 from txconsul.agent.pools.pools import Pools
-from txconsul.agent.timers import PeriodicService
 from txconsul.gossip.pool import GossipPool
 from txconsul.metrics.instruments import Counter, InstrumentName, Sample
 from txconsul.metrics.jobs import NoJob
@@ -22,6 +21,7 @@ from txconsul.metrics.metrics import Gauge, Metrics
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.outputs import Event, EventKind, MemberEvent, UserEventReceived
 from txconsul.swim.messages import MemberState
+from txconsul.system.scheduling.timers import PeriodicService
 
 #: Seconds between two measurements of the queues' lengths.
 QUEUE_SECONDS = 30.0

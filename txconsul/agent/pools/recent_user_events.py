@@ -15,16 +15,16 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import asdict
 
-from txconsul.codec import gomsgpack
 from txconsul.errors import PeerMisbehaved, error_text
 from txconsul.language.regexp.matching import Allowance, Pattern, TooCostly
 from txconsul.language.regexp.syntax import BadRegexp
 from txconsul.language.uuids import UUID_TEXT
-from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.catalog.services import NodeService
+from txconsul.records.codec import gomsgpack
 from txconsul.records.event import EVENT_VERSION, EventPayload, UserEvent
 from txconsul.records.remote_exec import COMMAND_EVENT
 from txconsul.serf.outputs import UserEventReceived
+from txconsul.system.throttled_log import ThrottledLog
 
 if TYPE_CHECKING:
     from txconsul.agent.pools.pools import Pools

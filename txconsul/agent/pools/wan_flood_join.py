@@ -11,12 +11,12 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.python.failure import Failure
 
 from txconsul.agent.pools.tags import wan_name_of
-from txconsul.agent.timers import PeriodicService
 from txconsul.gossip.pool import GossipPool, JoinFailed
 from txconsul.metrics.jobs import NoJob
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.outputs import Event, EventKind, MemberEvent
 from txconsul.serf.server_members import ServerParts, server_of
+from txconsul.system.scheduling.timers import PeriodicService
 
 #: Seconds between two searches for missing servers. A server that joins the datacenter also starts one.
 FLOOD_SECONDS = 60.0

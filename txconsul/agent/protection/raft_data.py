@@ -6,8 +6,8 @@ from txconsul.agent.agent_warnings import AgentWarnings
 from txconsul.agent.protection.record import ProtectionFile
 from txconsul.agent.server.datacenter_members import servers_in
 from txconsul.configuration.protection_file import ALONE, IN_GROUP
-from txconsul.consensus import Consensus, Observer
 from txconsul.gossip.pool import GossipPool
+from txconsul.raft.runner import Consensus, Observer
 from txconsul.records.operator.client_problems import LOST_RAFT_DATA
 from txconsul.records.raft.log import Suffrage
 from txconsul.remedies.data_directory import refill_new_cluster, regain_raft_data

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 
 from txconsul.configuration.own_files import SECURED_AGENT_FILE
-from txconsul.connect.agents_authority import fingerprint
+from txconsul.connect.ca.agents_authority import fingerprint
 from txconsul.errors import TxconsulError
 from txconsul.records.secure.cluster import Founding, RecordWithSecrets, ServerCopy, decode
 from txconsul.records.secure.setup import Credentials

@@ -17,14 +17,13 @@ from twisted.internet.task import deferLater
 from twisted.logger import Logger
 
 from txconsul.agent.agent_warnings import AgentWarnings
-from txconsul.agent.timers import cancel, in_background
 from txconsul.agent.tokens.agent_tokens import DEFAULT_KINDS, AgentTokens, kind_of
+from txconsul.api.methods.acl import queries, tokens
 from txconsul.basics.backoff import Backoff
 from txconsul.door.door_context import Ask
 from txconsul.door.method_registry import call_method
 from txconsul.door.token_resolver import RootDenied
 from txconsul.errors import BadRequest, ConfigurationError, TxconsulError, Unavailable, is_acl_not_found
-from txconsul.methods.acl import queries, tokens
 from txconsul.metrics.jobs import NoJob
 from txconsul.records.acl.requests import (
     BY_SECRET,
@@ -35,6 +34,7 @@ from txconsul.records.acl.requests import (
 from txconsul.records.operator.client_problems import MANAGEMENT_BY_DEFAULT
 from txconsul.records.query import Context, QueryOptions
 from txconsul.remedies.tokens import replace_management_default
+from txconsul.system.scheduling.timers import cancel, in_background
 
 #: The pauses before the servers are asked again about the tokens in use, until they have found them harmless.
 RECHECK = Backoff(1.0, 60.0)

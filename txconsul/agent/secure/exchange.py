@@ -17,10 +17,9 @@ from twisted.logger import Logger
 
 from txconsul.agent.secure.server_calls import SetupCalls
 from txconsul.agent.secure.wan_members import WANMembers
-from txconsul.agent.timers import cancel, in_background
 from txconsul.basics.backoff import Backoff
-from txconsul.connect.agents_authority import chain_problem, fingerprint, server_name
-from txconsul.connect.known_datacenters import (
+from txconsul.connect.ca.agents_authority import chain_problem, fingerprint, server_name
+from txconsul.connect.ca.known_datacenters import (
     addressed_to,
     known_datacenter,
     report_of,
@@ -36,8 +35,9 @@ from txconsul.records.secure.datacenters import DatacenterReport
 from txconsul.records.secure.setup import EXCHANGE, SetupRefused, SetupRequest, SetupResponse
 from txconsul.rpc.setup.client import ExpectedServer
 from txconsul.rpc.setup.server import SetupCaller
-from txconsul.scheduling.alarm import Alarm
 from txconsul.state.secure import CLUSTER_WATCH
+from txconsul.system.scheduling.alarm import Alarm
+from txconsul.system.scheduling.timers import cancel, in_background
 
 #: Seconds between two exchanges while nothing changes.
 IDLE_SECONDS = 60.0

@@ -8,11 +8,11 @@ from collections.abc import Mapping
 
 from txconsul.agent.secure.agent_file import AgentFile, CannotSetUp
 from txconsul.configuration.agent_configuration import AgentConfiguration
-from txconsul.connect.agents_authority import fingerprint
+from txconsul.connect.ca.agents_authority import fingerprint
 from txconsul.errors import mask_secrets
-from txconsul.process.child_processes import INVITATION_VARIABLE
 from txconsul.records.secure.cluster import CLIENT, DATACENTER
 from txconsul.records.secure.invitation import Invitation, parse_invitation
+from txconsul.system.process.child_processes import INVITATION_VARIABLE
 
 _BYTES_MAX = 64 * 1024
 _LINE_START = re.compile(r"\W*txconsul\d+\.[a-z]+\.eyJ")

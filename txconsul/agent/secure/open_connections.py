@@ -13,7 +13,7 @@ from txconsul.agent.secure.tls import SecuredTLS
 from txconsul.agent.secure.trust import VerifiedPeer
 from txconsul.metrics.jobs import NoJob
 from txconsul.records.secure.cluster import CLOSE_SECONDS
-from txconsul.scheduling.alarm import Alarm
+from txconsul.system.scheduling.alarm import Alarm
 
 
 class OpenConnections(Service):

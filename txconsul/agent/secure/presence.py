@@ -12,15 +12,15 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import deferLater
 from twisted.logger import Logger
 
-from txconsul.agent.requests.routing import Routing
+from txconsul.agent.routing.routing import Routing
 from txconsul.agent.secure.secured_agent import SecuredAgent
 from txconsul.agent.timed_calls import HEAD_START_SECONDS, first_result
-from txconsul.agent.timers import cancel, in_background
+from txconsul.api.methods.secure.agents import report_presence
 from txconsul.basics.backoff import Backoff
 from txconsul.errors import TxconsulError
-from txconsul.methods.secure.agents import report_presence
 from txconsul.metrics.jobs import NoJob
 from txconsul.records.secure.operator import PresenceRequest
+from txconsul.system.scheduling.timers import cancel, in_background
 
 #: So many reports are sent, at least, in the time of silence that allows a takeover.
 REPORTS = 4

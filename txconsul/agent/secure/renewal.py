@@ -17,10 +17,9 @@ from txconsul.agent.pools.pools import Pools
 from txconsul.agent.secure.given_invitation import read_invitation
 from txconsul.agent.secure.secured_agent import SecuredAgent
 from txconsul.agent.secure.server_calls import SetupCalls, configured_servers
-from txconsul.agent.timers import cancel, in_background
 from txconsul.basics.backoff import Backoff, spread_seconds
 from txconsul.configuration.agent_configuration import AgentConfiguration
-from txconsul.connect.agents_authority import fingerprint, server_name
+from txconsul.connect.ca.agents_authority import fingerprint, server_name
 from txconsul.errors import TxconsulError, Unavailable
 from txconsul.gossip.addresses import parse
 from txconsul.gossip.pool import GossipPool
@@ -32,11 +31,12 @@ from txconsul.records.secure.cluster import ServerAddresses
 from txconsul.records.secure.setup import RENEW, SetupRefused, SetupRequest
 from txconsul.rpc.dialer import Peer
 from txconsul.rpc.setup.client import ExpectedServer
-from txconsul.scheduling.alarm import Alarm
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.outputs import Event, MemberEvent
 from txconsul.serf.server_members import server_of
 from txconsul.storage.disk_thread import Worker
+from txconsul.system.scheduling.alarm import Alarm
+from txconsul.system.scheduling.timers import cancel, in_background
 
 #: The gossip tag with the version of the authority that an agent uses.
 VERSION_TAG = "authority"

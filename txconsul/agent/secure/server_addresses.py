@@ -6,17 +6,17 @@ from twisted.application.service import Service
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
 
+from txconsul.api.methods.operator import status
+from txconsul.api.rpc.methods import CALLED
 from txconsul.door.server_context import RaftAccess
 from txconsul.leader.secure.admission import Identify, address_problem
-from txconsul.methods.operator import status
 from txconsul.metrics.jobs import NoJob
-from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.raft.status import ServerIdentity
 from txconsul.rpc.dialer import Dialer, Peer
 from txconsul.rpc.one_shot_call import one_shot_call
 from txconsul.rpc.server_port_protocols import FirstByte
-from txconsul.rpc_api.methods import CALLED
+from txconsul.system.throttled_log import ThrottledLog
 
 #: Seconds within which a server must say who it is.
 RESPONSE_SECONDS = 4.0

@@ -13,14 +13,14 @@ from txconsul.agent.checks.programs import program_starter
 from txconsul.agent.environment import Environment
 from txconsul.agent.joining.retry_join_setup import resolve_entries
 from txconsul.agent.pools.join_addresses import resolve
-from txconsul.agent.timers import cancel
 from txconsul.configuration.agent_configuration import AgentConfiguration
-from txconsul.connect.agents_authority import self_signed
+from txconsul.connect.ca.agents_authority import self_signed
 from txconsul.errors import TxconsulError, Unavailable
 from txconsul.interfaces import INetwork
 from txconsul.language.host_port import join_address, split_address
 from txconsul.records.secure.setup import REDEEM, SetupRefused, SetupRequest, SetupResponse
 from txconsul.rpc.setup.client import ExpectedServer, SetupIdentity, UntrustedServer, setup_call
+from txconsul.system.scheduling.timers import cancel
 
 #: Seconds after which the next server is asked too, since one that is off does not refuse the connection.
 NEXT_SECONDS = 1.0

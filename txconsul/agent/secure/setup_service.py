@@ -14,8 +14,8 @@ from msgspec.structs import replace
 from twisted.application.service import Service
 
 from txconsul.agent.secure.wan_members import WANMembers
-from txconsul.connect.agents_authority import chain_problem, fingerprint, server_name
-from txconsul.connect.certificate_parsing import BadCertificate, extension
+from txconsul.connect.ca.agents_authority import chain_problem, fingerprint, server_name
+from txconsul.connect.ca.certificate_parsing import BadCertificate, extension
 from txconsul.errors import NoLeader, Unavailable
 from txconsul.language.host_port import join_address
 from txconsul.leader.secure.datacenters import DatacenterAdmission

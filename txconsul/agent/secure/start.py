@@ -27,8 +27,8 @@ from txconsul.agent.server.stores import Stores
 from txconsul.basics.backoff import Backoff
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.configuration.own_files import SECURED_AGENT_FILE
-from txconsul.connect.agents_authority import credentials_for, new_founding, new_private_key
-from txconsul.connect.known_datacenters import as_secondary
+from txconsul.connect.ca.agents_authority import credentials_for, new_founding, new_private_key
+from txconsul.connect.ca.known_datacenters import as_secondary
 from txconsul.errors import DiskFailed, DiskFull, TxconsulError
 from txconsul.interfaces import INetwork, ISinglePortNetwork
 from txconsul.metrics.metrics import Metrics

@@ -8,13 +8,13 @@ from msgspec.structs import replace
 from twisted.logger import Logger
 
 from txconsul.agent.secure.secured_agent import SecuredAgent
-from txconsul.agent.timers import in_background
 from txconsul.door.server_context import ServerContext
 from txconsul.errors import DiskFailed, DiskFull
 from txconsul.leader.state_watcher import StateWatcher
 from txconsul.metrics.jobs import NoJob
 from txconsul.records.secure.cluster import ServerCopy
 from txconsul.state.secure import CLUSTER_WATCH, REMOVED_WATCH, SERVERS_WATCH, secure_state
+from txconsul.system.scheduling.timers import in_background
 
 #: Seconds between two checks while the server catches up.
 _CATCH_UP_SECONDS = 0.5

@@ -21,7 +21,7 @@ from txconsul.agent.certificates.internal_tls import InternalTLS
 from txconsul.agent.secure.secured_agent import SecuredAgent
 from txconsul.agent.secure.trust import NotTrusted, VerifiedPeer
 from txconsul.configuration.agent_configuration import AgentConfiguration
-from txconsul.connect.agents_authority import ordinary_chain
+from txconsul.connect.ca.agents_authority import ordinary_chain
 from txconsul.net.tls.certificates import certificates, pair
 from txconsul.net.tls.chains import authority_store, verified_chain
 from txconsul.net.tls.contexts import select_protocol

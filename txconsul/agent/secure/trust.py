@@ -7,8 +7,8 @@ from typing import NamedTuple
 
 from cryptography import x509
 
-from txconsul.connect.agents_authority import fingerprint
-from txconsul.connect.certificate_parsing import BadCertificate, extension
+from txconsul.connect.ca.agents_authority import fingerprint
+from txconsul.connect.ca.certificate_parsing import BadCertificate, extension
 from txconsul.errors import TxconsulError
 from txconsul.records.secure.setup import Credentials
 

@@ -12,7 +12,7 @@ from txconsul.agent.joining.retry_join_setup import resolve_entries
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.pools.tags import wan_name_of
 from txconsul.configuration.agent_configuration import AgentConfiguration
-from txconsul.connect.known_datacenters import known_datacenter
+from txconsul.connect.ca.known_datacenters import known_datacenter
 from txconsul.errors import TxconsulError, Unavailable
 from txconsul.gossip.pool import GossipPool
 from txconsul.interfaces import INetwork

@@ -22,7 +22,6 @@ from txconsul.configuration import AgentConfiguration
 from txconsul.configuration.sections.transports import hide_secrets
 from txconsul.errors import DiskFailed, DiskFull, TxconsulError
 from txconsul.interfaces import ILogStore, IMetricSink, IRaftStoreProvider, ISnapshotStore, IStableStore
-from txconsul.process.plugin_loading import RAFT_BACKENDS, PluginError
 from txconsul.providers.plugin_calls import PluginCaller, plugin_log
 from txconsul.providers.plugin_proxies import log_proxy, snapshots_proxy, stable_proxy
 from txconsul.storage.backend import RaftStores, StoreContext
@@ -36,6 +35,7 @@ from txconsul.storage.repairs import PostponedRepairs
 from txconsul.storage.segment_backend import BUILT_IN_NAMES, SegmentBackend
 from txconsul.storage.segments import TAIL_BYTES_MAX
 from txconsul.storage.snapshots import SnapshotStore
+from txconsul.system.process.plugin_loading import RAFT_BACKENDS, PluginError
 
 #: The name of a backend is also that of its directory.
 _NAME = re.compile(r"[A-Za-z0-9_-]{1,64}")

@@ -18,20 +18,20 @@ from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.internet.task import deferLater
 from twisted.logger import Logger
 
-from txconsul.agent.requests.routing import Routing
-from txconsul.agent.timers import cancel, in_background
+from txconsul.agent.routing.routing import Routing
+from txconsul.api.methods.operator import status
 from txconsul.basics.backoff import Backoff
-from txconsul.consensus import Consensus
 from txconsul.errors import TxconsulError
 from txconsul.gossip.pool import GossipPool
-from txconsul.methods.operator import status
 from txconsul.metrics.jobs import NoJob
-from txconsul.net.throttled_log import ThrottledLog
+from txconsul.raft.runner import Consensus
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.raft.log import Configuration, Server
 from txconsul.remedies.first_start import join_or_found, stop_waiting_for
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.server_members import ServerParts, group_of
+from txconsul.system.scheduling.timers import cancel, in_background
+from txconsul.system.throttled_log import ThrottledLog
 
 #: Attempts to ask a server before it counts as one without a group, and the pauses.
 ATTEMPTS = 6

@@ -19,21 +19,21 @@ from txconsul.agent.joining.discovery import CannotDiscover, Discovery, is_disco
 from txconsul.agent.joining.retry_join import JoinSettings, RetryJoin
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.pools.tags import wan_name_of
-from txconsul.agent.timers import ReportingMultiService, cancel, in_background
 from txconsul.configuration.agent_configuration import AgentConfiguration
+from txconsul.connect.envoy.builders.endpoints import host_and_port
+from txconsul.connect.envoy.kinds.wan_federation import exposes_servers
 from txconsul.errors import Unavailable
 from txconsul.gossip.addresses import BadAddress, parse
 from txconsul.gossip.pool import GossipPool
 from txconsul.interfaces import INetwork
 from txconsul.language.host_port import join_address
 from txconsul.metrics.jobs import Job
-from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.serf.messages import MemberStatus
 from txconsul.state.store import Store
+from txconsul.system.scheduling.timers import ReportingMultiService, cancel, in_background
+from txconsul.system.throttled_log import ThrottledLog
 from txconsul.transports.mesh_gateway.dialing import ANY_SERVER
-from txconsul.xds.builders.endpoints import host_and_port
-from txconsul.xds.kinds.wan_federation import exposes_servers
 
 #: The gateways of one kind that a connection tries, so that many stale ones leave time for the next kind.
 GATEWAYS_TRIED_MAX = 3

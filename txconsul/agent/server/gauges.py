@@ -7,7 +7,7 @@ from math import nan
 
 from txconsul.agent.introspection.host_info import DiskUsage
 from txconsul.agent.server.server import ServerService
-from txconsul.connect.root_records import signer_ends
+from txconsul.connect.ca.root_records import signer_ends
 from txconsul.errors import NO_SPACE
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import unpack_time

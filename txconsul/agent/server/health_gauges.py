@@ -7,8 +7,8 @@ from math import inf, nan
 
 from twisted.logger import Logger
 
+from txconsul.api.methods.catalog.failing import count_failures
 from txconsul.door.server_context import ServerContext
-from txconsul.methods.catalog.failing import count_failures
 from txconsul.metrics.metrics import Gauge
 
 #: The least seconds between two counts.

@@ -12,17 +12,17 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.agent.server.stores import Stores
-from txconsul.agent.timers import cancel
-from txconsul.consensus import Consensus
-from txconsul.consensus.entry_times import EntryTimes
 from txconsul.errors import DiskFailed, DiskFull, TxconsulError
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import unpack_time
 from txconsul.metrics.jobs import Job
+from txconsul.raft.runner import Consensus
+from txconsul.raft.runner.entry_times import EntryTimes
 from txconsul.state.history.authors import KEY_COMMANDS
 from txconsul.state.kv_events.history import EventHistory, HistoryLimits
 from txconsul.state.kv_events.publisher import Feed
 from txconsul.state.machine import StateMachine
+from txconsul.system.scheduling.timers import cancel
 
 #: Seconds between two writes. A crash loses the newest events from the history; most of them return with the log.
 WRITE_SECONDS = 1.0

@@ -17,7 +17,6 @@ from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 
-from txconsul.agent.timers import PeriodicService
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.errors import TxconsulError, error_text
 from txconsul.language.duration import SECOND, format_duration
@@ -27,6 +26,7 @@ from txconsul.storage.directory import replace_text
 from txconsul.storage.disk_thread import Worker
 from txconsul.storage.file_system import Files, disk_failure
 from txconsul.system.owners import explain_denial
+from txconsul.system.scheduling.timers import PeriodicService
 
 #: Seconds between two writes.
 WRITE_SECONDS = 3600.0

@@ -20,14 +20,14 @@ from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from txconsul.agent.certificates.internal_tls import InternalTLS
-from txconsul.connect.certificate_parsing import extension
+from txconsul.connect.ca.certificate_parsing import extension
 from txconsul.gossip.pool import GossipPool
 from txconsul.net.protocol_switch import ProtocolSwitch
 from txconsul.net.remote_address import format_address, host_of
 from txconsul.net.tls.errors import tls_connection, tls_error
 from txconsul.net.tls.transport import Creator, TLSTransport
 from txconsul.rpc.server_port_protocols import ALPN_NAMES, ServerPort, ServerPortConnection
-from txconsul.scheduling.alarm import Alarm
+from txconsul.system.scheduling.alarm import Alarm
 from txconsul.transports.mesh_gateway.packets import PACKETS, STREAM, PacketReceiver
 
 _FIRST_BYTES = {name: byte for byte, name in ALPN_NAMES.items()}

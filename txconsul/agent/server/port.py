@@ -21,16 +21,20 @@ from txconsul.agent.pools.pools import Pools
 from txconsul.agent.server.datacenter_members import servers_in
 from txconsul.agent.server.native_tls import NativeTLS
 from txconsul.agent.server.server import ServerService
-from txconsul.api.body_limits import BODY_BYTES_MAX
+from txconsul.api.http.body_limits import BODY_BYTES_MAX
+from txconsul.api.rpc.endpoint import RPCEndpoint
+from txconsul.api.rpc.grpc_methods import GRPCMethods
+from txconsul.api.rpc.health_subscriptions import HealthSubscriptions
+from txconsul.api.rpc.methods import AUTO_CONFIG, WITHOUT_CERTIFICATE
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.door.rate_limits import RateLimiter
 from txconsul.errors import InvalidRequest, TxconsulError
 from txconsul.gossip.pool import GossipPool
-from txconsul.grpc.metrics import GRPCMetrics
-from txconsul.grpc.server import GRPCServer
 from txconsul.interfaces import INetwork
 from txconsul.metrics.jobs import NoJob
 from txconsul.metrics.metrics import Metrics
+from txconsul.net.grpc.metrics import GRPCMetrics
+from txconsul.net.grpc.server import GRPCServer
 from txconsul.raft.timing import Timing
 from txconsul.rpc.call import INSECURE_REQUEST_BYTES_MAX, Body
 from txconsul.rpc.call_server import CallServer
@@ -40,10 +44,6 @@ from txconsul.rpc.raft.decoding import RaftHeader
 from txconsul.rpc.raft.transport import RaftTransport
 from txconsul.rpc.server_port_protocols import FirstByte, ServerPort
 from txconsul.rpc.snapshot.server import SnapshotServer
-from txconsul.rpc_api.endpoint import RPCEndpoint
-from txconsul.rpc_api.grpc_methods import GRPCMethods
-from txconsul.rpc_api.health_subscriptions import HealthSubscriptions
-from txconsul.rpc_api.methods import AUTO_CONFIG, WITHOUT_CERTIFICATE
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.outputs import Event, MemberEvent
 from txconsul.serf.server_members import by_id, server_of

@@ -11,10 +11,10 @@ from collections.abc import Callable
 from twisted.internet.interfaces import IReactorTime
 
 from txconsul.agent.server.state_machine_metrics import MeasuredMachine
-from txconsul.agent.timers import PeriodicService
-from txconsul.consensus import Consensus
 from txconsul.metrics.jobs import NoJob
 from txconsul.metrics.metrics import Metrics
+from txconsul.raft.runner import Consensus
+from txconsul.system.scheduling.timers import PeriodicService
 
 #: Seconds between two samples.
 PERIOD_SECONDS = 1.0

@@ -16,20 +16,20 @@ from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import deferLater
 
-from txconsul.agent.requests.routing import Routing
-from txconsul.agent.timers import cancel, in_background
+from txconsul.agent.routing.routing import Routing
+from txconsul.api.methods.operator import status
 from txconsul.basics.backoff import Backoff
-from txconsul.consensus import Consensus
 from txconsul.errors import TxconsulError, Unavailable
 from txconsul.gossip.pool import GossipPool
-from txconsul.methods.operator import status
 from txconsul.metrics.jobs import NoJob
-from txconsul.net.throttled_log import ThrottledLog
+from txconsul.raft.runner import Consensus
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.remedies.membership import merge_clusters
 from txconsul.serf.members import Member
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.server_members import ServerParts, server_of
+from txconsul.system.scheduling.timers import cancel, in_background
+from txconsul.system.throttled_log import ThrottledLog
 
 #: The pauses while a server does not respond, or is still reading its data.
 RETRY = Backoff(0.1, 5.0)

@@ -8,13 +8,13 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from txconsul.agent.reloadable import Part, at_once
+from txconsul.api.methods.kv.sessions import SESSION_TTL_MIN
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.configuration.mesh_validation import parse_bootstrap_entry
 from txconsul.configuration.sections.kv_replication import replications_of
-from txconsul.consensus import Consensus, SnapshotPolicy
 from txconsul.language.duration import SECOND
 from txconsul.leader.catalog.coordinates import PERIOD_SECONDS
-from txconsul.methods.kv.sessions import SESSION_TTL_MIN
+from txconsul.raft.runner import Consensus, SnapshotPolicy
 from txconsul.raft.timing import Timing
 from txconsul.records.catalog.nodes import RegisterRequest
 from txconsul.records.config_entry.base import ConfigEntry

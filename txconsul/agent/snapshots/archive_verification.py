@@ -23,11 +23,11 @@ from typing import BinaryIO, NamedTuple
 
 import msgspec
 
-from txconsul.codec.gomsgpack import unpack
-from txconsul.codec.msgpack_scanner import split
 from txconsul.errors import Corrupt, TxconsulError
-from txconsul.process.child_processes import signal_group, start_program
+from txconsul.records.codec.gomsgpack import unpack
+from txconsul.records.codec.msgpack_scanner import split
 from txconsul.records.command import Command
+from txconsul.system.process.child_processes import signal_group, start_program
 
 #: The time limit of a trial restore, in seconds.
 TRIAL_SECONDS = 1800.0

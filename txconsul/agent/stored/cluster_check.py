@@ -11,18 +11,18 @@ from twisted.logger import Logger
 
 from txconsul.agent.stored.item_records import ClusterMarks
 from txconsul.agent.stored.items import StoredItems
-from txconsul.agent.timers import cancel, in_background
+from txconsul.api.methods.mesh import ca
 from txconsul.door.door_context import Ask
 from txconsul.door.method_registry import call_method
 from txconsul.errors import TxconsulError
 from txconsul.gossip.pool import GossipPool
-from txconsul.methods.mesh import ca
 from txconsul.metrics.jobs import NoJob
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.query import Context, QueryOptions
-from txconsul.scheduling.alarm import Alarm
 from txconsul.serf.outputs import Event, EventKind, MemberEvent
 from txconsul.serf.server_members import server_of
+from txconsul.system.scheduling.alarm import Alarm
+from txconsul.system.scheduling.timers import cancel, in_background
 
 #: Seconds between two checks; and after one that failed while a server was known.
 CHECK_SECONDS, RETRY_SECONDS = 300.0, 3.0

@@ -10,10 +10,10 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from txconsul.agent.timers import cancel
-from txconsul.scheduling.alarm import Alarm
-from txconsul.scheduling.time_slices import TimeSlicer
-from txconsul.steps import Steps, finish
+from txconsul.basics.steps import Steps, finish
+from txconsul.system.scheduling.alarm import Alarm
+from txconsul.system.scheduling.time_slices import TimeSlicer
+from txconsul.system.scheduling.timers import cancel
 
 #: Seconds for which changes are collected.
 LAZY_SECONDS = 5.0

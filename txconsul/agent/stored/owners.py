@@ -9,12 +9,12 @@ from twisted.application.service import Service
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.interfaces import IReactorTime
 
-from txconsul.agent.timers import cancel
+from txconsul.basics.steps import Steps
 from txconsul.metrics.jobs import NoJob
 from txconsul.records.catalog.services import NodeService
-from txconsul.scheduling.alarm import Alarm
-from txconsul.scheduling.time_slices import TimeSlicer
-from txconsul.steps import Steps
+from txconsul.system.scheduling.alarm import Alarm
+from txconsul.system.scheduling.time_slices import TimeSlicer
+from txconsul.system.scheduling.timers import cancel
 
 #: Seconds for which changes are collected before the listeners are called.
 COLLECT_SECONDS = 0.25

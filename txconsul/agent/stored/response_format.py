@@ -11,12 +11,12 @@ from hashlib import sha256
 
 from txconsul.agent.stored.items import secret_hash
 from txconsul.agent.stored.response_owners import ResponseKey
-from txconsul.codec.gomsgpack import BadMessage
+from txconsul.api.rpc.bodies import LongReplyForm
+from txconsul.api.rpc.methods import CALLED
+from txconsul.basics.steps import Steps
 from txconsul.door.read_responses import ReadResponse
 from txconsul.records.base import Record
-from txconsul.rpc_api.bodies import LongReplyForm
-from txconsul.rpc_api.methods import CALLED
-from txconsul.steps import Steps
+from txconsul.records.codec.gomsgpack import BadMessage
 
 _HEAD = struct.Struct(">Q?")
 

@@ -27,17 +27,17 @@ from txconsul.agent.stored.response_format import index_of, item_key, value_of
 from txconsul.agent.stored.response_owners import ResponseKey, ResponseOwners
 from txconsul.agent.stored.response_versions import ResponseVersions
 from txconsul.agent.stored.unconfirmed import TRY_SECONDS
-from txconsul.codec.gomsgpack import BadMessage
+from txconsul.api.methods import ui
+from txconsul.api.methods.catalog import query_execution, reads
+from txconsul.api.methods.mesh import federation, gateways, intentions
 from txconsul.door.read_responses import ReadResponse
-from txconsul.methods import ui
-from txconsul.methods.catalog import query_execution, reads
-from txconsul.methods.mesh import federation, gateways, intentions
 from txconsul.records.catalog.nodes import instance_key
 from txconsul.records.catalog.prepared_queries import PreparedQueryExecuteResponse
+from txconsul.records.codec.gomsgpack import BadMessage
 from txconsul.records.mesh.intentions import IntentionQueryRequest
 from txconsul.records.peering import Peering
 from txconsul.records.query import ReadRequest
-from txconsul.scheduling.time_slices import FairQueue, TimeSlicer
+from txconsul.system.scheduling.time_slices import FairQueue, TimeSlicer
 
 #: The most responses for DNS. Beyond that, the one that was requested longest ago is deleted.
 DNS_RESPONSES_MAX = 1000

@@ -7,7 +7,7 @@ from twisted.internet.interfaces import IReactorTime
 
 from txconsul.agent.stored.items import StoredItems
 from txconsul.metrics.jobs import NoJob
-from txconsul.scheduling.alarm import Alarm
+from txconsul.system.scheduling.alarm import Alarm
 
 #: Seconds after the start for which the agent tries the servers, before it runs on stored data.
 TRY_SECONDS = 2.0

@@ -18,10 +18,10 @@ from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.python.failure import Failure
 
 from txconsul.agent.stored.files import CacheDirectory, ChangeResult, FileContent
-from txconsul.agent.timers import cancel
 from txconsul.metrics.jobs import Job
-from txconsul.net.throttled_log import ThrottledLog
-from txconsul.scheduling.alarm import Alarm
+from txconsul.system.scheduling.alarm import Alarm
+from txconsul.system.scheduling.timers import cancel
+from txconsul.system.throttled_log import ThrottledLog
 
 #: Seconds that an urgent change waits for the disk.
 DISK_SECONDS = 1.0

@@ -6,12 +6,13 @@ from collections.abc import Hashable, Iterable
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
+from txconsul.api.methods.acl import filters
+from txconsul.api.methods.operator.doctor.wording import join_names
+from txconsul.basics.steps import Steps
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.long_reads import in_steps
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time
-from txconsul.methods.acl import filters
-from txconsul.methods.operator.doctor.wording import join_names
 from txconsul.records.health import PASSING, SERF_HEALTH
 from txconsul.records.operator.doctor import CRITICAL, WARNING
 from txconsul.records.operator.timeline import (
@@ -25,7 +26,6 @@ from txconsul.records.operator.timeline import (
     TimelineEvent,
 )
 from txconsul.state.catalog.check_history import RecentChange
-from txconsul.steps import Steps
 
 #: The most names in an event.
 NODES_MAX = 10

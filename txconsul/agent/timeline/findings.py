@@ -7,9 +7,9 @@ from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
 
 from txconsul.agent.timeline.events import NODES_MAX
+from txconsul.api.methods.operator.doctor.flapping import FLAPPING
 from txconsul.door.authorizer import Authorizer
 from txconsul.language.go.time import pack_time, unpack_time
-from txconsul.methods.operator.doctor.flapping import FLAPPING
 from txconsul.records.operator.doctor import Finding
 from txconsul.records.operator.jobs import PEERS
 from txconsul.records.operator.timeline import FINDING, FindingPeriod, TimelineEvent

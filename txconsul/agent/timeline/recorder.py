@@ -18,15 +18,15 @@ from txconsul.acl.shared_rate import TokenBucket
 from txconsul.agent.timeline.events import MemberTransition, check_events, member_events
 from txconsul.agent.timeline.findings import ENDED_MAX, FindingHistory
 from txconsul.agent.timeline.load import LoadHistory
-from txconsul.agent.timers import in_background
 from txconsul.basics.backoff import Backoff
-from txconsul.consensus import Consensus, Observer
+from txconsul.basics.steps import Steps
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.server_context import ServerContext
 from txconsul.gossip.pool import GossipPool
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time, unpack_time
 from txconsul.metrics.jobs import NoJob
+from txconsul.raft.runner import Consensus, Observer
 from txconsul.records.health import PASSING, SERF_HEALTH
 from txconsul.records.operator import timeline
 from txconsul.records.operator.doctor import WARNING, Diagnosis
@@ -34,7 +34,7 @@ from txconsul.records.operator.timeline import ServerTimeline, TimelineEvent
 from txconsul.serf.outputs import Event, EventKind, MemberEvent
 from txconsul.serf.server_members import server_of
 from txconsul.state.catalog.check_history import RECENT_MAX
-from txconsul.steps import Steps
+from txconsul.system.scheduling.timers import in_background
 
 #: The most changes that are remembered: of the leader, of servers, and restores; and of client agents.
 RARE_MAX, MEMBERS_MAX = 200, 5000

@@ -10,15 +10,15 @@ from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from txconsul.agent.timers import cancel, in_background
 from txconsul.agent.tokens.stored_tokens import StoredTokens
+from txconsul.api.methods.acl import tokens
 from txconsul.door.door_context import Ask
 from txconsul.door.method_registry import call_method
 from txconsul.errors import TxconsulError, is_acl_not_found
-from txconsul.methods.acl import tokens
 from txconsul.metrics.jobs import NoJob
 from txconsul.records.acl.requests import BY_SECRET, ACLTokenGetRequest
 from txconsul.records.query import Context, QueryOptions
+from txconsul.system.scheduling.timers import cancel, in_background
 
 
 class DeletedTokens(Service):

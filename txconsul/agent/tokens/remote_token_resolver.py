@@ -26,12 +26,12 @@ from txconsul.acl.authorizer import PolicyAuthorizer
 from txconsul.acl.authorizer_cache import TOKEN_BYTES, AuthorizerCache
 from txconsul.acl.token_uses import SEEN_SECONDS
 from txconsul.agent.stored.unconfirmed import TRY_SECONDS
-from txconsul.agent.timers import cancel
 from txconsul.agent.tokens.cached_token import CachedToken, OriginalToken
 from txconsul.agent.tokens.link_cache import SECONDS_MIN
 from txconsul.agent.tokens.shared_tokens import SharedTokens
 from txconsul.agent.tokens.stored_tokens import StoredTokens, TokenPermissions
 from txconsul.agent.tokens.token_fetcher import ANY_SERVER, TokenFetcher, is_refusal
+from txconsul.api.rpc.remote_errors import HOP, is_without_path
 from txconsul.basics.sized_cache import Budget, SizedCache
 from txconsul.configuration.sections.cluster import ACL
 from txconsul.door.authorizer import ALLOW_ALL, Authorizer, TokenAuthorizer, TokenUnresolved, recovery_authorizer
@@ -51,15 +51,15 @@ from txconsul.errors import (
     is_acl_not_found,
 )
 from txconsul.metrics.metrics import Metrics
-from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.acl.objects import ACLPolicy
 from txconsul.records.acl.requests import ACLTokenResponse
 from txconsul.records.memory_size import memory_size
 from txconsul.records.query import QueryOptions
 from txconsul.records.secrets import same_secret
-from txconsul.rpc_api.remote_errors import HOP, is_without_path
 from txconsul.state.db.uuid_keys import digits
 from txconsul.state.db.watches import table
+from txconsul.system.scheduling.timers import cancel
+from txconsul.system.throttled_log import ThrottledLog
 
 if TYPE_CHECKING:
     from txconsul.state.store import Store

@@ -24,7 +24,7 @@ from txconsul.agent.stored.items import StoredItems, secret_hash
 from txconsul.agent.stored.owners import TOKENS_MAX, ItemOwners
 from txconsul.agent.stored.unconfirmed import TRY_SECONDS, UnconfirmedItems
 from txconsul.agent.tokens.former_tokens import TOKEN_KIND, FormerTokens
-from txconsul.steps import Steps
+from txconsul.basics.steps import Steps
 
 #: The least seconds between two rounds of L{StoredTokens.to_verify}. They follow the checks of the cluster, which come
 #: every five minutes, and also whenever a server joins.

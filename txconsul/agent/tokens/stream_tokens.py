@@ -10,15 +10,15 @@ from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.task import deferLater
 
 from txconsul.agent.tokens.token_fetcher import ANY_SERVER, is_refusal
+from txconsul.api.methods.acl import tokens
+from txconsul.basics.steps import Steps
 from txconsul.door.authorizer import TokenUnresolved
 from txconsul.door.door_context import DoorContext
 from txconsul.door.method_registry import call_method
 from txconsul.errors import UNKNOWN_ACCESSOR, ACLDisabled, TxconsulError
-from txconsul.methods.acl import tokens
 from txconsul.metrics.jobs import NoJob
 from txconsul.records.acl.requests import BY_SECRET, ACLTokenGetRequest
 from txconsul.records.query import Context, QueryOptions
-from txconsul.steps import Steps
 
 #: Seconds between two attempts to have a new token checked.
 RETRY_SECONDS = 1.0

@@ -9,13 +9,13 @@ from typing import TYPE_CHECKING
 from txconsul.agent.stored.unconfirmed import TRY_SECONDS
 from txconsul.agent.tokens.cached_token import OriginalToken, TokenLinks, digest_of
 from txconsul.agent.tokens.link_cache import SECONDS_MIN, LinkCache, policy_ids_of, role_ids_of, usual_forms
+from txconsul.api.methods.acl import queries, tokens
 from txconsul.basics.sized_cache import Budget
 from txconsul.configuration.sections.cluster import ACL
 from txconsul.door.door_context import Ask
 from txconsul.door.method_registry import call_method
 from txconsul.door.token_resolver import ACLNotFound, RootDenied
 from txconsul.errors import PermissionDenied, TxconsulError, is_acl_not_found
-from txconsul.methods.acl import queries, tokens
 from txconsul.records.acl.builtin_policies import ANONYMOUS_SECRET
 from txconsul.records.acl.objects import ACLPolicy, ACLRole, ACLToken
 from txconsul.records.acl.requests import (

@@ -11,8 +11,8 @@ from pathlib import Path
 
 from twisted.logger import Logger
 
+from txconsul.records.watches.change_detection import Cursor
 from txconsul.storage.file_writer import Content, FileWriter
-from txconsul.watches.change_detection import Cursor
 
 _NAME = "watches.json"
 _WITHOUT_TOKEN = "key_without_token"

@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from txconsul.watches.plan import Plan
+    from txconsul.records.watches.plan import Plan
 
 #: Types with secret data. A configured watch has no access control.
 _SECRET = "connect_"
@@ -61,7 +61,7 @@ def configured_watches(values: Iterable[Mapping[str, object]]) -> list[Configure
 
 
 def _repeats_at_start(plan: Plan, value: object) -> bool:
-    from txconsul.watches.plan import BadWatch
+    from txconsul.records.watches.plan import BadWatch
 
     if value is None:
         return not plan.is_events
@@ -77,7 +77,7 @@ def _hash_definition(values: Mapping[str, object]) -> str:
 
 
 def _parse_watch(key: str, values: Mapping[str, object]) -> ConfiguredWatch:
-    from txconsul.watches.plan import BadWatch, parse  # most agents have no watches
+    from txconsul.records.watches.plan import BadWatch, parse  # most agents have no watches
 
     kind, type = values.get("handler_type", "script"), values.get("type")
     if kind not in ("http", "script"):

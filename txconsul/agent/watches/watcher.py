@@ -11,18 +11,18 @@ from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 
-from txconsul.agent.timers import cancel
 from txconsul.agent.watches.actions import Handler
 from txconsul.agent.watches.last_reported_state import Cursors
 from txconsul.agent.watches.watch_definitions import ConfiguredWatch
 from txconsul.errors import TxconsulError
-from txconsul.http.request import Request
-from txconsul.http.response import HTTPResponse
-from txconsul.http.streaming import whole_body
 from txconsul.metrics.jobs import Job
-from txconsul.scheduling.query_loop import Incomplete, ServersBack, follow
-from txconsul.scheduling.time_slices import TimeSlicer
-from txconsul.watches.change_detection import RETRY, ChangeDetector, Cursor, WatchUpdate
+from txconsul.net.http_server.request import Request
+from txconsul.net.http_server.response import HTTPResponse
+from txconsul.net.http_server.streaming import whole_body
+from txconsul.records.watches.change_detection import RETRY, ChangeDetector, Cursor, WatchUpdate
+from txconsul.system.scheduling.query_loop import Incomplete, ServersBack, follow
+from txconsul.system.scheduling.time_slices import TimeSlicer
+from txconsul.system.scheduling.timers import cancel
 
 #: How long a query waits for a change. C{default_query_time} may be longer than the job may take.
 _WAIT = "5m"

@@ -37,8 +37,8 @@ def run(call: Call) -> int:
         # Before the other imports, which take a while. Other transports are validated first, and open their own ports.
         early_listeners = open_early(configuration) if configuration.transports.are_default else {}
 
-        from txconsul.process.own_process import handle_signals, limit_exit, monotonic, stop_once
         from txconsul.system.memory import collecting_new_garbage
+        from txconsul.system.process.own_process import handle_signals, limit_exit, monotonic, stop_once
         from txconsul.system.reactors import install_agent_reactor
 
         with collecting_new_garbage():  # the modules below reuse that memory

@@ -11,8 +11,8 @@ from txconsul.cli.command_table import SHOW_HELP
 from txconsul.cli.go_error_messages import go_quoted
 from txconsul.cli.http_flags import CLIENT_FLAGS
 from txconsul.cli.interrupts import Interrupted, interruptible
-from txconsul.codec.apipath import api_path
 from txconsul.language.go.flags import BOOL, STRING, Flag
+from txconsul.records.codec.apipath import api_path
 
 
 @command(FORMAT_FLAG, *CLIENT_FLAGS)

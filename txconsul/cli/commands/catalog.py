@@ -10,8 +10,8 @@ from txconsul.cli.go_error_messages import to_bytes
 from txconsul.cli.http_flags import CLIENT_FLAGS, HTTP_FLAGS, PARTITION_FLAG, SERVER_FLAGS
 from txconsul.cli.input_data import load_text
 from txconsul.cli.tables import align, table
-from txconsul.codec.apipath import api_path
 from txconsul.language.go.flags import BOOL, KEY_VALUES, STRING, Flag
+from txconsul.records.codec.apipath import api_path
 
 
 def _node_meta(call: Call) -> Params:

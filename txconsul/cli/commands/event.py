@@ -7,10 +7,10 @@ from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.command_table import SHOW_HELP
 from txconsul.cli.go_error_messages import to_bytes
 from txconsul.cli.http_flags import CLIENT_FLAGS, DATACENTER_FLAG
-from txconsul.codec.apipath import api_path
 from txconsul.language.go.flags import STRING, Flag
 from txconsul.language.regexp.matching import Allowance, Pattern
 from txconsul.language.regexp.syntax import BadRegexp
+from txconsul.records.codec.apipath import api_path
 
 FILTER_FLAGS = (
     Flag("node", STRING, "Regular expression: only agents with a matching node name."),

@@ -18,10 +18,10 @@ from txconsul.cli.input_data import load_source
 from txconsul.cli.interrupts import Interrupted, interruptible
 from txconsul.cli.sessions import TTL_SECONDS, ExecSession, exec_folder
 from txconsul.client.errors import ClientError
-from txconsul.codec import json as go_json
-from txconsul.codec.apipath import api_path, key_path
 from txconsul.language.duration import SECOND, format_duration
 from txconsul.language.go.flags import BOOL, DURATION, STRING, Flag
+from txconsul.records.codec import json as go_json
+from txconsul.records.codec.apipath import api_path, key_path
 from txconsul.records.remote_exec import (
     ACK,
     COMMAND_EVENT,

@@ -10,8 +10,8 @@ from txconsul.cli.command_call import FORMAT_FLAG, Call, Failed, command, failin
 from txconsul.cli.go_error_messages import go_quoted
 from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS, TENANCY_FLAGS
 from txconsul.cli.tables import table
-from txconsul.codec.apipath import api_path
 from txconsul.language.go.flags import STRING, Flag
+from txconsul.records.codec.apipath import api_path
 
 _KIND = "exported-services"
 
@@ -143,8 +143,8 @@ def _list(call: Call, what: str, heading: str, peers: Callable[[dict[str, Any]],
 
 
 def _apply_filter(services: list[dict[str, object]], expression: str, what: str) -> list[dict[str, object]]:
-    from txconsul.codec.json import from_json, to_json
     from txconsul.errors import RequestRefused
+    from txconsul.records.codec.json import from_json, to_json
     from txconsul.records.config_entry.exported_services import ImportedService, ResolvedExportedService
     from txconsul.records.filter import filter_for
 

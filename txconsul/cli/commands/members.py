@@ -11,11 +11,11 @@ from txconsul.cli.command_call import FORMAT_FLAG, Call, Failed, command, failin
 from txconsul.cli.command_table import SHOW_HELP
 from txconsul.cli.http_flags import CLIENT_FLAGS, PARTITION_FLAG
 from txconsul.cli.tables import table
-from txconsul.codec.apipath import api_path
 from txconsul.errors import TxconsulError
 from txconsul.language.go.flags import BOOL, STRING, Flag
 from txconsul.language.host_port import join_address
 from txconsul.language.ip_addresses import parse_ip
+from txconsul.records.codec.apipath import api_path
 
 _ALL_SEGMENTS = "_all"
 _ANY = ".*"

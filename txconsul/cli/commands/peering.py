@@ -11,8 +11,8 @@ from txconsul.cli.command_call import FORMAT_FLAG, Call, Failed, command
 from txconsul.cli.commands.acl.format import go_time
 from txconsul.cli.http_flags import CLIENT_FLAGS, PARTITION_FLAG
 from txconsul.cli.tables import table
-from txconsul.codec.apipath import api_path
 from txconsul.language.go.flags import KEY_VALUES, STRING, Flag
+from txconsul.records.codec.apipath import api_path
 
 _PATH = "/v1/peering"
 #: The start of messages about wrong settings; C{establish} and C{delete} have another one in Consul too.

@@ -9,7 +9,7 @@ from types import ModuleType
 from typing import Any, NamedTuple
 
 from txconsul.cli.command_call import FORMAT_FLAG, Call, command
-from txconsul.process import plugin_loading
+from txconsul.system.process import plugin_loading
 
 
 class _Row(NamedTuple):

@@ -11,11 +11,11 @@ from txconsul.cli.command_call import FORMAT_FLAG, Call, Failed, command, failin
 from txconsul.cli.command_table import SHOW_HELP
 from txconsul.cli.go_error_messages import go_quoted
 from txconsul.cli.http_flags import CLIENT_FLAGS
-from txconsul.codec import json
 from txconsul.errors import TxconsulError
 from txconsul.language.duration import MILLISECOND
 from txconsul.language.go.flags import BOOL, Flag
 from txconsul.records.catalog.coordinates import Coordinate, Position
+from txconsul.records.codec import json
 from txconsul.serf.coordinate import closest_segment, distance, have_same_dimensions
 
 _USAGE = "One or two node names must be specified\n"

@@ -14,11 +14,11 @@ from txconsul.cli.arguments import MANY
 from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.go_error_messages import go_quoted
 from txconsul.cli.http_flags import AGENT_ONLY_FLAGS, CLIENT_FLAGS, TENANCY_FLAGS
-from txconsul.codec.apipath import api_path
 from txconsul.language.go.flags import BOOL, INT, KEY_VALUES, LIST, STRING, Flag
 from txconsul.language.go.strconv import atoi
 from txconsul.language.host_port import split_host_port
 from txconsul.language.ip_addresses import parse_ip
+from txconsul.records.codec.apipath import api_path
 
 if TYPE_CHECKING:
     from txconsul.records.catalog.services import ServiceDefinition
@@ -102,7 +102,7 @@ def register(call: Call) -> None:
     if not services:
         call.print_error(f"No service is defined in {', '.join(call.rest)}")
     client = call.client()
-    from txconsul.codec.json import encode
+    from txconsul.records.codec.json import encode
 
     for service in services:
         name = str(service["Name"])
@@ -142,8 +142,8 @@ def _services_of_files(call: Call) -> list[dict[str, object]]:
     """The services that files define, as the API takes them."""
     from msgspec.structs import replace
 
-    from txconsul.codec.json import to_json
     from txconsul.records.catalog.services import CheckType, ServiceDefinition
+    from txconsul.records.codec.json import to_json
 
     definitions = []
     for definition in _definitions_of_files(call):

@@ -20,7 +20,7 @@ from txconsul.cli.interrupts import END_SECONDS, KILL_SECONDS, POLL_SECONDS
 from txconsul.cli.windows import api
 from txconsul.language.go.quote import quote
 from txconsul.net.os_errors import system_error
-from txconsul.process.child_processes import CannotStartProgram
+from txconsul.system.process.child_processes import CannotStartProgram
 
 assert sys.platform == "win32" or not TYPE_CHECKING  # mypy skips the rest for other systems
 

@@ -13,7 +13,7 @@ from txconsul.client.connection import Connection
 from txconsul.client.errors import Refused
 from txconsul.client.operations import Asynchronous, Part, operation
 from txconsul.client.reads import ResultList, datacenter_params
-from txconsul.codec.apipath import api_path
+from txconsul.records.codec.apipath import api_path
 
 #: A missing token has status 403, like an unknown token of the caller. Only these texts tell them apart.
 _NO_SUCH_TOKEN = ("token does not exist", "token has expired", "token not found in namespace")

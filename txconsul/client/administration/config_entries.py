@@ -10,7 +10,7 @@ from msgspec import Struct
 from txconsul.client.administration.objects import decode, decode_list, encode
 from txconsul.client.operations import Asynchronous, Part, operation
 from txconsul.client.reads import KeyConsistency, ReadOptions, ResultList, cas_params, datacenter_params
-from txconsul.codec.apipath import api_path
+from txconsul.records.codec.apipath import api_path
 
 _PATH = "/v1/config"
 #: The kind and the name of the only entry that has no field C{Name}.

@@ -14,7 +14,7 @@ import msgspec
 
 from txconsul.client.errors import ClientError
 from txconsul.client.reads import ResultList, age_of, with_age
-from txconsul.net.http.response import Response
+from txconsul.net.http_client.response import Response
 
 
 def _json_name(name: str) -> str:

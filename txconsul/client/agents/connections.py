@@ -15,14 +15,14 @@ from urllib.parse import SplitResult, urljoin, urlsplit
 from txconsul.client.agents.response_lines import ResponseLines
 from txconsul.client.errors import Unreachable
 from txconsul.client.runtime.tasks import AgentStream, Runtime, Scope, Task
-from txconsul.net.http import USER_AGENT
-from txconsul.net.http.agent_settings import ClientSettings
-from txconsul.net.http.errors import TransportFailed
-from txconsul.net.http.proxy_settings import authorization
-from txconsul.net.http.redirects import REDIRECTS, REDIRECTS_MAX, method_and_body_after
-from txconsul.net.http.request_head import encode_head, one_line
-from txconsul.net.http.response import Response
-from txconsul.net.http.response_reader import ResponseReader
+from txconsul.net.http_client import USER_AGENT
+from txconsul.net.http_client.agent_settings import ClientSettings
+from txconsul.net.http_client.errors import TransportFailed
+from txconsul.net.http_client.proxy_settings import authorization
+from txconsul.net.http_client.redirects import REDIRECTS, REDIRECTS_MAX, method_and_body_after
+from txconsul.net.http_client.request_head import encode_head, one_line
+from txconsul.net.http_client.response import Response
+from txconsul.net.http_client.response_reader import ResponseReader
 
 #: While blocking queries wait, the agent is asked so often whether it is still there, and has as long to respond.
 PROBE_SECONDS = 5.0

@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable
 
 from txconsul.client.errors import Refused, Unreachable
 from txconsul.client.runtime.tasks import Function, Limit, Runtime, Scope
-from txconsul.net.http.response import Response
+from txconsul.net.http_client.response import Response
 
 #: A request is not sent with less than this share of its time, since a write without a response leaves a doubt.
 _SENDING_SHARE = 0.1

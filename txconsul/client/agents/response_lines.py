@@ -7,8 +7,8 @@ from contextlib import contextmanager
 
 from txconsul.client.errors import Refused, Unreachable
 from txconsul.client.runtime.tasks import AgentStream, Runtime
-from txconsul.net.http.errors import TransportFailed
-from txconsul.net.http.response_reader import ResponseReader
+from txconsul.net.http_client.errors import TransportFailed
+from txconsul.net.http_client.response_reader import ResponseReader
 
 #: The longest line. That of a service with 100,000 instances has about 10 MB.
 LINE_BYTES_MAX = 64 << 20

@@ -22,10 +22,10 @@ from zope.interface import Attribute, implementer
 from txconsul.client.mesh.admission import CallerAdmission
 from txconsul.client.mesh.transport import CheckedTransport, PeerCheck, SharedContextFactory
 from txconsul.errors import TxconsulError
-from txconsul.net.interfaces import IStreamTransport
-from txconsul.net.throttled_log import ThrottledLog
 from txconsul.net.tls.errors import tls_error
 from txconsul.net.tls.handshakes import HandshakeQueue
+from txconsul.system.reactor_types import IStreamTransport
+from txconsul.system.throttled_log import ThrottledLog
 
 #: Seconds for a caller's handshake and authorization together.
 ADMISSION_SECONDS = 10.0

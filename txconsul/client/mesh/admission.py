@@ -15,12 +15,12 @@ from txconsul.client.connection import Connection
 from txconsul.client.mesh.connection_requirements import NO_ENTRY, Entry
 from txconsul.client.mesh.credentials import MeshIdentity, UnusableCertificate
 from txconsul.client.mesh.inbound import REVIEW_SECONDS, InboundState
-from txconsul.connect.certificate_parsing import uris_of
-from txconsul.connect.spiffe import ServiceID
+from txconsul.connect.ca.certificate_parsing import uris_of
+from txconsul.connect.ca.spiffe import ServiceID
+from txconsul.connect.envoy.unsupported_listeners import INBOUND
 from txconsul.errors import PermissionDenied, Unavailable
 from txconsul.net.tls.contexts import RenewableOptions
-from txconsul.scheduling.alarm import Alarm
-from txconsul.xds.unsupported_listeners import INBOUND
+from txconsul.system.scheduling.alarm import Alarm
 
 _log = Logger("txconsul.proxy")
 

@@ -20,7 +20,7 @@ from txconsul.client.mesh.subscriber import PlaneView, Subscriber
 from txconsul.client.mesh.upstream import Destination, MeshUpstream, Targets, behind_gateway
 from txconsul.client.reads import Consistency, ReadOptions
 from txconsul.client.services import Instance
-from txconsul.net.interfaces import IReactor
+from txconsul.system.reactor_types import IReactor
 
 
 class MeshClientEndpoint(ServiceEndpoint):

@@ -13,16 +13,16 @@ from collections.abc import Mapping
 from functools import cached_property
 from typing import Any
 
-from txconsul.codec.json import from_json
+from txconsul.connect.envoy.proxy_config import proxy_settings
+from txconsul.connect.envoy.tls import cipher_name
+from txconsul.connect.envoy.unsupported_listeners import INBOUND, OWN_LISTENER, extensions_problem
 from txconsul.net.tls.contexts import TLS_VERSIONS, TLSLimits
 from txconsul.net.tls.curves import chosen_curves, curves_problem
 from txconsul.records.catalog.proxy_config import settings
 from txconsul.records.catalog.services import EnvoyExtension
+from txconsul.records.codec.json import from_json
 from txconsul.records.config_entry.base import HTTP_LIKE
 from txconsul.records.config_entry.mesh import RequestNormalizationMeshConfig
-from txconsul.xds.proxy_config import proxy_settings
-from txconsul.xds.tls import cipher_name
-from txconsul.xds.unsupported_listeners import INBOUND, OWN_LISTENER, extensions_problem
 
 Entry = Mapping[str, Any]
 #: Stands for a config entry or a registration that does not exist, or has not arrived.

@@ -12,14 +12,14 @@ from twisted.internet.ssl import CertificateOptions
 
 from txconsul.client.mesh.connection_requirements import NO_ENTRY, Entry, Requirements
 from txconsul.client.mesh.subscriber import PlaneView
-from txconsul.connect.spiffe import ServiceID, SpiffeID, parse_spiffe_id
+from txconsul.connect.ca.spiffe import ServiceID, SpiffeID, parse_spiffe_id
+from txconsul.connect.envoy.unsupported_listeners import INBOUND, OUTBOUND
 from txconsul.errors import PermissionDenied, Unavailable
 from txconsul.net.dialing import OutgoingTLS
 from txconsul.net.tls.certificates import TLSUnusable, certificates, pair
 from txconsul.net.tls.contexts import server_options
 from txconsul.records.mesh import subscriptions as kinds
 from txconsul.records.mesh.subscriptions import MeshSubscription
-from txconsul.xds.unsupported_listeners import INBOUND, OUTBOUND
 
 
 class UnusableCertificate(Unavailable):

@@ -24,7 +24,7 @@ from txconsul.client.mesh.mesh_log import log
 from txconsul.client.mesh.polling import poll
 from txconsul.client.mesh.subscribed import Subscribed
 from txconsul.client.runtime.tasks import Function, Future, Scope, Task
-from txconsul.codec.json import encode
+from txconsul.records.codec.json import encode
 from txconsul.records.mesh.subscriptions import (
     CHAIN,
     DEFAULT_POLICY,

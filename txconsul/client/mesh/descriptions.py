@@ -6,8 +6,8 @@ import sys
 
 from txconsul.client.client import Client
 from txconsul.language.go.strconv import parse_bool
-from txconsul.net.interfaces import IReactor
 from txconsul.net.reactor import ReactorNetwork
+from txconsul.system.reactor_types import IReactor
 
 
 def client_on(reactor: IReactor) -> Client:

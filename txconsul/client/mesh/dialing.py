@@ -15,7 +15,7 @@ from twisted.python.failure import Failure
 from txconsul.client.mesh.credentials import MeshCredentials
 from txconsul.client.mesh.transport import CheckedTransport, PeerCheck, SharedContextFactory
 from txconsul.client.services import Instance
-from txconsul.connect.certificate_parsing import uris_of
+from txconsul.connect.ca.certificate_parsing import uris_of
 from txconsul.errors import TxconsulError
 from txconsul.interfaces import INetwork
 from txconsul.net.dialing import CannotDial, DialTarget, OutgoingTLS, TLSOptions, as_go_error, dial, factory_for

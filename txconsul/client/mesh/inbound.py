@@ -12,8 +12,8 @@ from txconsul.client.mesh.rules import IntentionRules
 from txconsul.client.mesh.subscriber import Subscriber
 from txconsul.client.runtime.async_results import AwaitableResult
 from txconsul.client.runtime.call import ExternalTask
-from txconsul.connect.certificate_parsing import hex_text
-from txconsul.connect.spiffe import ServiceID
+from txconsul.connect.ca.certificate_parsing import hex_text
+from txconsul.connect.ca.spiffe import ServiceID
 from txconsul.errors import Unavailable
 from txconsul.records.mesh.subscriptions import DEFAULT_POLICY, INTENTIONS, MeshSubscription
 

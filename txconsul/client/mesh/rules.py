@@ -1,7 +1,7 @@
 """
 Decides about the callers of a service, by the rules that Envoy gets for the same intentions. This does no I/O.
 
-L{txconsul.xds.builders.rbac} makes the rules, so precedence is written only there.
+L{txconsul.connect.envoy.builders.rbac} makes the rules, so precedence is written only there.
 """
 
 from __future__ import annotations
@@ -14,14 +14,14 @@ from typing import Any
 from urllib.parse import unquote_to_bytes
 
 from txconsul.client.mesh.request_matchers import JudgedRequest, Matcher, any_matcher
-from txconsul.codec.json import from_json
-from txconsul.connect.spiffe import DEFAULT, ServiceID
+from txconsul.connect.ca.spiffe import DEFAULT, ServiceID
+from txconsul.connect.envoy.builders.jwt_requirements import providers_of
+from txconsul.connect.envoy.builders.path_normalization import HAS_DOT_SEGMENT
+from txconsul.connect.envoy.builders.rbac import rbac_rules
 from txconsul.errors import InvalidRequest
 from txconsul.language.regexp.syntax import BadRegexp
+from txconsul.records.codec.json import from_json
 from txconsul.records.mesh.intentions import Intention
-from txconsul.xds.builders.jwt_requirements import providers_of
-from txconsul.xds.builders.path_normalization import HAS_DOT_SEGMENT
-from txconsul.xds.builders.rbac import rbac_rules
 
 #: The most callers whose verdicts are kept.
 CALLERS_MAX = 4096

@@ -19,7 +19,7 @@ from txconsul.client.mesh.credentials import MeshIdentity
 from txconsul.client.mesh.descriptions import client_on
 from txconsul.client.mesh.native_instance import NativeInstance
 from txconsul.client.registration import DRAIN, TTL
-from txconsul.net.interfaces import IReactor
+from txconsul.system.reactor_types import IReactor
 
 #: The kinds of endpoints that have no IP address, or TLS of their own.
 _UNUSABLE = ("unix", "stdio", "ssl", "tls", "mesh")

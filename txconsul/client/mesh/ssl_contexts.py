@@ -7,11 +7,11 @@ from contextlib import suppress
 from typing import Any, NamedTuple
 
 from txconsul.client.mesh.credentials import MeshCredentials
+from txconsul.connect.envoy.unsupported_listeners import INBOUND, OUTBOUND
 from txconsul.errors import TxconsulError, Unavailable
 from txconsul.language.pem import certificate_blocks
 from txconsul.net.tls.contexts import CIPHER_SUITES, TLSLimits
 from txconsul.system.private_files import private_file
-from txconsul.xds.unsupported_listeners import INBOUND, OUTBOUND
 
 _CURVES = {"P-256": "prime256v1", "P-384": "secp384r1", "P-521": "secp521r1"}
 _REPLACED = "a library such as truststore has replaced ssl.SSLContext, and may trust other authorities"

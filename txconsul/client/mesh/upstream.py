@@ -14,9 +14,9 @@ from txconsul.client.mesh.mesh_log import log
 from txconsul.client.mesh.routes import Routes, RouteTarget
 from txconsul.client.mesh.subscriber import NotArrived, PlaneView
 from txconsul.client.services import Instance
+from txconsul.connect.envoy.unsupported_listeners import OUTBOUND
 from txconsul.errors import Unavailable
 from txconsul.records.mesh.subscriptions import CHAIN, INSTANCES, MeshSubscription
-from txconsul.xds.unsupported_listeners import OUTBOUND
 
 
 class Targets(NamedTuple):

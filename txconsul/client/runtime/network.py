@@ -16,13 +16,13 @@ from txconsul.client.runtime.tasks import AgentStream, Function, Future, Runtime
 from txconsul.interfaces import INetwork
 from txconsul.language.host_port import split_address
 from txconsul.net.dialing import LOOPBACK, DialTarget, OutgoingTLS, TLSOptions, as_go_error, dial, factory_for
-from txconsul.net.http.agent_settings import ClientSettings
-from txconsul.net.http.client import tunnel
-from txconsul.net.http.errors import TransportFailed
-from txconsul.net.http.proxy_settings import PORTS
-from txconsul.net.http.tls_files import TLSFiles
-from txconsul.net.interfaces import IStreamTransport
+from txconsul.net.http_client.agent_settings import ClientSettings
+from txconsul.net.http_client.client import tunnel
+from txconsul.net.http_client.errors import TransportFailed
+from txconsul.net.http_client.proxy_settings import PORTS
+from txconsul.net.http_client.tls_files import TLSFiles
 from txconsul.net.tls.certificates import TLSUnusable, identity
+from txconsul.system.reactor_types import IStreamTransport
 
 #: Seconds for a connection, unless the request has less.
 DIAL_SECONDS = 30.0

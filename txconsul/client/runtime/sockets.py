@@ -13,8 +13,8 @@ from contextlib import suppress
 
 from txconsul.client.runtime.tasks import AgentStream, Future, TaskCancelled
 from txconsul.client.runtime.thread import ThreadRuntime, thread_runtime
-from txconsul.net.http.errors import TransportFailed
-from txconsul.net.http.sockets import AgentDialer
+from txconsul.net.http_client.errors import TransportFailed
+from txconsul.net.http_client.sockets import AgentDialer
 from txconsul.net.os_errors import system_error
 
 #: Bytes to read or write at once: more than a record of TLS, so that none stays half read.

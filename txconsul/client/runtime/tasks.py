@@ -14,7 +14,7 @@ from contextlib import suppress
 from typing import Any
 
 from txconsul.client.errors import ClientError
-from txconsul.net.http.errors import TransportFailed
+from txconsul.net.http_client.errors import TransportFailed
 
 Function = Callable[[], object]
 

@@ -7,9 +7,9 @@ from collections.abc import Callable, MutableMapping
 from concurrent.futures import Future
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from txconsul.api.dns.query_names import ParsedName, parse
 from txconsul.client import Client, Instance
 from txconsul.client.web.instance_lists import Address, InstanceList, InstanceLists, InstanceQuery
-from txconsul.dns.query_names import ParsedName, parse
 from txconsul.errors import Unavailable
 from txconsul.language.host_port import PORT_MAX
 

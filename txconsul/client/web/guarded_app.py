@@ -17,7 +17,7 @@ from txconsul.client.mesh.rules import IntentionRules
 from txconsul.client.web.asgi import Application, Message, Receive, Send
 from txconsul.client.web.caller import KEY, MeshCaller
 from txconsul.client.web.mesh_listener import ConnectedService, MeshConnection, MeshListener
-from txconsul.connect.spiffe import ServiceID, parse_spiffe_id
+from txconsul.connect.ca.spiffe import ServiceID, parse_spiffe_id
 from txconsul.errors import BadRequest, PermissionDenied, TxconsulError, Unavailable
 from txconsul.records.config_entry.base import HTTP_LIKE
 

@@ -20,8 +20,8 @@ from cryptography import x509
 from txconsul.client.mesh.credentials import MeshCredentials
 from txconsul.client.mesh.inbound import InboundState
 from txconsul.client.mesh.ssl_contexts import server_context
-from txconsul.connect.certificate_parsing import uris_of
-from txconsul.connect.spiffe import ServiceID
+from txconsul.connect.ca.certificate_parsing import uris_of
+from txconsul.connect.ca.spiffe import ServiceID
 from txconsul.errors import TxconsulError
 
 #: The same warning is logged once in so many seconds.

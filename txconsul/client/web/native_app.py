@@ -18,8 +18,8 @@ from txconsul.client.mesh.native_instance import NativeInstance
 from txconsul.client.web.asgi import DRAIN, TTL, Application, Message, Receive, RegisteredApp, Send
 from txconsul.client.web.checked_registration import CheckedRegistration
 from txconsul.client.web.mesh_listener import MeshListener
-from txconsul.codec.apipath import api_path
 from txconsul.errors import Unavailable
+from txconsul.records.codec.apipath import api_path
 
 #: The seconds between the looks for the node's address in the catalog, and their number.
 _LOOK_SECONDS, _LOOKS = 0.5, 20

@@ -14,7 +14,7 @@ from contextlib import suppress
 
 from txconsul.client import BlockingClient, ClientError
 from txconsul.client.worker_lock import WorkerLock
-from txconsul.codec.apipath import api_path
+from txconsul.records.codec.apipath import api_path
 
 #: The most seconds for which the parent renews the check after a worker has ended, and those between its renewals.
 REPLACEMENT_SECONDS, RENEWAL_SECONDS = 20.0, 2.0

@@ -82,7 +82,7 @@ def parse_choice(text: str, noun: str = "transport") -> TransportChoice:
 
 def installed_transports(plugins: Iterable[object] = ()) -> str:
     """The end of each error about a transport. @param plugins: those that a program gave to its agent."""
-    from txconsul.process.plugin_loading import TRANSPORTS
+    from txconsul.system.process.plugin_loading import TRANSPORTS
 
     return f"installed transports: {', '.join(TRANSPORTS.including(plugins).names())}"
 

@@ -15,7 +15,7 @@ from txconsul.records.kv.sessions import SessionRequest
 from txconsul.records.operator.entrances import RPC
 from txconsul.records.query import ITSELF, Context
 from txconsul.records.txn import TxnRequest
-from txconsul.scheduling.time_slices import TimeSlicer
+from txconsul.system.scheduling.time_slices import TimeSlicer
 
 #: The bytes of the writes that a leader has accepted and not applied: 256 of the largest values.
 WRITE_BYTES_MAX = 128 << 20

@@ -14,9 +14,9 @@ from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
+from txconsul.api.methods.acl.tokens import INITIAL_DESCRIPTION
 from txconsul.door.server_context import ServerContext
 from txconsul.errors import InvalidRequest, error_text
-from txconsul.methods.acl.tokens import INITIAL_DESCRIPTION
 from txconsul.metrics.jobs import Job
 from txconsul.records.acl.builtin_policies import ANONYMOUS, ANONYMOUS_SECRET, BUILTIN_POLICIES, MANAGEMENT
 from txconsul.records.acl.objects import (
@@ -28,8 +28,8 @@ from txconsul.records.acl.objects import (
 )
 from txconsul.records.command import Command
 from txconsul.remedies.tokens import delete_initial_management_token
-from txconsul.scheduling.alarm import Alarm
 from txconsul.state.acl.hashes import policy_hash, token_hash
+from txconsul.system.scheduling.alarm import Alarm
 
 #: Seconds before a failed write is repeated.
 RETRY_SECONDS = 5.0

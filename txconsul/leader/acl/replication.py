@@ -22,6 +22,11 @@ from msgspec.structs import replace
 from twisted.application.service import MultiService
 from twisted.internet.defer import Deferred
 
+from txconsul.api.methods.acl import objects
+from txconsul.api.methods.acl import tokens as token_methods
+from txconsul.api.methods.acl.changes import list_changes
+from txconsul.api.methods.acl.tokens import INITIAL_DESCRIPTION
+from txconsul.basics.steps import Steps
 from txconsul.door.long_reads import in_steps, sort_rows
 from txconsul.door.read_responses import ReadResponse
 from txconsul.door.server_context import ServerContext
@@ -37,10 +42,6 @@ from txconsul.leader.replication import (
     Report,
     call_datacenter,
 )
-from txconsul.methods.acl import objects
-from txconsul.methods.acl import tokens as token_methods
-from txconsul.methods.acl.changes import list_changes
-from txconsul.methods.acl.tokens import INITIAL_DESCRIPTION
 from txconsul.metrics.metrics import Gauge
 from txconsul.records.acl import objects as acl
 from txconsul.records.acl.builtin_policies import ANONYMOUS, BUILTIN_POLICIES, MANAGEMENT
@@ -66,7 +67,6 @@ from txconsul.state.commands import encode_command
 from txconsul.state.db.recent_changes import CHANGES_MAX
 from txconsul.state.db.uuid_keys import digits
 from txconsul.state.store import Store
-from txconsul.steps import Steps
 
 #: Items read or written at once.
 BATCH = 512

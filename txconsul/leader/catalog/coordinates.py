@@ -18,7 +18,7 @@ from txconsul.door.server_context import CurrentTerm
 from txconsul.metrics.jobs import Job
 from txconsul.records.catalog.coordinates import Coordinate, CoordinateBatch
 from txconsul.records.command import Command
-from txconsul.scheduling.alarm import Alarm
+from txconsul.system.scheduling.alarm import Alarm
 
 #: How long updates are collected before they are written.
 PERIOD_SECONDS = 5.0

@@ -13,9 +13,9 @@ from txconsul.records.catalog.external_checks import EXTERNAL_NODE, external_typ
 from txconsul.state.catalog.external_nodes import has_agent
 
 if TYPE_CHECKING:
-    from txconsul.net.throttled_log import ThrottledLog
     from txconsul.records.catalog.nodes import Node
     from txconsul.state.schema.tables import Tables
+    from txconsul.system.throttled_log import ThrottledLog
 
 
 def warn_of_ended_checks(tables: Tables, log: ThrottledLog) -> None:

@@ -13,6 +13,7 @@ from collections.abc import Iterator
 from twisted.internet.defer import Deferred
 from twisted.internet.task import deferLater
 
+from txconsul.basics.steps import Steps
 from txconsul.door.long_reads import in_steps
 from txconsul.door.server_context import ServerContext, Term
 from txconsul.leader.state_watcher import StateWatcher
@@ -25,7 +26,6 @@ from txconsul.state.catalog.virtual_ips import TAG
 from txconsul.state.db.watches import table
 from txconsul.state.schema.names import mesh_name
 from txconsul.state.schema.tables import Pair
-from txconsul.steps import Steps
 
 #: Seconds between a search and its writes. Most proxies are deregistered right after their service, and an address that
 #: was assigned for a proxy alone is not released with it.

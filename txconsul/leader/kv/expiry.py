@@ -13,12 +13,12 @@ from twisted.internet.defer import DeferredList
 from twisted.internet.interfaces import IReactorTime
 from twisted.python.failure import Failure
 
-from txconsul.consensus import Consensus
 from txconsul.door.server_context import CurrentTerm
 from txconsul.errors import Unavailable, error_text
 from txconsul.language.duration import MILLISECOND
 from txconsul.leader.state_watcher import StateWatcher
 from txconsul.metrics.jobs import Job
+from txconsul.raft.runner import Consensus
 from txconsul.records.command import Command
 from txconsul.records.kv.keys import DirEntry, KVSRequest
 from txconsul.records.txn import TxnRequest

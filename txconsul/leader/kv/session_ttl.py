@@ -16,19 +16,19 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
+from txconsul.api.methods.kv import sessions
 from txconsul.basics.backoff import Backoff
 from txconsul.door.method_registry import call_method
 from txconsul.door.server_context import INTERRUPTIONS, CurrentTerm
 from txconsul.errors import LeadershipLost, NoSpaceAtOthers
 from txconsul.language.duration import SECOND, BadDuration, parse_duration
-from txconsul.methods.kv import sessions
 from txconsul.metrics.jobs import Job
 from txconsul.metrics.metrics import Metrics
 from txconsul.records.kv.sessions import Session, SessionRequest
 from txconsul.records.query import ITSELF
-from txconsul.scheduling.alarm import Alarm
 from txconsul.state.db import watches
 from txconsul.state.store import Store
+from txconsul.system.scheduling.alarm import Alarm
 
 #: How many TTLs a session lives without being renewed.
 TTL_MULTIPLIER = 2

@@ -14,9 +14,9 @@ from twisted.internet.task import LoopingCall
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
+from txconsul.api.methods.kv import keys
 from txconsul.door.method_registry import call_method
 from txconsul.door.server_context import ServerContext
-from txconsul.methods.kv import keys
 from txconsul.metrics.jobs import Job
 from txconsul.records.kv.keys import TombstoneRequest
 from txconsul.records.query import ITSELF

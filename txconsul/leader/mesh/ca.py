@@ -22,12 +22,13 @@ from twisted.internet.task import LoopingCall
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from txconsul.connect import root_records
-from txconsul.connect.ca_settings import INTERMEDIATE_TTL, AuthoritySettings, changes_key, with_api_names
-from txconsul.connect.certificate_parsing import read_certificate, root_record
-from txconsul.connect.intermediate_certificates import read_intermediate_request
-from txconsul.connect.leaf_signing_requests import LeafSubject
-from txconsul.connect.spiffe import SpiffeID
+from txconsul.api.methods.mesh.ca import StateReadOnly
+from txconsul.connect.ca import root_records
+from txconsul.connect.ca.ca_settings import INTERMEDIATE_TTL, AuthoritySettings, changes_key, with_api_names
+from txconsul.connect.ca.certificate_parsing import read_certificate, root_record
+from txconsul.connect.ca.intermediate_certificates import read_intermediate_request
+from txconsul.connect.ca.leaf_signing_requests import LeafSubject
+from txconsul.connect.ca.spiffe import SpiffeID
 from txconsul.door.server_context import CurrentTerm
 from txconsul.errors import InvalidRequest, TxconsulError, Unavailable, error_text
 from txconsul.interfaces import ICAProvider
@@ -38,7 +39,6 @@ from txconsul.leader.mesh.provider_maintenance import ProviderMaintenance
 from txconsul.leader.mesh.root_replacement import end_replacement, replace_root_if_due
 from txconsul.leader.proposals import Propose
 from txconsul.leader.waits import ObservedWaits
-from txconsul.methods.mesh.ca import StateReadOnly
 from txconsul.metrics.jobs import Job
 from txconsul.providers.builtin_ca import BuiltinCA, provider_state
 from txconsul.providers.ca_context import CAUnavailable

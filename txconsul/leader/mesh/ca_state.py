@@ -8,14 +8,14 @@ from functools import partial
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred, DeferredLock
 
-from txconsul.connect.ca_settings import exceeds_limits
-from txconsul.connect.root_records import intermediate_of, is_of_secondary
-from txconsul.connect.spiffe import trust_domain
+from txconsul.api.methods.mesh.ca import NotInitialized
+from txconsul.connect.ca.ca_settings import exceeds_limits
+from txconsul.connect.ca.root_records import intermediate_of, is_of_secondary
+from txconsul.connect.ca.spiffe import trust_domain
 from txconsul.door.server_context import CurrentTerm, Term
 from txconsul.errors import InvalidRequest
 from txconsul.interfaces import ICAProvider
 from txconsul.leader.proposals import Propose
-from txconsul.methods.mesh.ca import NotInitialized
 from txconsul.providers.ca_providers import CAProviders
 from txconsul.providers.verified_ca import VerifiedExternalCA
 from txconsul.records.command import Command

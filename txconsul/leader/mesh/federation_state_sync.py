@@ -6,10 +6,10 @@ Source: Consul's documentation of WAN federation through mesh gateways.
 
 from __future__ import annotations
 
+from txconsul.api.methods.mesh import federation
 from txconsul.door.method_registry import call_method
 from txconsul.door.server_context import ServerContext
 from txconsul.leader.state_watcher import StateWatcher
-from txconsul.methods.mesh import federation
 from txconsul.metrics.jobs import Job
 from txconsul.records.mesh.federation import FederationState, FederationStateRequest
 from txconsul.records.query import ITSELF, Context

@@ -13,7 +13,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from txconsul.connect import root_records
+from txconsul.connect.ca import root_records
 from txconsul.errors import InvalidRequest, Unavailable
 from txconsul.interfaces import ICAProvider
 from txconsul.language.duration import SECOND

@@ -8,13 +8,13 @@ from typing import NamedTuple
 from twisted.internet.defer import Deferred, gatherResults
 from twisted.internet.interfaces import IReactorTime
 
-from txconsul.connect.root_records import is_of_secondary
-from txconsul.connect.spiffe import trust_domain
+from txconsul.api.methods.acl.queries import replication_status
+from txconsul.api.methods.mesh import ca
+from txconsul.connect.ca.root_records import is_of_secondary
+from txconsul.connect.ca.spiffe import trust_domain
 from txconsul.door.door_context import Ask
 from txconsul.door.method_registry import Method, call_method
 from txconsul.leader.takeover import PrimaryAgreement
-from txconsul.methods.acl.queries import replication_status
-from txconsul.methods.mesh import ca
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.mesh.ca import CARoot
 from txconsul.records.mesh.certificate_requests import IndexedCARoots

@@ -16,9 +16,9 @@ from __future__ import annotations
 from msgspec.structs import replace
 from twisted.logger import Logger
 
-from txconsul.connect import root_records
-from txconsul.connect.ca_settings import AuthoritySettings
-from txconsul.connect.certificate_parsing import root_record
+from txconsul.connect.ca import root_records
+from txconsul.connect.ca.ca_settings import AuthoritySettings
+from txconsul.connect.ca.certificate_parsing import root_record
 from txconsul.errors import Unavailable
 from txconsul.language.duration import SECOND
 from txconsul.leader.mesh.ca_state import CAState

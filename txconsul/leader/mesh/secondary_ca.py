@@ -22,9 +22,10 @@ from typing import Any
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 
+from txconsul.api.methods.mesh import ca
 from txconsul.basics.backoff import Backoff
-from txconsul.connect import root_records
-from txconsul.connect.ca_settings import changes_key
+from txconsul.connect.ca import root_records
+from txconsul.connect.ca.ca_settings import changes_key
 from txconsul.door.door_context import Ask
 from txconsul.door.method_registry import call_method
 from txconsul.errors import InvalidRequest, TxconsulError
@@ -33,7 +34,6 @@ from txconsul.language.duration import SECOND
 from txconsul.leader.mesh.ca import RETRY_SECONDS, CertificateAuthority
 from txconsul.leader.proposals import Propose
 from txconsul.leader.replication import ReplicationSource, consistent
-from txconsul.methods.mesh import ca
 from txconsul.metrics.jobs import Job
 from txconsul.providers.builtin_ca import provider_state
 from txconsul.providers.verified_ca import VerifiedExternalCA, current_intermediate
@@ -41,8 +41,8 @@ from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.mesh.ca import CAConfiguration, CARoot
 from txconsul.records.mesh.certificate_requests import CASignRequest
 from txconsul.records.query import Context, QueryOptions
-from txconsul.scheduling.query_loop import ServersBack, follow
 from txconsul.state.store import Store
+from txconsul.system.scheduling.query_loop import ServersBack, follow
 
 #: How long the blocking query for the primary's roots may take, in seconds.
 ROOTS_SECONDS = 40

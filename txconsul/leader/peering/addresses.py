@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from txconsul.connect.envoy.builders.endpoints import host_and_port
 from txconsul.errors import InvalidRequest
 from txconsul.language.host_port import join_address
 from txconsul.records.catalog.nodes import CheckServiceNode
@@ -18,7 +19,6 @@ from txconsul.records.health import CRITICAL
 from txconsul.records.peering import Peering
 from txconsul.state.db.watches import Key, config_entry, instances_of_kind, service
 from txconsul.state.store import Store
-from txconsul.xds.builders.endpoints import host_and_port
 
 MESH_GATEWAY = "mesh-gateway"
 #: The watch keys of L{dial_addresses}, apart from the peering, and of L{advertised_addresses}.

@@ -19,10 +19,10 @@ from twisted.python.failure import Failure
 
 from txconsul.basics.backoff import Backoff
 from txconsul.errors import TxconsulError, drop_frames
-from txconsul.grpc.client import CallFailed
-from txconsul.grpc.server import StatusCode
 from txconsul.leader.peering.addresses import DialAddresses
 from txconsul.leader.peering.stream import PeerStatus
+from txconsul.net.grpc.client import CallFailed
+from txconsul.net.grpc.server import StatusCode
 from txconsul.net.link_limits import LOST_SECONDS
 from txconsul.remedies.mesh import renew_peering_token
 

@@ -10,14 +10,14 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from txconsul.codec.peer_stream import ADDRESSES, BUNDLE, SERVICE, SERVICES
+from txconsul.connect.ca.spiffe import GatewayID, ServiceID, trust_domain
 from txconsul.connect.sni import exported_name
-from txconsul.connect.spiffe import GatewayID, ServiceID, trust_domain
 from txconsul.errors import TxconsulError
 from txconsul.leader.peering.addresses import ADVERTISED_KEYS, MESH_GATEWAY, advertised_addresses
 from txconsul.records.base import Record
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.services import ConnectProxyConfig, NodeService, PeeringServiceMeta, ServiceConnect
+from txconsul.records.codec.peer_stream import ADDRESSES, BUNDLE, SERVICE, SERVICES
 from txconsul.records.config_entry.base import HTTP_LIKE
 from txconsul.records.filter import filter_for
 from txconsul.records.health import CRITICAL, MAINTENANCE, MAINTENANCE_IDS, PASSING, WARNING, HealthCheck
@@ -42,7 +42,7 @@ class ExportedResource(NamedTuple):
     """
     A resource to send to a peer.
 
-    @ivar kind: see L{txconsul.codec.peer_stream}.
+    @ivar kind: see L{txconsul.records.codec.peer_stream}.
     @ivar way_to: if the resource is the mesh gateways that lead to a service, its name. It is empty if there are no
         gateways, or if the service is not in the mesh. That is sent too, since the peer may have earlier ones.
     """

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Container
 
-from txconsul.codec.peer_stream import SERVICE
 from txconsul.leader.peering.exports import ExportedResource
 from txconsul.metrics.jobs import Job
+from txconsul.records.codec.peer_stream import SERVICE
 
 #: The most refused imports that are remembered. The peer chooses their names.
 IMPORTS_MAX = 1000

@@ -20,8 +20,6 @@ from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.logger import Logger
 
-from txconsul.codec.gomsgpack import BadMessage
-from txconsul.codec.peer_stream import ADDRESSES, BUNDLE, KINDS, SERVICE, SERVICES, decode, encode
 from txconsul.errors import BadRequest, CallTimedOut, InvalidRequest, TxconsulError, error_text
 from txconsul.leader.peering import exports as peer_exports
 from txconsul.leader.peering import imports as peer_imports
@@ -29,6 +27,8 @@ from txconsul.leader.peering.exports import ALL_SERVICES, THE_ADDRESSES, THE_BUN
 from txconsul.leader.peering.refusals import Refusals
 from txconsul.metrics.jobs import Job
 from txconsul.records.base import Record
+from txconsul.records.codec.gomsgpack import BadMessage
+from txconsul.records.codec.peer_stream import ADDRESSES, BUNDLE, KINDS, SERVICE, SERVICES, decode, encode
 from txconsul.records.command import Command
 from txconsul.records.peer_stream import (
     UPSERT,
@@ -51,10 +51,10 @@ from txconsul.records.peering import (
     PeeringWriteRequest,
     StreamStatus,
 )
-from txconsul.scheduling.alarm import Alarm
 from txconsul.state.db.watches import Wait
 from txconsul.state.schema.chain_summaries import has_chain_entries
 from txconsul.state.store import Store
+from txconsul.system.scheduling.alarm import Alarm
 
 #: Consul's values in seconds: between two heartbeats, and without any message before the stream ends.
 HEARTBEAT_SECONDS = 15.0
@@ -73,7 +73,7 @@ _TERMINATED = encode(ReplicationMessage(terminated=Terminated()))
 
 
 class StreamTransport(typing.Protocol):
-    """The gRPC call; see L{txconsul.grpc.server.ServerCall} and L{txconsul.grpc.client.SingleCall}."""
+    """The gRPC call; see L{txconsul.net.grpc.server.ServerCall} and L{txconsul.net.grpc.client.SingleCall}."""
 
     def wake(self) -> None:
         """There are messages to send."""

@@ -15,18 +15,18 @@ from twisted.internet.defer import Deferred, DeferredLock, TimeoutError
 from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import deferLater
 
-from txconsul.codec.peer_stream import decode, encode
+from txconsul.api.methods.mesh import ca
 from txconsul.connect.peering_token import encode_token, read_token, server_name
 from txconsul.door.door_context import Ask
 from txconsul.door.method_registry import call_method
 from txconsul.errors import InvalidRequest, PermissionDenied, TxconsulError, invalid_as
-from txconsul.grpc.client import CallFailed, SingleCall, UnaryConversation
-from txconsul.grpc.server import StatusCode
 from txconsul.language.go.quote import quote
 from txconsul.leader.peering.addresses import advertised_addresses, dial_addresses
 from txconsul.leader.peering.connections import Peers
-from txconsul.methods.mesh import ca
+from txconsul.net.grpc.client import CallFailed, SingleCall, UnaryConversation
+from txconsul.net.grpc.server import StatusCode
 from txconsul.records.catalog.requests import DCSpecificRequest
+from txconsul.records.codec.peer_stream import decode, encode
 from txconsul.records.command import Command
 from txconsul.records.peer_stream import ExchangeSecretRequest, ExchangeSecretResponse
 from txconsul.records.peering import (

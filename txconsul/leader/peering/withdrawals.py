@@ -15,12 +15,7 @@ import msgspec
 from twisted.internet.defer import Deferred, DeferredLock
 from twisted.internet.interfaces import IReactorTime
 
-from txconsul.codec.gomsgpack import BadMessage
-from txconsul.codec.peer_stream import SERVICES, decode, encode
 from txconsul.errors import CallLost, PeerMisbehaved, Unavailable
-from txconsul.grpc.client import CallFailed, SingleCall
-from txconsul.grpc.framing import Conversation
-from txconsul.grpc.server import REQUEST_BYTES_MAX, StatusCode
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import unpack_time
 from txconsul.leader.peering.addresses import DIAL_KEYS, dial_addresses
@@ -29,7 +24,12 @@ from txconsul.leader.peering.exports import ALL_SERVICES
 from txconsul.leader.peering.stream import PARTING_SECONDS, PeerStatus
 from txconsul.leader.state_watcher import StateWatcher
 from txconsul.metrics.jobs import Job, NoJob
+from txconsul.net.grpc.client import CallFailed, SingleCall
+from txconsul.net.grpc.framing import Conversation
+from txconsul.net.grpc.server import REQUEST_BYTES_MAX, StatusCode
 from txconsul.records.base import Record
+from txconsul.records.codec.gomsgpack import BadMessage
+from txconsul.records.codec.peer_stream import SERVICES, decode, encode
 from txconsul.records.command import Command
 from txconsul.records.operator.autopilot import WITHDRAWALS_KEY, metadata_request
 from txconsul.records.peer_stream import UPSERT, ReplicationMessage, ReplicationResponse, TypedMessage

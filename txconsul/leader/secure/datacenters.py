@@ -8,7 +8,8 @@ from functools import partial
 from msgspec.structs import replace
 from twisted.logger import Logger
 
-from txconsul.connect.known_datacenters import (
+from txconsul.api.methods.secure.errors import CannotForgetDatacenter
+from txconsul.connect.ca.known_datacenters import (
     check_room,
     known_datacenter,
     report_of,
@@ -17,7 +18,6 @@ from txconsul.connect.known_datacenters import (
 )
 from txconsul.errors import InvalidRequest
 from txconsul.leader.secure.writer import SecureWriter
-from txconsul.methods.secure.errors import CannotForgetDatacenter
 from txconsul.records.secrets import same_secret
 from txconsul.records.secure.cluster import KnownDatacenter, ServerAddresses, StoredInvitation
 from txconsul.records.secure.invitation import hash_secret

@@ -17,7 +17,7 @@ from twisted.internet.defer import Deferred
 from twisted.internet.task import deferLater
 from twisted.python.failure import Failure
 
-from txconsul.connect.agents_authority import new_gossip_key
+from txconsul.connect.ca.agents_authority import new_gossip_key
 from txconsul.errors import InvalidRequest
 from txconsul.gossip.pool import GossipPool
 from txconsul.leader.secure.writer import SecureWriter

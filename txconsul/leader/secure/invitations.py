@@ -12,7 +12,8 @@ from ipaddress import ip_address
 from msgspec.structs import replace
 from twisted.logger import Logger
 
-from txconsul.connect.agents_authority import fingerprint
+from txconsul.api.methods.secure.errors import BadInvitationRequest, InvitationNotFound, TooManyInvitations
+from txconsul.connect.ca.agents_authority import fingerprint
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time
 from txconsul.language.host_port import join_address, split_address
@@ -20,7 +21,6 @@ from txconsul.leader.secure.datacenters import DatacenterAdmission
 from txconsul.leader.secure.tokens import new_id
 from txconsul.leader.secure.writer import SecureWriter
 from txconsul.leader.state_watcher import StateWatcher
-from txconsul.methods.secure.errors import BadInvitationRequest, InvitationNotFound, TooManyInvitations
 from txconsul.metrics.jobs import Job
 from txconsul.records.secure.cluster import CLIENT, DATACENTER, ServerAddresses, StoredInvitation
 from txconsul.records.secure.invitation import ROLES, Invitation, InvitationInfo, InvitationRequest, hash_secret

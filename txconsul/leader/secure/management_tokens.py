@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Iterator
 from typing import NamedTuple
 
+from txconsul.basics.steps import Steps
 from txconsul.language.go.time import unpack_time
 from txconsul.leader.secure.saved_contents import SavedContents
 from txconsul.records.acl.builtin_policies import MANAGEMENT
@@ -17,7 +18,6 @@ from txconsul.records.acl.objects import ACLToken, expires
 from txconsul.state.acl.deletion_notes import NOTES_MAX, dropped_index, is_management, note_key
 from txconsul.state.db.uuid_keys import digits, uuid_key
 from txconsul.state.schema.tables import Tables
-from txconsul.steps import Steps
 
 #: The most accessor IDs in one notice. All notices must fit into the reply to a forwarded restore.
 ACCESSORS_MAX = 200

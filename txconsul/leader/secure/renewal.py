@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 
 from msgspec.structs import replace
 
-from txconsul.connect.agents_authority import credentials_for, sign_agent
+from txconsul.connect.ca.agents_authority import credentials_for, sign_agent
 from txconsul.leader.secure.failure_limit import FailureLimit
 from txconsul.leader.secure.tokens import secret_of
 from txconsul.leader.secure.writer import NotYetFounded, SecureWriter

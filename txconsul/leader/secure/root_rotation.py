@@ -11,16 +11,16 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from txconsul.connect.agents_authority import fingerprint, with_new_root
-from txconsul.connect.certificate_parsing import read_certificate
-from txconsul.connect.root_lifetimes import LAST_CERTIFICATE_SECONDS, ROOTS_MAX, is_due_for_renewal
+from txconsul.api.methods.secure.errors import RotationRefused
+from txconsul.connect.ca.agents_authority import fingerprint, with_new_root
+from txconsul.connect.ca.certificate_parsing import read_certificate
+from txconsul.connect.ca.root_lifetimes import LAST_CERTIFICATE_SECONDS, ROOTS_MAX, is_due_for_renewal
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time
 from txconsul.leader.secure.admission import agents_being_removed
 from txconsul.leader.secure.stored_phases import CHECK_SECONDS, PhaseStep, StoredPhases
 from txconsul.leader.secure.writer import SecureWriter
 from txconsul.leader.waits import ObservedWaits
-from txconsul.methods.secure.errors import RotationRefused
 from txconsul.metrics.jobs import Job
 from txconsul.records.secure.cluster import SecureCluster
 from txconsul.records.secure.operator import AuthorityStatus, TrustedRoot

@@ -22,7 +22,7 @@ from zope.interface import implementer
 from txconsul.interfaces import INetwork
 from txconsul.language.endpoint_strings import escape_argument
 from txconsul.net.endpoints.streams import NetworkClientEndpoint
-from txconsul.net.http.response_owner import ResponseOwner, current_owner
+from txconsul.net.http_client.response_owner import ResponseOwner, current_owner
 from txconsul.net.tls.contexts import SystemTrustRoot
 
 #: The TLS settings for a host and a port. They are kept, since loading the system's CAs is slow.

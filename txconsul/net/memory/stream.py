@@ -24,8 +24,8 @@ from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from txconsul.basics.backoff import Backoff
-from txconsul.net.interfaces import IStreamTransport
 from txconsul.net.memory.link import PACKET_BYTES
+from txconsul.system.reactor_types import IStreamTransport
 
 if TYPE_CHECKING:
     from txconsul.net.memory import MemoryNetwork, Wire

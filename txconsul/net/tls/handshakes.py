@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 
-from txconsul.steps import SLICE_SECONDS
+from txconsul.basics.steps import SLICE_SECONDS
 
 
 class HandshakeQueue:

@@ -36,10 +36,10 @@ from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from txconsul.net.factory_wrapper import FactoryWrapper
-from txconsul.net.interfaces import IStreamTransport
 from txconsul.net.stream import Stream, limit_kernel_buffer, stalled_seconds
 from txconsul.net.tls.handshakes import HandshakeQueue
 from txconsul.net.tls.records import RECORD_BYTES_MAX, records_of
+from txconsul.system.reactor_types import IStreamTransport
 
 #: Makes OpenSSL's connections.
 Creator = CertificateOptions | IOpenSSLClientConnectionCreator | IOpenSSLServerConnectionCreator

@@ -19,12 +19,10 @@ from twisted.internet.defer import Deferred
 from twisted.internet.defer import TimeoutError as DeferredTimeout
 from zope.interface import implementer
 
-from txconsul.codec import json
 from txconsul.door.acl_context import LoginIdentity
 from txconsul.errors import InvalidRequest, PermissionDenied, RequestRefused, invalid_as
 from txconsul.interfaces import IAuthMethod
 from txconsul.language.go.quote import quote
-from txconsul.net.throttled_log import ThrottledLog
 from txconsul.providers.auth_context import AuthMethodContext
 from txconsul.providers.auth_methods import CALL_SECONDS_MAX
 from txconsul.providers.identity_schema import IdentitySchema
@@ -34,7 +32,9 @@ from txconsul.providers.oidc.provider import OpenIDProvider, ProviderMetadata
 from txconsul.providers.oidc.settings import read_settings
 from txconsul.providers.oidc.states import challenge_of, decrypt_state, encrypt_state, nonce_of, verifier_of
 from txconsul.records.acl.oidc import LOGIN_SECONDS, ACLOIDCAuthURLParams, ACLOIDCCallbackParams, PendingLogin
+from txconsul.records.codec import json
 from txconsul.records.secrets import same_secret
+from txconsul.system.throttled_log import ThrottledLog
 
 #: The most bytes of C{Meta} as JSON. It is part of the state, and so of URLs.
 META_BYTES_MAX = 1024

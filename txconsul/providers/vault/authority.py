@@ -29,10 +29,10 @@ from twisted.logger import Logger
 from zope.interface import implementer
 
 from txconsul.basics.backoff import Backoff
-from txconsul.connect.certificate_parsing import extension, read_certificate, read_request, uris_of
-from txconsul.connect.intermediate_certificates import check_intermediate
-from txconsul.connect.signing import authority_name
-from txconsul.connect.spiffe import AuthorityID
+from txconsul.connect.ca.certificate_parsing import extension, read_certificate, read_request, uris_of
+from txconsul.connect.ca.intermediate_certificates import check_intermediate
+from txconsul.connect.ca.signing import authority_name
+from txconsul.connect.ca.spiffe import AuthorityID
 from txconsul.errors import InvalidRequest, TxconsulError
 from txconsul.interfaces import IExternalCAProvider
 from txconsul.providers.ca_context import CAContext

@@ -18,8 +18,8 @@ from twisted.internet.defer import TimeoutError as DeferredTimeout
 from txconsul.errors import InvalidRequest, PeerMisbehaved
 from txconsul.language.credentials import hide_credentials
 from txconsul.net.dialing import CannotDial, DialTarget, OutgoingTLS, TLSOptions
-from txconsul.net.http.client import HTTPClient
-from txconsul.net.http.http1 import Response
+from txconsul.net.http_client.client import HTTPClient
+from txconsul.net.http_client.http1 import Response
 from txconsul.net.tls.certificates import TLSUnusable, identity
 from txconsul.providers.ca_context import CAContext, CAUnavailable
 from txconsul.providers.vault.settings import ConnectionSettings, socket_path

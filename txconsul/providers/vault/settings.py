@@ -17,7 +17,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 from urllib.parse import urlsplit
 
-from txconsul.connect.ca_settings import (
+from txconsul.connect.ca.ca_settings import (
     BadCASettings,
     VaultAuthMethod,
     is_common_setting,

@@ -11,11 +11,11 @@ from typing import Annotated, ClassVar
 
 from msgspec.structs import replace
 
+from txconsul.basics.steps import Steps
 from txconsul.errors import InvalidRequest, several
 from txconsul.language.go.quote import quote
 from txconsul.records.base import OMIT_JSON, UINT, Record, Uint
 from txconsul.records.config_entry.envoy.limits import lower_limits
-from txconsul.steps import Steps
 
 #: The protocols of services whose requests a proxy can route and filter.
 HTTP_LIKE = frozenset({"http", "http2", "grpc"})

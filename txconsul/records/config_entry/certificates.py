@@ -1,7 +1,7 @@
 """
 C{inline-certificate} and C{file-system-certificate} entries: the certificates of an API gateway's listeners.
 
-L{txconsul.connect.key_pair_validation} checks an inline certificate and its key.
+L{txconsul.connect.ca.key_pair_validation} checks an inline certificate and its key.
 
 Source: Consul's documentation of these configuration entries.
 """

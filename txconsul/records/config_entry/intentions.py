@@ -10,12 +10,12 @@ from typing import Annotated, ClassVar
 
 from msgspec.structs import replace
 
+from txconsul.basics.steps import Steps, finish
 from txconsul.errors import InvalidRequest, several
 from txconsul.language.go.quote import quote
 from txconsul.records.base import OMIT_JSON, TIME, Record
 from txconsul.records.config_entry.base import ConfigEntry, check_meta, refuse
 from txconsul.records.config_entry.headers import check_methods, check_paths
-from txconsul.steps import Steps, finish
 
 _DESCRIPTION_BYTES_MAX = 512
 #: Sources validated in one step.

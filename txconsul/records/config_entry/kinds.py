@@ -14,8 +14,8 @@ A new kind needs a row in L{KINDS}, and a record such as this::
         def validate(self) -> None: ...  # raises InvalidRequest
 
 The HTTP API, the command line, RPC, the log, snapshots, and reading JSON and HCL follow from the record. If the entry
-refers to other entries, check that in L{txconsul.state.mesh.config_entries}. C{tests/codec/test_config_entry.py} tests
-all kinds.
+refers to other entries, check that in L{txconsul.state.mesh.config_entries}.
+C{tests/records/codec/test_config_entry.py} tests all kinds.
 
 What Consul 1.21 lacks is accepted only while all servers know it. Declare that with the mark C{NEWER} on a field,
 C{IS_NEWER = True} on a kind, or the method C{newer_values} for new values of an old field.

@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 from typing import Annotated, ClassVar
 
+from txconsul.basics.steps import Steps, finish
 from txconsul.errors import InvalidRequest
 from txconsul.language.bexpr_grammar import BadExpression, parse
 from txconsul.language.duration import format_duration
@@ -22,7 +23,6 @@ from txconsul.records.config_entry.locality import (
     check_failover_policy,
     check_locality,
 )
-from txconsul.steps import Steps, finish
 
 _SUBSET = re.compile(r"[a-z0-9](?:[a-z0-9-]*[a-z0-9])?")
 _SUBSET_BYTES_MAX = 63

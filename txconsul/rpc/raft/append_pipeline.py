@@ -21,12 +21,12 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.basics.backoff import Backoff
-from txconsul.net.interfaces import IStreamTransport
 from txconsul.net.link_limits import LOST_SECONDS, SLOWEST_RATE
 from txconsul.raft.messages import Message
 from txconsul.raft.window import APPENDS_MAX
 from txconsul.rpc.raft.decoding import BadRaft, RaftResponse, Responses
-from txconsul.scheduling.alarm import Alarm
+from txconsul.system.reactor_types import IStreamTransport
+from txconsul.system.scheduling.alarm import Alarm
 
 #: A connection without requests for this long is closed: a follower rarely sends any.
 IDLE_SECONDS = 60.0

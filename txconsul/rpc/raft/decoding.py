@@ -27,8 +27,6 @@ from typing import NamedTuple
 
 import msgpack
 
-from txconsul.codec import gomsgpack
-from txconsul.codec.gomsgpack import BadMessage
 from txconsul.errors import error_text
 from txconsul.raft.messages import (
     AppendEntries,
@@ -42,6 +40,8 @@ from txconsul.raft.messages import (
     TimeoutNow,
     VoteReply,
 )
+from txconsul.records.codec import gomsgpack
+from txconsul.records.codec.gomsgpack import BadMessage
 from txconsul.records.raft.log import Configuration, Entry
 
 #: The supported protocol version of hashicorp/raft, and the oldest accepted one.

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from txconsul.codec import gomsgpack
 from txconsul.raft.messages import (
     AppendEntries,
     AppendEntriesReply,
@@ -17,6 +16,7 @@ from txconsul.raft.messages import (
     TimeoutNow,
     VoteReply,
 )
+from txconsul.records.codec import gomsgpack
 from txconsul.records.raft.log import Entry, Suffrage
 from txconsul.rpc.raft.decoding import RaftHeader, RaftRequestKind
 

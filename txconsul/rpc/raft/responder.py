@@ -19,7 +19,6 @@ from zope.interface import implementer
 
 from txconsul.interfaces import ISnapshotReceiver
 from txconsul.metrics.instruments import Sample
-from txconsul.net.interfaces import IStreamTransport
 from txconsul.net.remote_address import format_address, host_of
 from txconsul.raft.messages import InstallSnapshot, InstallSnapshotReply, Message, OtherClusterReply, TimeoutNow
 from txconsul.rpc.raft.decoding import (
@@ -31,6 +30,7 @@ from txconsul.rpc.raft.decoding import (
     Requests,
 )
 from txconsul.rpc.raft.encoding import encode_error, encode_reply
+from txconsul.system.reactor_types import IStreamTransport
 
 if TYPE_CHECKING:
     from txconsul.rpc.raft.transport import RaftTransport

@@ -12,13 +12,13 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.errors import PeerMisbehaved, Unavailable
-from txconsul.net.interfaces import IStreamTransport
 from txconsul.net.stream import stalled_seconds
 from txconsul.raft.messages import InstallSnapshot, InstallSnapshotReply, Message
 from txconsul.rpc.pieces import PieceWriter
 from txconsul.rpc.raft.append_pipeline import Dial
 from txconsul.rpc.raft.decoding import BadRaft, RaftResponse, Responses
-from txconsul.scheduling.alarm import Alarm
+from txconsul.system.reactor_types import IStreamTransport
+from txconsul.system.scheduling.alarm import Alarm
 
 #: The amount that is read from the file at once.
 PIECE_BYTES = 1 << 16

@@ -33,7 +33,6 @@ from txconsul.metrics.instruments import Sample
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.dialing import factory_for
 from txconsul.net.fair_quota import FairQuota
-from txconsul.net.throttled_log import ThrottledLog
 from txconsul.raft.messages import (
     AppendEntries,
     InstallSnapshot,
@@ -51,6 +50,7 @@ from txconsul.rpc.raft.encoding import RequestEncoder
 from txconsul.rpc.raft.peer import APPEND, APPENDED, HEARTBEAT, RaftPeer
 from txconsul.rpc.raft.responder import RaftResponder, ResponseSlot
 from txconsul.rpc.raft.snapshot_sender import SnapshotSender
+from txconsul.system.throttled_log import ThrottledLog
 
 #: Seconds in which a snapshot must make progress, as in hashicorp/raft.
 TIMEOUT_SECONDS = 10.0
@@ -63,7 +63,7 @@ _UNEXPECTED_COMMAND = "unexpected command"
 
 
 class RaftReceiver(typing.Protocol):
-    """The methods of a L{Consensus<txconsul.consensus.Consensus>} that the transport uses."""
+    """The methods of a L{Consensus<txconsul.raft.runner.Consensus>} that the transport uses."""
 
     @property
     def is_running(self) -> bool:

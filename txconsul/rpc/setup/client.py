@@ -11,16 +11,16 @@ from twisted.internet.defer import Deferred
 from twisted.internet.protocol import Protocol, connectionDone
 from twisted.python.failure import Failure
 
-from txconsul.connect.agents_authority import chain_problem, fingerprint
+from txconsul.connect.ca.agents_authority import chain_problem, fingerprint
 from txconsul.errors import CallLost, CallTimedOut, TxconsulError, Unavailable
 from txconsul.interfaces import INetwork
-from txconsul.net.interfaces import IStreamTransport
 from txconsul.net.tls.errors import tls_connection
 from txconsul.records.secure.cluster import decode, encode
 from txconsul.records.secure.setup import SetupRefused, SetupRequest, SetupResponse
 from txconsul.rpc.dialer import Dialer, Peer
 from txconsul.rpc.server_port_protocols import FirstByte
 from txconsul.rpc.setup.messages import SetupIdentity, SetupTLS, presented_chain, whole_message, with_length
+from txconsul.system.reactor_types import IStreamTransport
 
 __all__ = ["ExpectedServer", "SetupIdentity", "UntrustedServer", "setup_call"]
 

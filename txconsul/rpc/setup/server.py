@@ -16,9 +16,8 @@ from twisted.internet.interfaces import IAddress, IProtocol
 from twisted.internet.protocol import Protocol, connectionDone
 from twisted.python.failure import Failure
 
-from txconsul.connect.agents_authority import fingerprint, public_key_of
+from txconsul.connect.ca.agents_authority import fingerprint, public_key_of
 from txconsul.errors import TxconsulError
-from txconsul.net.interfaces import IStreamTransport
 from txconsul.net.remote_address import host_of
 from txconsul.net.tls.errors import tls_connection
 from txconsul.net.tls.transport import TLSTransport
@@ -26,6 +25,7 @@ from txconsul.records.secure.cluster import decode, encode
 from txconsul.records.secure.setup import SetupRefused, SetupRequest, SetupResponse
 from txconsul.rpc.server_port_protocols import FirstByte, ServerPort
 from txconsul.rpc.setup.messages import SetupIdentity, SetupTLS, presented_chain, whole_message, with_length
+from txconsul.system.reactor_types import IStreamTransport
 
 #: The most open connections, besides those of the datacenter's servers.
 CONNECTIONS_MAX = 1024

@@ -17,16 +17,16 @@ from twisted.internet.protocol import Protocol, connectionDone
 from twisted.protocols.policies import TimeoutMixin
 from twisted.python.failure import Failure
 
-from txconsul.codec import gomsgpack
 from txconsul.errors import CallLost, CallTimedOut, PeerMisbehaved, RemoteError, TxconsulError
 from txconsul.language.duration import SECOND
-from txconsul.net.interfaces import IStreamTransport
+from txconsul.records.codec import gomsgpack
 from txconsul.records.operator.snapshot_requests import Notices, SnapshotRequest
 from txconsul.rpc.dialer import Dialer, Peer
 from txconsul.rpc.pieces import Piece, PieceWriter
 from txconsul.rpc.server_port_protocols import FirstByte
 from txconsul.rpc.snapshot.incoming_archive import IncomingArchive
 from txconsul.rpc.snapshot.messages import HeaderReader, Op, SnapshotOptions, SnapshotReply
+from txconsul.system.reactor_types import IStreamTransport
 
 #: Seconds for the response, after the whole archive was sent.
 RESPONSE_TIMEOUT = 600.0

@@ -15,9 +15,9 @@ from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
 
 from txconsul.errors import CallLost
-from txconsul.net.interfaces import IStreamTransport
 from txconsul.rpc.pieces import STUCK_SECONDS, Piece
-from txconsul.scheduling.alarm import Alarm
+from txconsul.system.reactor_types import IStreamTransport
+from txconsul.system.scheduling.alarm import Alarm
 
 #: Received data that was not read yet. Above this size, the connection is paused.
 INCOMING_BYTES_MAX = 1 << 18

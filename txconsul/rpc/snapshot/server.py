@@ -21,22 +21,22 @@ from twisted.protocols.policies import TimeoutMixin
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
-from txconsul.codec import gomsgpack
 from txconsul.errors import CallLost, Cancelled, RequestRefused, RetryElsewhere, TooLarge, TxconsulError
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
 from txconsul.net.fair_quota import FairQuota
-from txconsul.net.interfaces import IStreamTransport
 from txconsul.net.remote_address import format_address, host_of
 from txconsul.net.stream import limit_kernel_buffer, reset_if_cut
-from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.acl.requests import LargeRequest
+from txconsul.records.codec import gomsgpack
 from txconsul.records.operator.snapshot_requests import Notices, SnapshotRequest
 from txconsul.records.query import Context
 from txconsul.rpc.pieces import STUCK_SECONDS, PeerStalled, Piece, PieceWriter
 from txconsul.rpc.server_port_protocols import FirstByte, ServerPort
 from txconsul.rpc.snapshot.messages import HeaderReader, Op, SnapshotOptions, SnapshotReply
 from txconsul.storage.large_files import MEMORY_BYTES_MAX, ScratchFile
+from txconsul.system.reactor_types import IStreamTransport
+from txconsul.system.throttled_log import ThrottledLog
 
 #: Seconds without expected data after which the connection is closed.
 SILENCE_TIMEOUT = 60.0

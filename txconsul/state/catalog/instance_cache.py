@@ -9,11 +9,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterable
 
+from txconsul.basics.steps import Steps
 from txconsul.records.catalog.nodes import CheckServiceNode, Node
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.health import HealthCheck
 from txconsul.state.schema.tables import Pair, Tables
-from txconsul.steps import Steps
 
 #: Instances built in one step: a few hundred microseconds of work.
 STEP_ROWS = 100

@@ -14,6 +14,7 @@ from bisect import bisect_left
 from collections.abc import Callable, Collection, Iterable, Iterator
 from operator import attrgetter
 
+from txconsul.basics.steps import Steps, finish
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.health import HealthCheck
@@ -25,7 +26,6 @@ from txconsul.state.db.memory_release import clear_in_steps
 from txconsul.state.db.watches import Key
 from txconsul.state.schema.names import mesh_name
 from txconsul.state.schema.tables import Tables
-from txconsul.steps import Steps, finish
 
 #: A list is dropped after this many rows have changed since its last request. Clients that poll request it far more
 #: often.

@@ -8,9 +8,9 @@ from typing import Any
 
 from msgspec import Raw
 
-from txconsul.codec import json
-from txconsul.codec.json_pieces import PIECE_BYTES, weigh
-from txconsul.steps import Steps, finish
+from txconsul.basics.steps import Steps, finish
+from txconsul.records.codec import json
+from txconsul.records.codec.json_pieces import PIECE_BYTES, weigh
 
 
 class LazyRow:

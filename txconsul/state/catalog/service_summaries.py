@@ -13,11 +13,11 @@ from collections.abc import Iterable
 
 from msgspec import Struct
 
+from txconsul.basics.steps import Steps
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.health import CRITICAL, PASSING, WARNING
 from txconsul.records.ui import GatewayConfig, ServiceListing, ServiceSummary
-from txconsul.steps import Steps
 
 #: The key in an instance's metadata for the program that registered it.
 _EXTERNAL_SOURCE = "external-source"

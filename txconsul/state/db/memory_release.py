@@ -10,10 +10,10 @@ from __future__ import annotations
 from collections import OrderedDict
 from collections.abc import Iterable
 
+from txconsul.basics.steps import Steps
 from txconsul.state.db.ordered_table import PartedDict
 from txconsul.state.db.sorted_rows import OrderedRows
 from txconsul.state.db.watches import Watches
-from txconsul.steps import Steps
 
 #: Rows freed in one step.
 STEP_ROWS = 200

@@ -11,10 +11,10 @@ from __future__ import annotations
 from collections.abc import Callable, Hashable, Iterable, Iterator, MutableMapping
 from itertools import chain
 
+from txconsul.basics.steps import Steps, finish
 from txconsul.state.db.sorted_rows import OrderedRows, Range
 from txconsul.state.db.table import Index, Journal, Table
 from txconsul.state.db.watches import Key
-from txconsul.steps import Steps, finish
 
 #: Up to this many rows of a deleted or restored tree are cleaned up at once: half a millisecond.
 ROWS_AT_ONCE = 5000

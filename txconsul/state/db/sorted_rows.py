@@ -18,8 +18,8 @@ from typing import Any
 
 from msgspec import Struct
 
+from txconsul.basics.steps import Steps
 from txconsul.errors import TakesTooLong
-from txconsul.steps import Steps
 
 #: A block with twice this many rows is split. A thousand pointers are 8 KB: moving a few hundred of them costs less
 #: than finding the block.

@@ -17,7 +17,7 @@ from operator import itemgetter
 
 from msgspec import Struct
 
-from txconsul.steps import Steps
+from txconsul.basics.steps import Steps
 
 Key = tuple[str, Hashable]
 

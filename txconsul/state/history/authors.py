@@ -7,8 +7,8 @@ records, so a caller could name any author. It is the map's first field, so no v
 
 import msgspec
 
-from txconsul.codec.gomsgpack import BadMessage, pack, unpack, unpack_first
 from txconsul.language.credentials import without_passwords
+from txconsul.records.codec.gomsgpack import BadMessage, pack, unpack, unpack_first
 from txconsul.records.command import IGNORABLE, Command
 
 #: The commands that change config entries or ACL objects.

@@ -12,8 +12,9 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from txconsul.codec import json
+from txconsul.basics.steps import Steps
 from txconsul.records.acl.objects import ACLLink, ACLRole, ACLToken
+from txconsul.records.codec import json
 from txconsul.records.command import Command
 from txconsul.records.hidden_fields import Fields, credential_fields, hide_change
 from txconsul.records.history import DELETED_LINKS, ID_FIELDS, Content, written_fields
@@ -23,7 +24,6 @@ from txconsul.state.db.uuid_keys import digits
 from txconsul.state.history.authors import NAME_CHARACTERS_MAX, ChangeAuthor
 from txconsul.state.history.rows import CONTENT_BYTES_MAX, RecordedChange
 from txconsul.state.schema.tables import Tables
-from txconsul.steps import Steps
 
 #: Only the leader writes this kind, from the other entries.
 _DERIVED_KIND = "bound-api-gateway"

@@ -12,8 +12,9 @@ from itertools import batched
 import msgpack
 import msgspec
 
-from txconsul.codec.gomsgpack import pack
+from txconsul.basics.steps import Steps, yielding
 from txconsul.language.duration import HOUR
+from txconsul.records.codec.gomsgpack import pack
 from txconsul.records.command import Command
 from txconsul.records.history import CLUSTER, CONTENT_DAYS
 from txconsul.state.db.table import Change
@@ -22,7 +23,6 @@ from txconsul.state.history.contents import ChangedObject, changed_objects, row_
 from txconsul.state.history.rows import ChangeRows, RecordedChange, RowKey
 from txconsul.state.schema.tables import Tables
 from txconsul.state.snapshot import HISTORY_FIELD
-from txconsul.steps import Steps, yielding
 
 #: The most weight of the objects that wait for their rows. A command that exceeds it makes rows at once.
 WAITING_MAX = 10_000
@@ -41,7 +41,7 @@ class ChangeHistory:
         self, time_of: Callable[[int], tuple[int, bool]], on_error: Callable[[], object] = lambda: None
     ) -> None:
         """
-        @param time_of: see L{txconsul.consensus.entry_times.EntryTimes.time_of}.
+        @param time_of: see L{txconsul.raft.runner.entry_times.EntryTimes.time_of}.
         @param on_error: called while an exception is handled, if a change cannot be recorded.
         """
         self.rows = ChangeRows()

@@ -29,12 +29,12 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
+from txconsul.basics.steps import Steps
 from txconsul.errors import InvalidRequest
 from txconsul.language.go.quote import quote
 from txconsul.records.kv.keys import DirEntry
 from txconsul.state.db.sorted_rows import Range, after
 from txconsul.state.kv.empty_prefix_watches import common_prefix_length
-from txconsul.steps import Steps
 
 if TYPE_CHECKING:
     from txconsul.state.schema.tables import Tables

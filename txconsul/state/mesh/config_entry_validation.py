@@ -12,6 +12,7 @@ from collections.abc import Iterable
 from functools import cached_property
 from typing import TYPE_CHECKING
 
+from txconsul.basics.steps import finish
 from txconsul.connect.chain_config_entries import CHAIN_KINDS, PROXY_DEFAULTS, entries_of_chain
 from txconsul.connect.chain_targets import missing_protocol_hint
 from txconsul.connect.discovery_chain import Chain
@@ -36,7 +37,6 @@ from txconsul.state.schema.chain_summaries import (
     has_permissions,
     summary_of,
 )
-from txconsul.steps import finish
 
 if TYPE_CHECKING:
     from txconsul.state.schema.tables import Tables

@@ -19,9 +19,9 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from txconsul.codec.gohash import go_hash
 from txconsul.errors import InvalidRequest
 from txconsul.language.go.quote import quote
+from txconsul.records.codec.gohash import go_hash
 from txconsul.records.config_entry.base import ConfigEntry, as_kind
 from txconsul.records.config_entry.intentions import ServiceIntentionsConfigEntry, SourceIntention
 from txconsul.records.config_entry.requests import ConfigEntryRequest

@@ -17,6 +17,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import partial
 from typing import TYPE_CHECKING
 
+from txconsul.basics.steps import Steps
 from txconsul.errors import InvalidRequest
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.services import SERVERS_SERVICE, NodeService
@@ -26,7 +27,6 @@ from txconsul.records.config_entry.ingress_gateway import IngressGatewayConfigEn
 from txconsul.records.ui import IntentionDecision, ServiceNeighbours, ServiceSummary, ServiceTopology, TopologySummary
 from txconsul.state.catalog.service_summaries import Summaries
 from txconsul.state.schema.names import mesh_name, reaches_all, upstream_names
-from txconsul.steps import Steps
 
 # Client agents only summarize, and never need these. Servers have loaded them with the store.
 lazy from txconsul.connect.discovery_chain import Chain

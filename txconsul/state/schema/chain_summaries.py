@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import NamedTuple
 
+from txconsul.basics.steps import Steps
 from txconsul.connect.chain_config_entries import CHAIN_KINDS, DEFAULTS, PROXY_DEFAULTS, Entries, Read
 from txconsul.connect.discovery_chain import Chain
 from txconsul.errors import InvalidRequest
@@ -22,7 +23,6 @@ from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry
 from txconsul.records.config_entry.resolver import ServiceResolverConfigEntry
 from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
 from txconsul.state.db.table import Index
-from txconsul.steps import Steps
 
 INTENTIONS = ServiceIntentionsConfigEntry.KIND
 _EXPORTS = ("exported-services", "default")

@@ -13,9 +13,9 @@ Source: docs/internals/wire/raft.md, sections 2 and 3.1.
 
 from __future__ import annotations
 
-from txconsul.codec.gomsgpack import BadMessage, from_wire, to_wire
-from txconsul.codec.varint import read_varint
 from txconsul.errors import Corrupt, InvalidRequest
+from txconsul.records.codec.gomsgpack import BadMessage, from_wire, to_wire
+from txconsul.records.codec.varint import read_varint
 from txconsul.records.command import IGNORABLE, Command
 from txconsul.records.raft.chunk import ChunkInfo
 

@@ -13,11 +13,11 @@ from collections.abc import Callable, Iterable
 
 from msgspec.structs import replace
 
-from txconsul.codec.gomsgpack import BadMessage, from_wire
+from txconsul.basics.steps import Steps
+from txconsul.records.codec.gomsgpack import BadMessage, from_wire
 from txconsul.records.config_entry.intentions import ServiceIntentionsConfigEntry, SourceIntention
 from txconsul.records.mesh.intentions import ANY, DEFAULT_NAMESPACE, Intention
 from txconsul.state.db import watches
-from txconsul.steps import Steps
 
 KIND = ServiceIntentionsConfigEntry.KIND
 _NAMESPACES = ("", DEFAULT_NAMESPACE, ANY)

@@ -9,9 +9,9 @@ from __future__ import annotations
 
 from bisect import bisect_left, insort
 
+from txconsul.basics.steps import Steps, finish
 from txconsul.records.catalog.services import NodeService
 from txconsul.state.schema.catalog_order import ServicesFollower
-from txconsul.steps import Steps, finish
 
 Pair = tuple[str, str]
 #: The instances of one service as two parallel tuples: the names of their nodes in lower case, and their tags.

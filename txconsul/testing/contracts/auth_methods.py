@@ -10,10 +10,10 @@ from twisted.internet.defer import Deferred, gatherResults
 
 from txconsul.errors import InvalidRequest, RequestRefused
 from txconsul.interfaces import IAuthMethodFactory
-from txconsul.process.plugin_loading import AUTH_METHODS
 from txconsul.providers.auth_context import AuthMethodContext
 from txconsul.providers.auth_methods import VerifiedMethod
 from txconsul.providers.plugin_calls import start_call
+from txconsul.system.process.plugin_loading import AUTH_METHODS
 from txconsul.testing.contracts.plugin_case import PluginCase, advancing_time
 
 

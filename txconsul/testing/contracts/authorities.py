@@ -14,8 +14,8 @@ from unittest import SkipTest
 
 from cryptography import x509
 
-from txconsul.connect import signing
-from txconsul.connect.certificate_parsing import (
+from txconsul.connect.ca import signing
+from txconsul.connect.ca.certificate_parsing import (
     authority_key_id,
     extension,
     read_certificate,
@@ -23,17 +23,17 @@ from txconsul.connect.certificate_parsing import (
     root_record,
     signing_key_id,
 )
-from txconsul.connect.intermediate_certificates import read_intermediate_request
-from txconsul.connect.spiffe import AgentID, ServiceID, trust_domain
+from txconsul.connect.ca.intermediate_certificates import read_intermediate_request
+from txconsul.connect.ca.spiffe import AgentID, ServiceID, trust_domain
 from txconsul.errors import NoLeader
 from txconsul.interfaces import ICAProvider, ICAProviderFactory, IExternalCAProvider, INetwork
-from txconsul.process.plugin_loading import CA_PROVIDERS
 from txconsul.providers.ca_providers import CAPlugins, CAProviders
 from txconsul.providers.verified_ca import current_intermediate
 from txconsul.records.mesh.ca import CAConfiguration, CARequest
 from txconsul.state.mesh.ca import ConnectCA
 from txconsul.state.store import Store
 from txconsul.storage.disk_thread import DiskThread, Inline, Worker
+from txconsul.system.process.plugin_loading import CA_PROVIDERS
 from txconsul.testing.contracts.calling import SimulatedTimeWorker, call_in_thread
 from txconsul.testing.contracts.plugin_case import PluginCase, advancing_time
 

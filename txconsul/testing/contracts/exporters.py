@@ -10,8 +10,8 @@ from zope.interface.verify import verifyObject
 
 from txconsul.interfaces import IMetricExporter, IMetricExporterFactory
 from txconsul.metrics.metrics import Reported
-from txconsul.process.plugin_loading import METRIC_EXPORTERS
 from txconsul.providers.plugin_calls import start_call
+from txconsul.system.process.plugin_loading import METRIC_EXPORTERS
 from txconsul.testing.contracts.calling import call_in_thread, call_now
 from txconsul.testing.contracts.plugin_case import PluginCase, advancing_time
 

@@ -19,9 +19,9 @@ from twisted.internet.protocol import DatagramProtocol, Factory
 from twisted.internet.task import deferLater
 from zope.interface.verify import verifyObject
 
-from txconsul.http.response import HTTPResponse
-from txconsul.http.server import HTTPFactory
 from txconsul.interfaces import INetwork
+from txconsul.net.http_server.response import HTTPResponse
+from txconsul.net.http_server.server import HTTPFactory
 from txconsul.testing.contracts.hosts import PATIENCE_SECONDS
 from txconsul.testing.contracts.streams import Collector, Connect, Echo, StreamContract, payload
 

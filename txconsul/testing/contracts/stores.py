@@ -19,13 +19,13 @@ from zope.interface.verify import verifyObject
 
 from txconsul.interfaces import ILogStore, IRaftStoreProvider, ISnapshotSink, ISnapshotStore, IStableStore
 from txconsul.metrics.metrics import Metrics
-from txconsul.net.interfaces import global_reactor
 from txconsul.providers.plugin_calls import start_call
 from txconsul.records.operator.snapshot import SnapshotMeta
 from txconsul.records.raft.log import Configuration, Entry, EntryType, Server, Suffrage
 from txconsul.storage.backend import RaftStores, StoreContext
 from txconsul.storage.disk_thread import DiskThread
 from txconsul.storage.repairs import PostponedRepairs
+from txconsul.system.reactor_types import global_reactor
 from txconsul.testing.contracts.calling import call_in_thread, call_now
 
 if TYPE_CHECKING:

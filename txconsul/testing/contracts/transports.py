@@ -28,11 +28,11 @@ from txconsul.interfaces import INetwork, ISinglePortNetwork, ITransportProvider
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.dialing import DialTarget, factory_for
 from txconsul.net.direct import DirectNetwork
-from txconsul.net.http.client import request
-from txconsul.net.interfaces import IReactor
+from txconsul.net.http_client.client import request
 from txconsul.providers.network_services import NetworkServices
 from txconsul.providers.plugin_calls import PluginCaller
 from txconsul.rpc.dialer import DIAL_TIMEOUT
+from txconsul.system.reactor_types import IReactor
 from txconsul.testing.contracts.hosts import PATIENCE_SECONDS
 from txconsul.testing.contracts.streams import Collector, Connect, Echo, StreamContract, payload
 from txconsul.testing.free_ports import LOOPBACK, FreePorts

@@ -10,9 +10,9 @@ from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from txconsul.net.dual_stack import strip_ipv4_mapping
-from txconsul.net.interfaces import IStreamTransport
 from txconsul.net.protocol_switch import ProtocolSwitch
 from txconsul.net.remote_address import host_of
+from txconsul.system.reactor_types import IStreamTransport
 from txconsul.transports.framing import wire
 from txconsul.transports.framing.link import FramedLink
 

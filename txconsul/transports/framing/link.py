@@ -14,9 +14,9 @@ from txconsul.errors import Unavailable
 from txconsul.interfaces import INetwork
 from txconsul.net.dial_errors import as_cancelled
 from txconsul.net.dialing import factory_for
-from txconsul.net.interfaces import IStreamTransport
 from txconsul.net.protocol_switch import ProtocolSwitch
-from txconsul.net.throttled_log import ThrottledLog
+from txconsul.system.reactor_types import IStreamTransport
+from txconsul.system.throttled_log import ThrottledLog
 from txconsul.transports.context import TransportContext
 
 #: The default of the option C{max_connections}.

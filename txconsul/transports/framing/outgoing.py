@@ -17,7 +17,7 @@ from twisted.internet.protocol import Protocol, connectionDone
 from twisted.python.failure import Failure
 
 from txconsul.net.dialing import DialTarget, factory_for
-from txconsul.net.interfaces import IStreamTransport
+from txconsul.system.reactor_types import IStreamTransport
 from txconsul.transports.framing.link import FramedLink, HandshakeRefused
 from txconsul.transports.framing.wire import PACKETS, Address, encode_packet, encode_sender
 

@@ -25,11 +25,11 @@ from txconsul.net.dial_errors import dial_error
 from txconsul.net.dialing import DialTarget, factory_for
 from txconsul.net.lookups import names_of_members
 from txconsul.net.protocol_switch import ProtocolSwitch
-from txconsul.net.throttled_log import ThrottledLog
 from txconsul.net.tls.errors import tls_connection, tls_error
 from txconsul.net.tls.names import has_name
 from txconsul.net.tls.transport import TLSTransport
-from txconsul.scheduling.alarm import Alarm
+from txconsul.system.scheduling.alarm import Alarm
+from txconsul.system.throttled_log import ThrottledLog
 from txconsul.transports.context import MutualTLS, ServerName, TransportContext
 
 #: Seconds after which the next gateway is tried too, while the earlier ones have neither succeeded nor failed. The ping

@@ -18,8 +18,8 @@ from zope.interface import implementer
 
 from txconsul.errors import error_text
 from txconsul.net.dialing import factory_for
-from txconsul.net.interfaces import IStreamTransport
-from txconsul.scheduling.alarm import Alarm
+from txconsul.system.reactor_types import IStreamTransport
+from txconsul.system.scheduling.alarm import Alarm
 from txconsul.transports.context import ServerName
 from txconsul.transports.mesh_gateway.dialing import GatewayDialer
 

@@ -19,9 +19,9 @@ from txconsul.language.endpoint_strings import parse_description
 from txconsul.language.ip_addresses import parse_ip
 from txconsul.net.dialing import DialTarget
 from txconsul.net.host_names import CONNECT_SECONDS
-from txconsul.net.http.proxy_handshake import TunnelProxy
-from txconsul.net.http.tunnels import ProxyError, open_tunnel
-from txconsul.net.throttled_log import ThrottledLog
+from txconsul.net.http_client.proxy_handshake import TunnelProxy
+from txconsul.net.http_client.tunnels import ProxyError, open_tunnel
+from txconsul.system.throttled_log import ThrottledLog
 from txconsul.transports.context import TransportContext
 from txconsul.transports.framing.link import LAN_CONNECT_SECONDS, WAN_CONNECT_SECONDS
 from txconsul.transports.providers import refuse_unknown_options

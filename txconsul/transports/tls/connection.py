@@ -14,7 +14,7 @@ from zope.interface import implementer
 from txconsul.net.tls.errors import tls_error
 from txconsul.net.tls.handshakes import HandshakeQueue
 from txconsul.net.tls.transport import Creator, TLSTransport
-from txconsul.scheduling.alarm import Alarm
+from txconsul.system.scheduling.alarm import Alarm
 from txconsul.transports.context import MutualTLS
 from txconsul.transports.framing.link import HandshakeRefused
 

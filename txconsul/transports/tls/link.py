@@ -13,8 +13,8 @@ from twisted.python.failure import Failure
 
 from txconsul.interfaces import INetwork
 from txconsul.net.dialing import factory_for
-from txconsul.net.interfaces import IStreamTransport
 from txconsul.net.tls.handshakes import HandshakeQueue
+from txconsul.system.reactor_types import IStreamTransport
 from txconsul.transports.context import TransportContext
 from txconsul.transports.framing.incoming import AcceptedConnection
 from txconsul.transports.framing.link import FramedLink, HandshakeRefused

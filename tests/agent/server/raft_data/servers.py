@@ -15,13 +15,13 @@ from twisted.internet.task import Clock
 
 from simulation.network import Network, Transport
 from tests.agent.server.plugin_backend import Plugin
-from tests.consensus.host import TIMING, WordMachine
+from tests.raft.runner.host import TIMING, WordMachine
 from txconsul.agent.agent_warnings import AgentWarnings
 from txconsul.agent.server.backends import Backend, OpenBackend
 from txconsul.agent.server.peers_file import find_peers_file
 from txconsul.agent.server.raft_data.recorder import ProgressRecorder
-from txconsul.consensus import Consensus, SnapshotPolicy
-from txconsul.consensus.startup import read_log_and_configuration
+from txconsul.raft.runner import Consensus, SnapshotPolicy
+from txconsul.raft.runner.startup import read_log_and_configuration
 from txconsul.records.operator.snapshot import SnapshotMeta
 from txconsul.records.raft.log import Configuration, EntryType, Server
 from txconsul.storage.directory import DataDirectory, load_node_id, store_node_id

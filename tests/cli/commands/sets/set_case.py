@@ -15,7 +15,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.cli.invoking import invoke
 from tests.connect.key_pairs import OWN, certificate
 from txconsul.cli.api_client import APIClient, APIResponse
-from txconsul.net.http.errors import TransportFailed
+from txconsul.net.http_client.errors import TransportFailed
 from txconsul.testing import MemoryCluster
 
 ROOT = "5b0c9f6e-3d1a-4c57-9a42-7e8d6f1b2c30"

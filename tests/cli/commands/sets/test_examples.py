@@ -11,18 +11,18 @@ from tests import ROOT, slow
 from tests.cli.commands.sets.set_case import CERTIFICATE, SetTestCase
 from tests.cli.commands.sets.set_case import ROOT as ROOT_TOKEN
 from tests.cli.invoking import invoke
-from tests.codec.entry_hashes import HASHES
 from tests.conformance.scenario import load_scenario, select
+from tests.records.codec.entry_hashes import HASHES
 from txconsul.cli.commands.sets.cluster import find_datacenters
 from txconsul.cli.commands.sets.entry_order import ENTRY_KINDS
 from txconsul.cli.commands.sets.kinds.config_entries import ENTRIES
 from txconsul.cli.commands.sets.marks import SetMark
 from txconsul.cli.commands.sets.objects import SetChange, SetFile
-from txconsul.codec.apipath import api_path
 from txconsul.errors import TxconsulError
 from txconsul.language.go.flags import Parsed
 from txconsul.language.hcl.values import parse
-from txconsul.net.http.agent_settings import read_settings
+from txconsul.net.http_client.agent_settings import read_settings
+from txconsul.records.codec.apipath import api_path
 
 _BLOCK = re.compile(r"^```(\w+)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 #: What most entries depend on.

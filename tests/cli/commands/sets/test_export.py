@@ -9,7 +9,7 @@ from tests import slow
 from tests.cli.commands.sets.set_case import ACL, CERTIFICATE, ROOT, SetTestCase, defaults, method, reads, rule
 from txconsul.cli.command_call import Failed
 from txconsul.cli.commands.sets.kinds.config_entries import ENTRIES
-from txconsul.codec.apipath import key_path
+from txconsul.records.codec.apipath import key_path
 
 EXAMPLE = CHECKOUT / "examples" / "deploy"
 

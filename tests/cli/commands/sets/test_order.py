@@ -8,7 +8,7 @@ from txconsul.cli.commands.sets import entry_order
 from txconsul.cli.commands.sets.findings import Findings
 from txconsul.cli.commands.sets.kinds.config_entries import ENTRIES
 from txconsul.cli.commands.sets.objects import SetChange
-from txconsul.codec.config_entry import entry_from
+from txconsul.records.codec.config_entry import entry_from
 
 
 class OrderTests(SynchronousTestCase):

@@ -26,7 +26,7 @@ from txconsul.cli.commands.sets.owners import find_sets
 from txconsul.cli.commands.sets.record_format import MAY_BE_MISSING, OBJECTS_MAX, PENDING, decode_record, encode_record
 from txconsul.cli.interrupts import Interrupted
 from txconsul.language.go.flags import Parsed
-from txconsul.net.http.agent_settings import read_settings
+from txconsul.net.http_client.agent_settings import read_settings
 
 KEYS = 'key_prefix "shop/" { policy = "write" }'
 

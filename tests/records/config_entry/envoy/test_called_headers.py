@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.methods.mesh.entry_warnings import entry_warnings
+from txconsul.api.methods.mesh.entry_warnings import entry_warnings
+from txconsul.basics.steps import finish
 from txconsul.records.catalog.services import EnvoyExtension
 from txconsul.records.config_entry.envoy.called_headers import format_for_version, header_format, percent_warning
 from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry
 from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
-from txconsul.steps import finish
 
 
 class PercentTests(SynchronousTestCase):

@@ -9,8 +9,8 @@ from twisted.internet.defer import Deferred
 
 from txconsul.agent.timed_calls import within
 from txconsul.agent.tokens.agent_tokens import AgentTokens
+from txconsul.api.dns.server import DNSServer
 from txconsul.configuration.agent_configuration import AgentConfiguration
-from txconsul.dns.server import DNSServer
 from txconsul.door.authorizer import Authorizer, TokenResolver, TokenUnresolved
 from txconsul.door.door_context import DoorContext
 from txconsul.errors import UNKNOWN_ACCESSOR, TxconsulError

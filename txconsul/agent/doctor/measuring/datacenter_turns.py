@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
-from txconsul.methods.operator.doctor.measured.links import LARGE_PACKETS, PACKET_LOSS, SLOW_LINK
+from txconsul.api.methods.operator.doctor.measured.links import LARGE_PACKETS, PACKET_LOSS, SLOW_LINK
 from txconsul.records.operator.doctor import Finding
 
 #: So many datacenters have their turn in one examination.

@@ -11,10 +11,10 @@ from twisted.logger import Logger
 
 from txconsul.agent.doctor.measuring.link_probe import MEASURING_SECONDS_MAX, LinkProbe
 from txconsul.agent.pools.pools import Pools
-from txconsul.agent.requests.routing import Routing
+from txconsul.agent.routing.routing import Routing
 from txconsul.agent.timed_calls import after
+from txconsul.api.methods.operator import status
 from txconsul.gossip.pool import GossipPool
-from txconsul.methods.operator import status
 from txconsul.net.shared_results import SharedResults
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.operator.link_measurements import LinkMeasurement

@@ -6,13 +6,13 @@ from typing import TYPE_CHECKING
 
 from txconsul.agent.doctor.member_history import MemberHistory
 from txconsul.agent.doctor.problem_groups import ProblemGroups
+from txconsul.basics.steps import Steps
 from txconsul.door.authorizer import Authorizer
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time
 from txconsul.records.operator.client_problems import AWAITED_AGENT, MISSING_AGENT, ClientProblem, ProblemGroup
 from txconsul.records.operator.doctor import LostServer
 from txconsul.state.secure import secure_state
-from txconsul.steps import Steps
 
 if TYPE_CHECKING:
     from txconsul.door.server_context import ServerContext

@@ -16,13 +16,13 @@ from txconsul.agent.doctor.missing.agents import lost_servers, unseen_agents
 from txconsul.agent.doctor.own_obstacle import find_obstacle
 from txconsul.agent.doctor.reporter import ROWS_MAX, ReportRequest, ReportSection, Sign, present_signs
 from txconsul.agent.pools.pools import Pools
+from txconsul.api.methods.operator.doctor.links import PINGS_MIN
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.door.authorizer import ALLOW_ALL, Authorizer
 from txconsul.gossip.protocol import host_of
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time
 from txconsul.language.host_port import join_address
-from txconsul.methods.operator.doctor.links import PINGS_MIN
 from txconsul.records.operator.client_problems import SECOND_FOUNDER, ProblemGroup
 from txconsul.records.operator.doctor import AgentReport, FailedClient
 from txconsul.serf.messages import MemberStatus

@@ -9,11 +9,11 @@ from typing import TYPE_CHECKING
 from txconsul.agent.doctor.member_history import zone_tag_of
 from txconsul.agent.doctor.reporter import ReportRequest, ReportSection, Sign, present_signs, servers_in
 from txconsul.agent.pools.pools import Pools
+from txconsul.api.methods.operator.doctor.agents import SLOW_SYNC
+from txconsul.api.methods.operator.feature_gates import unimplemented_gates
 from txconsul.errors import NO_SPACE
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import unpack_time
-from txconsul.methods.operator.doctor.agents import SLOW_SYNC
-from txconsul.methods.operator.feature_gates import unimplemented_gates
 from txconsul.records.operator.doctor import AgentReport, GroupMember, PrimaryChoice
 from txconsul.records.raft.log import Suffrage
 from txconsul.serf.messages import MemberStatus

@@ -11,11 +11,11 @@ from twisted.internet.defer import Deferred
 from txconsul.agent.doctor.reporter import ROWS_MAX, ReportRequest, ReportSection, Sign, present_signs
 from txconsul.agent.doctor.stored_objects import find_object_warnings
 from txconsul.agent.timed_calls import within
+from txconsul.api.methods.catalog.check_changes import changed_checks
+from txconsul.api.methods.catalog.external_checks import checks_not_run
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.door.authorizer import Authorizer
 from txconsul.errors import CallTimedOut
-from txconsul.methods.catalog.check_changes import changed_checks
-from txconsul.methods.catalog.external_checks import checks_not_run
 from txconsul.records.catalog.check_changes import ChangedChecks
 from txconsul.records.catalog.failing import FailingRequest
 from txconsul.records.operator.checks_not_run import ChecksNotRun

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 from twisted.python.failure import Failure
 
 from txconsul.agent.agent_warnings import AgentWarnings
+from txconsul.agent.cache.cache_settings import CacheBudget
 from txconsul.agent.doctor.missing.files import DataFiles, SocketFiles
 from txconsul.agent.environment import Environment
 from txconsul.agent.introspection.host_info import DiskUsage, host_gauges
@@ -16,12 +17,10 @@ from txconsul.agent.local.local_state import LocalState
 from txconsul.agent.monitoring.gauges import runtime_gauges
 from txconsul.agent.monitoring.metric_sinks import sinks_for
 from txconsul.agent.monitoring.telemetry import Telemetry, metrics_for
-from txconsul.agent.requests.cache_settings import CacheBudget
 from txconsul.agent.server.stores import Stores
 from txconsul.agent.stored.items import StoredItems
 from txconsul.agent.stored.owners import ItemOwners
 from txconsul.agent.stored.unconfirmed import UnconfirmedItems
-from txconsul.agent.timers import ReportingMultiService
 from txconsul.agent.tokens.agent_tokens import AgentTokens, token_file
 from txconsul.agent.tokens.proxy_tokens import ProxyTokens
 from txconsul.configuration.agent_configuration import AgentConfiguration
@@ -29,9 +28,10 @@ from txconsul.configuration.own_files import SECURED_AGENT_FILE
 from txconsul.interfaces import INetwork
 from txconsul.metrics.jobs import JobRegistry
 from txconsul.records.operator.entrances import CONNECTIONS
-from txconsul.scheduling.query_loop import ServersBack
 from txconsul.storage.file_writer import FileWriter
 from txconsul.system.host import CPUTimes
+from txconsul.system.scheduling.query_loop import ServersBack
+from txconsul.system.scheduling.timers import ReportingMultiService
 
 if TYPE_CHECKING:
     from txconsul.agent.secure.secured_agent import SecuredAgent

@@ -18,7 +18,7 @@ from txconsul.agent.pools.settings_comparison import SettingsComparison
 from txconsul.agent.pools.tags import wan_name_of
 from txconsul.agent.pools.wan_encryption import WANEncryption
 from txconsul.agent.pools.wan_servers import WANServers
-from txconsul.agent.requests.routing import Routing
+from txconsul.agent.routing.routing import Routing
 from txconsul.interfaces import ISinglePortNetwork
 from txconsul.providers.network_services import NetworkServices
 from txconsul.rpc.dialer import Dialer, Peer

@@ -9,10 +9,10 @@ from twisted.application.service import Service
 
 from txconsul.agent.lifecycle.parts.basic import BasicParts
 from txconsul.agent.reloadable import Change
-from txconsul.agent.timers import ReportingMultiService
 from txconsul.agent.tokens.default_token import WatchableCaller
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.configuration.sections.external_checks import ExternalChecksSection
+from txconsul.system.scheduling.timers import ReportingMultiService
 
 
 class ExternalCheckParts(ReportingMultiService):

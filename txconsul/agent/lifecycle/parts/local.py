@@ -13,8 +13,8 @@ from txconsul.agent.local.registrations import Registrations
 from txconsul.agent.local.running_checks import RunningChecks
 from txconsul.agent.pools.recent_user_events import UserEvents
 from txconsul.agent.tokens.default_token import with_token
+from txconsul.api.methods.mesh.central_config import resolve_service_config
 from txconsul.language.duration import SECOND
-from txconsul.methods.mesh.central_config import resolve_service_config
 from txconsul.records.operator.client_problems import LOST_REGISTRATION, UNSTORED_CHANGE
 from txconsul.records.operator.entrances import CHECKS
 from txconsul.records.query import ReadRequest

@@ -23,7 +23,7 @@ from txconsul.agent.secure.unused_invitation import report_unused_invitation
 from txconsul.configuration.addresses import ListenAddress, is_wildcard
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.configuration.own_files import LISTENERS_FILE
-from txconsul.connect.agents_authority import server_name
+from txconsul.connect.ca.agents_authority import server_name
 from txconsul.errors import DiskFailed, DiskFull
 from txconsul.language.host_port import join_address
 from txconsul.records.secure.setup import EXCHANGE

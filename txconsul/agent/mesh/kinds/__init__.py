@@ -1,1 +1,1 @@
-"""The queries of each kind of proxy. Their results are the snapshots of L{txconsul.xds.kinds}."""
+"""The queries of each kind of proxy. Their results are the snapshots of L{txconsul.connect.envoy.kinds}."""

@@ -13,7 +13,11 @@ from msgspec.structs import asdict
 from txconsul.agent.mesh.queries import Queries
 from txconsul.agent.mesh.service_queries import config_entry, host_certificate, leaf_certificate, without_reserved_hosts
 from txconsul.agent.mesh.upstreams import resolve_upstream
+from txconsul.basics.steps import Steps
 from txconsul.connect.api_gateways import Route, listeners_by_port
+from txconsul.connect.envoy.config_snapshot import Proxy
+from txconsul.connect.envoy.kinds.api_gateway import APIGateway
+from txconsul.connect.envoy.kinds.api_gateway_tls import GATEWAY_LEAF, Certificate, GatewayPort, gateway_leaf_names
 from txconsul.records.catalog.services import Upstream
 from txconsul.records.config_entry.api_gateway import (
     APIGatewayConfigEntry,
@@ -24,10 +28,6 @@ from txconsul.records.config_entry.api_gateway_routes import HTTPRouteConfigEntr
 from txconsul.records.config_entry.certificates import FileSystemCertificateConfigEntry, InlineCertificateConfigEntry
 from txconsul.records.config_entry.gateway_status import ResourceReference
 from txconsul.records.config_entry.service_defaults import UpstreamLimits
-from txconsul.steps import Steps
-from txconsul.xds.config_snapshot import Proxy
-from txconsul.xds.kinds.api_gateway import APIGateway
-from txconsul.xds.kinds.api_gateway_tls import GATEWAY_LEAF, Certificate, GatewayPort, gateway_leaf_names
 
 #: By kind.
 _CERTIFICATES: dict[str, type[Certificate]] = {

@@ -5,8 +5,10 @@ from __future__ import annotations
 from txconsul.agent.mesh.prepared_queries import polled_result
 from txconsul.agent.mesh.queries import Queries
 from txconsul.agent.mesh.service_queries import config_entry, intentions_for, leaf_certificate
-from txconsul.methods.catalog import reads
-from txconsul.methods.mesh import ca
+from txconsul.api.methods.catalog import reads
+from txconsul.api.methods.mesh import ca
+from txconsul.basics.steps import Steps
+from txconsul.connect.envoy.builders.upstreams import PREPARED_QUERY
 from txconsul.records.catalog.prepared_queries import PreparedQueryExecuteRequest
 from txconsul.records.catalog.requests import DCSpecificRequest, ServiceSpecificRequest
 from txconsul.records.catalog.services import NodeService
@@ -14,8 +16,6 @@ from txconsul.records.config_entry.mesh import MeshConfigEntry
 from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry
 from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
 from txconsul.records.query import QuerySource
-from txconsul.steps import Steps
-from txconsul.xds.builders.upstreams import PREPARED_QUERY
 
 
 def collect(queries: Queries, proxy: NodeService) -> Steps[None]:

@@ -13,6 +13,10 @@ from txconsul.agent.mesh.service_queries import (
     without_reserved_hosts,
 )
 from txconsul.agent.mesh.upstreams import resolve_upstream
+from txconsul.basics.steps import Steps
+from txconsul.connect.envoy.config_snapshot import Proxy
+from txconsul.connect.envoy.kinds.ingress_gateway import IngressGateway, IngressPort
+from txconsul.connect.envoy.kinds.ingress_tls import INGRESS_LEAF, leaf_names, listener_tls
 from txconsul.records.catalog.services import Upstream
 from txconsul.records.config_entry.ingress_gateway import (
     ANY_SERVICE,
@@ -21,10 +25,6 @@ from txconsul.records.config_entry.ingress_gateway import (
     IngressService,
     IngressServiceConfig,
 )
-from txconsul.steps import Steps
-from txconsul.xds.config_snapshot import Proxy
-from txconsul.xds.kinds.ingress_gateway import IngressGateway, IngressPort
-from txconsul.xds.kinds.ingress_tls import INGRESS_LEAF, leaf_names, listener_tls
 
 
 def collect(queries: Queries, proxy: Proxy) -> Steps[IngressGateway | None]:

@@ -10,19 +10,19 @@ from txconsul.agent.mesh.gateway_queries import remote_mesh_gateways
 from txconsul.agent.mesh.kinds.mesh_gateway_peering import collect_peering
 from txconsul.agent.mesh.queries import Queries
 from txconsul.agent.mesh.service_queries import config_entry, service_instances, service_subsets
+from txconsul.api.methods.catalog import reads
+from txconsul.api.methods.mesh import config_entries
+from txconsul.basics.steps import Steps
 from txconsul.configuration.definitions.sidecar import SUFFIX
-from txconsul.methods.catalog import reads
-from txconsul.methods.mesh import config_entries
+from txconsul.connect.envoy.config_snapshot import Proxy
+from txconsul.connect.envoy.kinds.gateway_clusters import ServiceSubsets
+from txconsul.connect.envoy.kinds.mesh_gateway import MeshGateway
+from txconsul.connect.envoy.kinds.wan_federation import ExposedServers, exposes_servers
+from txconsul.connect.envoy.proxy_config import upstream_settings
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.config_entry.requests import ConfigEntryQuery
 from txconsul.records.config_entry.resolver import ServiceResolverConfigEntry, ServiceResolverSubset
 from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
-from txconsul.steps import Steps
-from txconsul.xds.config_snapshot import Proxy
-from txconsul.xds.kinds.gateway_clusters import ServiceSubsets
-from txconsul.xds.kinds.mesh_gateway import MeshGateway
-from txconsul.xds.kinds.wan_federation import ExposedServers, exposes_servers
-from txconsul.xds.proxy_config import upstream_settings
 
 _NO_RESOLVER = ServiceResolverConfigEntry()
 

@@ -11,10 +11,17 @@ from txconsul.agent.mesh.peer_queries import dialed_peers, imported_instances, p
 from txconsul.agent.mesh.queries import WAIT_SECONDS, Queries
 from txconsul.agent.mesh.service_queries import or_envoys_own, service_instances
 from txconsul.agent.mesh.upstreams import compiled_chain
+from txconsul.api.methods.mesh.implicit_upstreams import peered_upstreams
+from txconsul.api.methods.peering import exported_chains
+from txconsul.basics.steps import Steps
+from txconsul.connect.envoy.builders.endpoints import Instances
+from txconsul.connect.envoy.builders.inbound import trusted_peers
+from txconsul.connect.envoy.builders.secrets import LEAF
+from txconsul.connect.envoy.builders.upstreams import exported_upstream, peer_metadata
+from txconsul.connect.envoy.config_snapshot import Proxy
+from txconsul.connect.envoy.kinds.mesh_gateway_peering import ExportedChain, GatewayPeering
 from txconsul.connect.peering_token import server_name
 from txconsul.language.host_port import split_address
-from txconsul.methods.mesh.implicit_upstreams import peered_upstreams
-from txconsul.methods.peering import exported_chains
 from txconsul.records.catalog.nodes import CheckServiceNode, Node
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.catalog.services import NodeService, Upstream
@@ -22,13 +29,6 @@ from txconsul.records.config_entry.resolver import ServiceResolverSubset
 from txconsul.records.mesh.certificate_requests import IssuedCert
 from txconsul.records.mesh.implicit_upstreams import PartitionSpecificRequest
 from txconsul.records.peering import PeerTrust
-from txconsul.steps import Steps
-from txconsul.xds.builders.endpoints import Instances
-from txconsul.xds.builders.inbound import trusted_peers
-from txconsul.xds.builders.secrets import LEAF
-from txconsul.xds.builders.upstreams import exported_upstream, peer_metadata
-from txconsul.xds.config_snapshot import Proxy
-from txconsul.xds.kinds.mesh_gateway_peering import ExportedChain, GatewayPeering
 
 #: The server name of a cluster's servers. Names of this form select no other filter chain or cluster.
 _SERVER_NAME = re.compile(r"server\.[a-z0-9_-]+\.peering\.[a-z0-9-]+\.consul")

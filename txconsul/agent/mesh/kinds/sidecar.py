@@ -7,9 +7,9 @@ from txconsul.agent.mesh.queries import Queries
 from txconsul.agent.mesh.service_queries import intentions_for, jwt_providers, leaf_certificate, may_serve
 from txconsul.agent.mesh.transparent_proxy import collect_outbound
 from txconsul.agent.mesh.upstreams import resolve_upstream
-from txconsul.steps import Steps
-from txconsul.xds.config_snapshot import Proxy
-from txconsul.xds.kinds.sidecar import Sidecar
+from txconsul.basics.steps import Steps
+from txconsul.connect.envoy.config_snapshot import Proxy
+from txconsul.connect.envoy.kinds.sidecar import Sidecar
 
 
 def collect(queries: Queries, proxy: Proxy) -> Steps[Sidecar | None]:

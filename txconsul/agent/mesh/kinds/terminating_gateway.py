@@ -14,15 +14,15 @@ from txconsul.agent.mesh.service_queries import (
     service_subsets,
 )
 from txconsul.agent.mesh.upstreams import compiled_chain
+from txconsul.basics.steps import Steps
+from txconsul.connect.envoy.builders.secrets import linked_leaf_name
+from txconsul.connect.envoy.config_snapshot import Proxy
+from txconsul.connect.envoy.kinds.terminating_gateway import RepresentedService, TerminatingGateway
 from txconsul.records.catalog.services import Upstream
 from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry
 from txconsul.records.config_entry.resolver import ServiceResolverConfigEntry
 from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
 from txconsul.records.mesh.gateway_service import GatewayService
-from txconsul.steps import Steps
-from txconsul.xds.builders.secrets import linked_leaf_name
-from txconsul.xds.config_snapshot import Proxy
-from txconsul.xds.kinds.terminating_gateway import RepresentedService, TerminatingGateway
 
 
 def collect(queries: Queries, proxy: Proxy) -> Steps[TerminatingGateway]:

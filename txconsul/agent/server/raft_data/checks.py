@@ -14,11 +14,11 @@ from itertools import chain
 from txconsul.agent.server.peers_file import BadPeers, PeersFile
 from txconsul.agent.server.raft_data.progress import ProgressFile, RaftProgress, entry_checksum
 from txconsul.agent.server.raft_data.set_aside import set_aside_copies
-from txconsul.consensus.startup import newest_term, read_log_and_configuration
 from txconsul.errors import Corrupt
 from txconsul.interfaces import ILogStore, ISnapshotStore, IStableStore
 from txconsul.raft.configuration import SCAN_BYTES, SCAN_ENTRIES, read_configuration
 from txconsul.raft.log import RaftLog, continues_snapshot
+from txconsul.raft.runner.startup import newest_term, read_log_and_configuration
 from txconsul.records.operator.snapshot import SnapshotMeta
 from txconsul.records.raft.log import Configuration
 from txconsul.remedies import data_files

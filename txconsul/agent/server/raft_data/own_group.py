@@ -7,12 +7,12 @@ from collections.abc import Callable
 from twisted.internet.interfaces import IReactorTime
 
 from txconsul.agent.agent_warnings import AgentWarnings
-from txconsul.agent.timers import PeriodicService
-from txconsul.consensus import Consensus
 from txconsul.metrics.jobs import NoJob
+from txconsul.raft.runner import Consensus
 from txconsul.records.operator.client_problems import FOREIGN_LEADER, OUTSIDE_GROUP
 from txconsul.remedies.data_files import put_back_own_id
 from txconsul.remedies.membership import merge_clusters
+from txconsul.system.scheduling.timers import PeriodicService
 
 #: Seconds between two checks.
 CHECK_SECONDS = 5.0

@@ -11,16 +11,16 @@ from twisted.python.failure import Failure
 from txconsul.agent.agent_warnings import AgentWarnings
 from txconsul.agent.server.raft_data.progress import ProgressFile, RaftProgress, entry_checksum
 from txconsul.agent.server.raft_data.set_aside import set_aside_copies
-from txconsul.agent.timers import PeriodicService
-from txconsul.consensus import Consensus, Observer
 from txconsul.errors import error_text
 from txconsul.interfaces import ILogStore
 from txconsul.metrics.jobs import Job
-from txconsul.net.throttled_log import ThrottledLog
+from txconsul.raft.runner import Consensus, Observer
 from txconsul.records.operator.client_problems import LOG_SET_ASIDE
 from txconsul.remedies.data_files import settle_set_aside_log
 from txconsul.storage.disk_thread import Worker
 from txconsul.storage.file_system import Files
+from txconsul.system.scheduling.timers import PeriodicService
+from txconsul.system.throttled_log import ThrottledLog
 
 #: Seconds between two writes. After a crash, a copy of the log from within this time is not recognized as older.
 WRITE_SECONDS = 10.0

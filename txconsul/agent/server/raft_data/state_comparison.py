@@ -12,10 +12,12 @@ from twisted.internet.defer import Deferred, DeferredList
 from twisted.internet.task import deferLater
 
 from txconsul.agent.timed_calls import error_message, within
+from txconsul.api.methods.operator.cluster import state_digests
+from txconsul.api.rpc.forwarder import Forwarder
+from txconsul.basics.steps import Steps
 from txconsul.door.server_context import ServerContext
 from txconsul.errors import InvalidRequest, Unavailable
 from txconsul.leader.takeover import Servers
-from txconsul.methods.operator.cluster import state_digests
 from txconsul.metrics.jobs import NoJob
 from txconsul.records.command import IGNORABLE, Command
 from txconsul.records.operator.state_comparison import (
@@ -24,11 +26,9 @@ from txconsul.records.operator.state_comparison import (
     StateDigestsRequest,
     UncomparedServer,
 )
-from txconsul.rpc_api.forwarder import Forwarder
-from txconsul.scheduling.alarm import Alarm
 from txconsul.serf.messages import MemberStatus
 from txconsul.state.digests import Digests, differences, digest_tables
-from txconsul.steps import Steps
+from txconsul.system.scheduling.alarm import Alarm
 
 #: Seconds in which a server must reach the index and compute its digests. A forwarded request may take 60.
 DIGEST_SECONDS = 50.0

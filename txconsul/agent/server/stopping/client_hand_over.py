@@ -18,19 +18,19 @@ from twisted.internet.task import deferLater
 from twisted.logger import Logger
 
 from txconsul.agent.certificates.internal_tls import InternalTLS
-from txconsul.agent.requests.leader_checks import CONTACT_SECONDS_MAX
-from txconsul.agent.requests.routing import Routing
+from txconsul.agent.routing.leader_checks import CONTACT_SECONDS_MAX
+from txconsul.agent.routing.routing import Routing
 from txconsul.agent.server.port import FINISH_SECONDS, OwnPort
 from txconsul.agent.timed_calls import within
-from txconsul.consensus import Consensus
+from txconsul.basics.steps import SLICE_SECONDS, Steps
 from txconsul.errors import drop_frames
 from txconsul.language.host_port import split_address
 from txconsul.net.remote_address import format_address, host_of
 from txconsul.net.tls.names import has_name
+from txconsul.raft.runner import Consensus
 from txconsul.rpc.router import RoutableServer
 from txconsul.rpc.server_port_protocols import FirstByte, ServerPortConnection
-from txconsul.scheduling.time_slices import TimeSlicer
-from txconsul.steps import SLICE_SECONDS, Steps
+from txconsul.system.scheduling.time_slices import TimeSlicer
 
 #: So many client agents can move at once without a noticeable pause.
 AGENTS_AT_ONCE = 50

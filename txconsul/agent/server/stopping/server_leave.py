@@ -14,8 +14,8 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import deferLater
 from twisted.logger import Logger
 
-from txconsul.consensus import Consensus
 from txconsul.errors import TxconsulError
+from txconsul.raft.runner import Consensus
 from txconsul.records.raft.log import Suffrage
 
 #: Seconds that a leader waits, before it stops, until another server has taken over.

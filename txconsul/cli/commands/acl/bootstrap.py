@@ -11,8 +11,8 @@ from txconsul.cli.commands.acl.object_requests import call_api
 from txconsul.cli.go_error_messages import go_quoted
 from txconsul.cli.http_flags import AGENT_ONLY_FLAGS, CLIENT_FLAGS, HTTP_WRITE_FLAGS, TENANCY_FLAGS
 from txconsul.cli.input_data import load_text, read_text, text_from
-from txconsul.codec.apipath import api_path
 from txconsul.net.os_errors import file_error, system_error
+from txconsul.records.codec.apipath import api_path
 from txconsul.system.files import read_whole
 
 

@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 from txconsul.cli.api_client import APIClient, Content
 from txconsul.cli.command_call import Call, Failed
 from txconsul.cli.go_error_messages import go_quoted
-from txconsul.codec.apipath import api_path
+from txconsul.records.codec.apipath import api_path
 
 #: An ACL object as the API returns it.
 Item = dict[str, Any]

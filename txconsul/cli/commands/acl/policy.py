@@ -9,8 +9,8 @@ from txconsul.cli.commands.acl.object_requests import POLICY, call_api, changed_
 from txconsul.cli.go_error_messages import go_quoted
 from txconsul.cli.http_flags import HTTP_FLAGS, HTTP_WRITE_FLAGS
 from txconsul.cli.input_data import load_text
-from txconsul.codec.apipath import api_path
 from txconsul.language.go.flags import BOOL, LIST, STRING, Flag
+from txconsul.records.codec.apipath import api_path
 
 _ID = Flag("id", STRING, "ID of the policy; its beginning is enough.")
 _NAME = Flag("name", STRING, "Name of the policy.")

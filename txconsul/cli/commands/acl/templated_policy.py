@@ -10,8 +10,8 @@ from txconsul.cli.commands.acl.link_flags import VAR, templated_policies
 from txconsul.cli.commands.acl.object_requests import Item, call_api
 from txconsul.cli.go_error_messages import go_quoted
 from txconsul.cli.http_flags import HTTP_FLAGS
-from txconsul.codec.apipath import api_path
 from txconsul.language.go.flags import STRING, Flag
+from txconsul.records.codec.apipath import api_path
 
 
 @command(FORMAT_FLAG, *HTTP_FLAGS)

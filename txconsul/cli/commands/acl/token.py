@@ -33,8 +33,8 @@ from txconsul.cli.commands.acl.object_requests import (
 )
 from txconsul.cli.go_error_messages import go_quoted
 from txconsul.cli.http_flags import HTTP_FLAGS, HTTP_WRITE_FLAGS
-from txconsul.codec.apipath import api_path
 from txconsul.language.go.flags import BOOL, DURATION, STRING, Flag
+from txconsul.records.codec.apipath import api_path
 
 _ACCESSOR_FLAGS = (
     Flag("accessor-id", STRING, "Accessor ID of the token; its beginning is enough."),

@@ -7,11 +7,11 @@ from typing import BinaryIO
 
 from txconsul.cli.command_call import Failed, failing
 from txconsul.cli.input_data import decode_json, load_text
-from txconsul.codec.config_entry import entry_from
 from txconsul.language.hcl.key_line_numbers import line_prefix
 from txconsul.language.hcl.one_object import require_one_object
 from txconsul.language.hcl.scanner import HCLError
 from txconsul.language.hcl.values import parse
+from txconsul.records.codec.config_entry import entry_from
 from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.weak_decode import BadValue
 

@@ -1,7 +1,7 @@
 """Undoing treats each intention as an object, although those of one destination are one config entry."""
 
 from txconsul.cli.commands.sets.cluster import DatacenterClient
-from txconsul.codec.apipath import api_path
+from txconsul.records.codec.apipath import api_path
 from txconsul.records.hidden_fields import hide
 from txconsul.records.history import INTENTIONS, Content
 

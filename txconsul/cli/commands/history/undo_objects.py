@@ -9,8 +9,8 @@ from txconsul.cli.commands.history_requests import Row, read_changes
 from txconsul.cli.commands.sets.cluster import DatacenterClient
 from txconsul.cli.commands.sets.fields import as_json
 from txconsul.cli.control_characters import escaped_line
-from txconsul.codec.apipath import api_path
 from txconsul.records.acl.requests import HIDDEN
+from txconsul.records.codec.apipath import api_path
 from txconsul.records.hidden_fields import HIDDEN_NEW, hide, with_credentials
 from txconsul.records.history import DELETED_LINKS, ID_FIELDS, INTENTIONS, Content, written_fields
 

@@ -9,14 +9,14 @@ from collections.abc import Mapping
 from txconsul.cli.command_call import Call, Failed, failing, failing_on_os_error
 from txconsul.cli.commands.mesh.envoy_environment import envoy_environment
 from txconsul.cli.commands.mesh.own_agent import OwnAgent, wants_dual_stack
+from txconsul.connect.envoy.bootstrap.admin_pages import PAGES
+from txconsul.connect.envoy.bootstrap.metrics import SINKS
+from txconsul.connect.envoy.bootstrap.options import Prometheus, SocketAddress
 from txconsul.language.go.flags import INT, STRING, Flag
 from txconsul.language.host_port import PORT_MAX, split_address
 from txconsul.language.ip_addresses import LOOPBACK_IPV6
 from txconsul.language.pem import certificate_blocks
 from txconsul.system.files import read_whole
-from txconsul.xds.bootstrap.admin_pages import PAGES
-from txconsul.xds.bootstrap.metrics import SINKS
-from txconsul.xds.bootstrap.options import Prometheus, SocketAddress
 
 #: The agent's ports for Envoy, without and with TLS, if the token may not read them.
 _DEFAULT_PORTS = {"Plaintext": 8502, "TLS": 8503}

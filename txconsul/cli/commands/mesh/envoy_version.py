@@ -8,8 +8,8 @@ import subprocess
 from txconsul.cli.command_call import Call
 from txconsul.cli.commands.mesh.envoy_addresses import warn
 from txconsul.cli.commands.mesh.envoy_environment import envoy_environment
+from txconsul.connect.envoy.bootstrap.token import FIRST_VERSION
 from txconsul.language.go.flags import BOOL, STRING, Flag
-from txconsul.xds.bootstrap.token import FIRST_VERSION
 
 _FIRST = ".".join(map(str, FIRST_VERSION))
 #: A version alone, or as Envoy prints it after the hash of its commit.

@@ -8,8 +8,8 @@ from txconsul.cli.api_client import APIClient
 from txconsul.cli.command_call import Call, Failed, command
 from txconsul.cli.go_error_messages import go_quoted
 from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_WRITE_FLAGS
-from txconsul.codec.apipath import api_path
 from txconsul.language.go.flags import INT, LIST, STRING, Flag
+from txconsul.records.codec.apipath import api_path
 
 
 @command(

@@ -17,7 +17,7 @@ from txconsul.language.go.flags import BOOL, LIST, STRING, Flag
 from txconsul.language.host_port import split_address
 
 if TYPE_CHECKING:
-    from txconsul.proxy.settings import BuiltinProxySettings, Public
+    from txconsul.cli.proxy.settings import BuiltinProxySettings, Public
 
 
 @command(
@@ -83,7 +83,7 @@ def _settings_of_flags(call: Call) -> BuiltinProxySettings:
 
     @raise InvalidRequest: they are incomplete.
     """
-    from txconsul.proxy.settings import BuiltinProxySettings, read_upstream
+    from txconsul.cli.proxy.settings import BuiltinProxySettings, read_upstream
 
     if not call.flags["service"]:
         raise InvalidRequest("One of -sidecar-for, -proxy-id and -service says what the proxy is to do")
@@ -99,7 +99,7 @@ def _settings_of_flags(call: Call) -> BuiltinProxySettings:
 
 
 def _public_listener(call: Call) -> Public | None:
-    from txconsul.proxy.settings import Public
+    from txconsul.cli.proxy.settings import Public
 
     listen, service_address = call.flags["listen"], call.flags["service-addr"]
     if not listen:
@@ -118,12 +118,12 @@ def _run_proxy(call: Call, id: str, settings: BuiltinProxySettings | None) -> No
     from random import Random
 
     from txconsul.agent.logs.formatting import start_logging
+    from txconsul.cli.proxy.local_agent import ProxyAgent
+    from txconsul.cli.proxy.proxy import BuiltinProxy
+    from txconsul.cli.proxy.registration import SelfRegistration
     from txconsul.net.direct import DirectNetwork
-    from txconsul.net.interfaces import global_reactor
-    from txconsul.process.own_process import handle_signals, monotonic, raise_file_limit
-    from txconsul.proxy.local_agent import ProxyAgent
-    from txconsul.proxy.proxy import BuiltinProxy
-    from txconsul.proxy.registration import SelfRegistration
+    from txconsul.system.process.own_process import handle_signals, monotonic, raise_file_limit
+    from txconsul.system.reactor_types import global_reactor
 
     reactor = global_reactor()
     monotonic(reactor)

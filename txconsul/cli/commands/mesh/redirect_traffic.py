@@ -16,12 +16,12 @@ from txconsul.cli.commands.mesh.firewall import Firewall
 from txconsul.cli.commands.mesh.own_agent import OwnAgent, wants_dual_stack
 from txconsul.cli.commands.mesh.redirection_rules import IPNetwork, Redirection, Span
 from txconsul.cli.http_flags import CLIENT_FLAGS, TENANCY_FLAGS
-from txconsul.codec.apipath import api_path
 from txconsul.connect.proxy_listeners import OUTBOUND_PORT
 from txconsul.language.go.flags import BOOL, INT, LIST, STRING, Flag
 from txconsul.language.go.quote import quote
 from txconsul.language.host_port import PORT_MAX
 from txconsul.records.catalog.proxy_config import settings
+from txconsul.records.codec.apipath import api_path
 from txconsul.records.weak_decode import read_value
 
 _UID_MAX = 2**32 - 2

@@ -12,14 +12,14 @@ from txconsul.cli.command_call import Failed
 from txconsul.client.mesh.request_matchers import JudgedRequest
 from txconsul.client.mesh.request_paths import RedirectedPath, normalized, path_of_target, without_underscores
 from txconsul.client.mesh.rules import CANNOT_APPLY, HIDDEN_DOT_SEGMENT, IntentionRules
-from txconsul.codec.json import from_json
-from txconsul.connect.spiffe import ServiceID
+from txconsul.connect.ca.spiffe import ServiceID
+from txconsul.connect.envoy.builders.rbac import denial_reason
 from txconsul.errors import BadRequest
+from txconsul.records.codec.json import from_json
 from txconsul.records.config_entry.mesh import MeshConfigEntry, RequestNormalizationMeshConfig
 from txconsul.records.hidden_fields import hide
 from txconsul.records.history import INTENTIONS
 from txconsul.records.mesh.intentions import Intention
-from txconsul.xds.builders.rbac import denial_reason
 
 type _Fields = Mapping[str, Any]
 

@@ -10,8 +10,8 @@ from txconsul.cli.api_client import APIClient
 from txconsul.cli.command_call import FORMAT_FLAG, Call, Failed, command
 from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS, SERVER_WRITE_FLAGS
 from txconsul.cli.tables import table
-from txconsul.codec.apipath import api_path
 from txconsul.language.go.flags import BOOL, Flag
+from txconsul.records.codec.apipath import api_path
 from txconsul.remedies.invitations import delete_open_invitation, replace_known_secrets
 
 _STATUS_PATH = "/v1/operator/authority"

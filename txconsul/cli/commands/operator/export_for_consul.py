@@ -86,7 +86,7 @@ def run(call: Call) -> None:
           $ txconsul operator export-for-consul /etc/consul.d
           $ consul agent -config-file=/etc/consul.d/consul.hcl
     """
-    from txconsul.connect.certificate_parsing import read_certificate
+    from txconsul.connect.ca.certificate_parsing import read_certificate
 
     if not call.rest or not call.rest[0]:
         raise Failed("Must specify the directory for the files")
@@ -127,8 +127,8 @@ def exported_files(agent: AgentFile, target: str, now: float) -> dict[str, str]:
     """The content of each file, by its path below the directory C{target}."""
     from cryptography import x509
 
-    from txconsul.connect.agents_authority import ordinary_chain, public_key_of, sign_agent
-    from txconsul.connect.certificate_parsing import extension, read_certificate
+    from txconsul.connect.ca.agents_authority import ordinary_chain, public_key_of, sign_agent
+    from txconsul.connect.ca.certificate_parsing import extension, read_certificate
 
     credentials, server_copy = agent.credentials, agent.server_copy
     assert credentials is not None

@@ -10,8 +10,8 @@ from txconsul.cli.arguments import INTERSPERSED
 from txconsul.cli.command_call import FORMAT_FLAG, Call, Failed, command, failing
 from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS, SERVER_WRITE_FLAGS
 from txconsul.cli.tables import table
-from txconsul.codec.apipath import api_path
 from txconsul.language.go.flags import STRING, Flag, FlagError, HelpRequested, parse
+from txconsul.records.codec.apipath import api_path
 
 _PATH = "/v1/operator/feature"
 _COLUMNS = {

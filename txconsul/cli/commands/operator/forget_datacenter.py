@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from txconsul.cli.command_call import Call, Failed, command
 from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_WRITE_FLAGS
-from txconsul.codec.apipath import api_path
+from txconsul.records.codec.apipath import api_path
 from txconsul.remedies.datacenters import replace_secrets_of_datacenter
 
 

@@ -19,7 +19,7 @@ from txconsul.cli.commands.sets.record_format import (
     encode_record,
     receipt_key,
 )
-from txconsul.codec.apipath import key_path
+from txconsul.records.codec.apipath import key_path
 
 
 class LastRun(NamedTuple):

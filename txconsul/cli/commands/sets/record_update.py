@@ -16,7 +16,7 @@ from txconsul.cli.commands.sets.last_run import LastRun
 from txconsul.cli.commands.sets.memory import SetMemory, lacks_record
 from txconsul.cli.commands.sets.objects import Objects, SetChange, SetKind
 from txconsul.cli.commands.sets.record_format import MAY_BE_MISSING, OBJECTS_MAX, PENDING, digest_of, receipt_key
-from txconsul.codec.apipath import key_path
+from txconsul.records.codec.apipath import key_path
 
 #: How often a record is read again while other runs write it.
 _TRIES = 5

@@ -12,14 +12,14 @@ from msgspec.structs import replace
 from txconsul.cli.command_call import Call, command, failing
 from txconsul.cli.commands.snapshot.file import file_argument, open_snapshot
 from txconsul.cli.commands.snapshot.inspect import StateReader, type_name
-from txconsul.codec import json
-from txconsul.codec.config_entry import kind_of, read_request
-from txconsul.codec.gomsgpack import BadMessage, from_wire, unpack, unpack_first
-from txconsul.codec.peering import coder
 from txconsul.errors import Corrupt
 from txconsul.records.base import Record
 from txconsul.records.catalog.coordinates import Coordinate
 from txconsul.records.catalog.nodes import RegisterRequest
+from txconsul.records.codec import json
+from txconsul.records.codec.config_entry import kind_of, read_request
+from txconsul.records.codec.gomsgpack import BadMessage, from_wire, unpack, unpack_first
+from txconsul.records.codec.peering import coder
 from txconsul.records.command import Command
 from txconsul.records.config_entry.kinds import KINDS
 from txconsul.records.kv.keys import DirEntry

@@ -15,9 +15,9 @@ from txconsul.cli.command_call import FORMAT_FLAG, Call, Failed, command, failin
 from txconsul.cli.commands.snapshot.file import file_argument, open_snapshot
 from txconsul.cli.go_error_messages import to_bytes
 from txconsul.cli.tables import align
-from txconsul.codec.gomsgpack import MESSAGE_BYTES_MAX, BadMessage, unpack
-from txconsul.codec.msgpack_scanner import MessageScanner, pieces_of
 from txconsul.language.go.flags import BOOL, INT, STRING, Flag
+from txconsul.records.codec.gomsgpack import MESSAGE_BYTES_MAX, BadMessage, unpack
+from txconsul.records.codec.msgpack_scanner import MessageScanner, pieces_of
 from txconsul.records.command import Command
 from txconsul.records.operator.snapshot import SnapshotMeta
 

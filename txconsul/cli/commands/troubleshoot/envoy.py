@@ -14,7 +14,7 @@ from txconsul.cli.commands.troubleshoot.envoy_config import EnvoyConfig, Message
 from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS, without_effect
 from txconsul.language.go.flags import STRING, Flag
 from txconsul.language.host_port import split_address
-from txconsul.net.http.agent_settings import ClientSettings
+from txconsul.net.http_client.agent_settings import ClientSettings
 from txconsul.records.mesh.virtual_ip import virtual_number
 
 _FLAGS = (

@@ -1,8 +1,8 @@
 """
 Finds the Envoy extensions and arguments in a valid config entry that do not do what their author probably means.
 
-The functions yield as those of L{txconsul.methods.mesh.entry_warnings} do. They read the arguments as they are stored,
-because Consul's servers may have accepted some that cannot be decoded here. They show no secret values.
+The functions yield as those of L{txconsul.api.methods.mesh.entry_warnings} do. They read the arguments as they are
+stored, because Consul's servers may have accepted some that cannot be decoded here. They show no secret values.
 
 Source: Consul's documentation of Envoy extensions; Envoy's API reference.
 """

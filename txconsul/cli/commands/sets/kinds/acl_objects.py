@@ -11,7 +11,7 @@ from txconsul.cli.commands.sets.cluster import ClusterClient, DatacenterClient, 
 from txconsul.cli.commands.sets.findings import ProblemKind, RunStopped
 from txconsul.cli.commands.sets.marks import SetMark, make_mark, read_mark, split_mark, with_mark
 from txconsul.cli.commands.sets.objects import CHANGED_MEANWHILE, SetChange, SetKind, SetObject, Unreadable
-from txconsul.codec.apipath import api_path
+from txconsul.records.codec.apipath import api_path
 
 
 class ACLKind(SetKind):

@@ -11,6 +11,7 @@ from urllib.parse import quote
 
 from msgspec.structs import replace
 
+from txconsul.basics.steps import finish
 from txconsul.cli.api_client import ApiError, StatusError
 from txconsul.cli.command_call import Failed
 from txconsul.cli.commands.sets.cluster import ClusterClient, DatacenterClient, NeededPermission
@@ -28,17 +29,16 @@ from txconsul.cli.commands.sets.objects import (
     SetObject,
     SetScope,
 )
-from txconsul.codec.apipath import api_path
-from txconsul.codec.config_entry import all_as_floats, entry_from
-from txconsul.codec.json import encode
 from txconsul.connect.envoy_validation import validate_entry
 from txconsul.errors import InvalidRequest, RequestRefused
+from txconsul.records.codec.apipath import api_path
+from txconsul.records.codec.config_entry import all_as_floats, entry_from
+from txconsul.records.codec.json import encode
 from txconsul.records.config_entry.base import ConfigEntry, check_meta, refuse
 from txconsul.records.config_entry.certificates import InlineCertificateConfigEntry
 from txconsul.records.config_entry.intentions import ServiceIntentionsConfigEntry
 from txconsul.records.config_entry.kinds import KINDS
 from txconsul.records.weak_decode import from_mapping
-from txconsul.steps import finish
 
 #: How often a write is tried while the servers change only the entry's status.
 _TRIES = 10
@@ -105,7 +105,7 @@ class ConfigEntryKind(SetKind):
         return [NeededPermission(access, resource, name)] if resource else []
 
     def permissions_for_content(self, change: SetChange) -> Iterator[NeededPermission]:
-        from txconsul.methods.mesh.envoy_customizations import first_change, of_entry  # it loads Twisted
+        from txconsul.api.methods.mesh.envoy_customizations import first_change, of_entry  # it loads Twisted
 
         if KINDS[change.target.type].WRITE == "service":
             entry = record_of(change.target)
@@ -193,8 +193,8 @@ def _content(entry: ConfigEntry) -> dict[str, Any]:
 
 
 def _check_certificate(entry: InlineCertificateConfigEntry) -> None:
-    from txconsul.connect.certificate_parsing import BadCertificate  # they load cryptography
-    from txconsul.connect.key_pair_validation import check_key_pair
+    from txconsul.connect.ca.certificate_parsing import BadCertificate  # they load cryptography
+    from txconsul.connect.ca.key_pair_validation import check_key_pair
 
     try:
         check_key_pair(entry.certificate, entry.private_key)

@@ -8,11 +8,11 @@ from typing import cast
 
 from twisted.internet.task import Clock
 
+from txconsul.api.methods.acl import auth_method_validation as checks
+from txconsul.api.methods.acl.binding_rule_evaluation import validate_binding_rule
 from txconsul.cli.command_call import Failed
 from txconsul.errors import invalid_as
 from txconsul.interfaces import INetwork
-from txconsul.methods.acl import auth_method_validation as checks
-from txconsul.methods.acl.binding_rule_evaluation import validate_binding_rule
 from txconsul.providers.auth_context import AuthMethodContext
 from txconsul.providers.auth_methods import VerifiedMethod
 from txconsul.providers.factories import JWTFactory, KubernetesFactory, OIDCFactory

@@ -18,10 +18,10 @@ from txconsul.cli.commands.sets.kinds.acl_objects import ACLKind
 from txconsul.cli.commands.sets.kinds.text_files import name_and_text
 from txconsul.cli.commands.sets.marks import make_mark, split_mark, with_mark
 from txconsul.cli.commands.sets.objects import OF_THE_CLUSTER, SetFile, SetObject, SetScope
-from txconsul.codec.apipath import api_path
 from txconsul.language.credentials import without_passwords
 from txconsul.records.acl.builtin_policies import BUILTIN_POLICIES
 from txconsul.records.acl.objects import ACLPolicy
+from txconsul.records.codec.apipath import api_path
 from txconsul.state.acl.hashes import policy_hash
 
 #: The names of the cluster's own policies, and the starts of their IDs: the built-in ones, and those of -secure.
