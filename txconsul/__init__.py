@@ -3,16 +3,16 @@ Consul, built anew in Python on Twisted. This is where its parts are; docs/inter
 
   - The plugin for C{twist} is C{tap}, and the program is C{cli}. Both start an agent, which C{agent.lifecycle} builds.
   - Gossip: C{swim} detects failures, C{serf} adds tags and events, and C{gossip} runs both over UDP and TCP.
-  - Raft: C{raft} is the algorithm. C{consensus} runs it, with C{storage} for the disk and C{rpc.raft} for TCP. Its log
-    changes the C{state}. C{leader} has the jobs that only the leader does.
-  - The WAN: C{agent.pools} has its gossip pool, and C{rpc} forwards requests to other datacenters.
+  - Raft: C{raft} is the algorithm. C{raft.runner} runs it, with C{storage} for the disk and C{rpc.raft} for TCP. Its
+    log changes the C{state}. C{leader} has the jobs that only the leader does.
+  - The WAN: C{agent.joining.wan_join} joins its pool, and C{door.forwarding} sends requests to other datacenters.
   - Transports: C{interfaces} declares what can be swapped, C{transports} has the built-in ones, and C{net} has sockets
     and TLS.
-  - The CA: C{leader.mesh.ca} runs it, C{providers} have its keys, and C{connect} makes the certificates.
-  - Certificates at an agent: C{agent.mesh.leaf_certificates} caches those of services. Its own come from
-    C{agent.certificates}, or with C{-secure} from C{agent.secure}.
-  - A request: C{http} parses it, and C{api} turns it into a call. C{door} resolves its token, and forwards it by C{rpc}
-    or calls its function in C{methods}. That reads the C{state}, or proposes a command to C{consensus}.
+  - The CA: C{leader.mesh.ca} runs it, C{providers} have its keys, and C{connect.ca} makes the certificates.
+  - Certificates at an agent: C{agent.cache.leaves} caches those of services. Its own come from C{agent.certificates},
+    or with C{-secure} from C{agent.secure}.
+  - A request: C{net.http_server} parses it, and C{api.http} turns it into a call. C{door} resolves its token, and
+    forwards it by C{rpc} or calls its function in C{api.methods}. That reads the C{state}, or proposes a command.
 """
 
 #: Between releases, the next one with C{.dev0}.

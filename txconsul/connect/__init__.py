@@ -1,1 +1,1 @@
-"""The service mesh: identities, certificates and discovery chains. Nothing here does I/O."""
+"""The service mesh without I/O: the CA, discovery chains, and Envoy's configuration."""

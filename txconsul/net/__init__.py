@@ -1,1 +1,1 @@
-"""Networks: where connections come from and go to (layer 2)."""
+"""Sockets, TLS, HTTP and gRPC."""

@@ -1,1 +1,1 @@
-"""Consensus: the Raft algorithm as a pure core (layer 1)."""
+"""Raft: the algorithm as a pure core, and C{runner}, which gives it a disk, peers and a clock."""

@@ -1,1 +1,1 @@
-"""The declaration of every record, how records are read from plain values, and filters on them (layer 0)."""
+"""What agents send and store: the declaration of every record, its codecs, and filters on records."""
