@@ -11,6 +11,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable, Iterator, Sequence
 from typing import NamedTuple
+lazy from shlex import quote
 
 from txconsul.errors import TxconsulError, mask_secrets
 from txconsul.language.go.flags import KEY_VALUES, LIST, Flag
@@ -99,8 +100,6 @@ class _Part(NamedTuple):
 
     def __str__(self) -> str:
         """Return the part for a shell, without secrets."""
-        from shlex import quote
-
         if self.value is None:
             return self.start
         if self.is_secret:

@@ -16,6 +16,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from io import UnsupportedOperation
 from typing import BinaryIO, cast
+lazy from shutil import copyfileobj
+lazy from tempfile import TemporaryFile, gettempdir
 
 from txconsul.cli.command_call import Call
 from txconsul.system.files import sync
@@ -37,9 +39,6 @@ def output_file(call: Call, name: str) -> Iterator[BinaryIO]:
         with replacement(name) as file:
             yield file
         return
-    from shutil import copyfileobj
-    from tempfile import gettempdir
-
     call.print_only_to_stderr()
     with open(open_special(name), "wb") as target, _private_file(os.path.join(gettempdir(), "txconsul")) as file:
         yield file
@@ -126,6 +125,4 @@ def is_seekable(file: BinaryIO) -> bool:
 
 def temporary_file() -> BinaryIO:
     """A file that is deleted when it is closed."""
-    from tempfile import TemporaryFile
-
     return cast(BinaryIO, TemporaryFile())  # on Windows it is a wrapper with the same methods

@@ -7,6 +7,8 @@ same bytes.
 
 from __future__ import annotations
 
+lazy from txconsul.language.go.quote import quote
+
 
 def to_bytes(text: str) -> bytes:
     """Encode a string. Surrogates that stand for no byte become U+FFFD, as in Go."""
@@ -18,6 +20,4 @@ def to_bytes(text: str) -> bytes:
 
 def go_quoted(text: str) -> str:
     """A string in quotes, like Go's C{%q}."""
-    from txconsul.language.go.quote import quote
-
     return quote(text)

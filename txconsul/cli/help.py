@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from txconsul.language.go.flags import Flag, unquote_usage
+lazy from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS
 
 _COLUMNS = 72
 _INDENT = 5
@@ -31,8 +32,6 @@ def command_help(text: str, flags: Iterable[Flag], subcommands: Iterable[Row]) -
     parts = [text.strip()]
     flags = sorted((flag for flag in flags if not flag.hidden), key=lambda flag: flag.name)
     if flags:
-        from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS
-
         http_flag_names = {flag.name for flag in CLIENT_FLAGS + SERVER_FLAGS}
         sections = (
             ("HTTP API Options", [flag for flag in flags if flag.name in http_flag_names]),

@@ -18,6 +18,7 @@ from txconsul.cli.go_error_messages import to_bytes
 from txconsul.language.text_file_decoding import BadText, decode_text
 from txconsul.net.os_errors import file_error, system_error
 from txconsul.system.files import TEXT_BYTES_MAX, read_whole
+lazy from txconsul.language.jsontext import BadJSONText, parse_json
 
 #: Bytes to read at once.
 _PIECE_BYTES = 1 << 16
@@ -119,7 +120,5 @@ def decode_json(text: str, warn: Callable[[str], object] | None = None) -> objec
     @param warn: called with a warning for each name that stands twice in an object.
     @raise Failed: it is not JSON; the message names the place.
     """
-    from txconsul.language.jsontext import BadJSONText, parse_json
-
     with failing("", BadJSONText):
         return parse_json(text, warn)

@@ -13,6 +13,7 @@ import socket
 import sys
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
+lazy from urllib.parse import urlsplit
 
 from txconsul.cli.api_client import APIClient, APIRequest, APIResponse
 from txconsul.cli.watchdog import Watchdog
@@ -23,6 +24,8 @@ from txconsul.net.http_client.request_head import encode_head
 from txconsul.net.http_client.response_reader import ResponseReader
 from txconsul.net.http_client.sockets import AgentDialer, endpoints
 from txconsul.net.os_errors import system_error
+lazy from txconsul.cli.windows.socket_reader import receive
+lazy from txconsul.net.http_client.proxy_settings import proxy_for
 
 #: Bytes to read at once.
 _READ_BYTES = 1 << 16
@@ -68,10 +71,6 @@ def encode_request(request: APIRequest, host: str) -> Iterator[bytes]:
 
 def proxy_hint(settings: ClientSettings, environment: Mapping[str, str]) -> str:
     """Return a sentence for a failed connection if Consul's command would have used a proxy; otherwise nothing."""
-    from urllib.parse import urlsplit  # only after a failure, so that commands start quickly
-
-    from txconsul.net.http_client.proxy_settings import proxy_for
-
     try:
         url = urlsplit(f"{settings.scheme}://{settings.address}")
         if settings.unix or url.port == 0:
@@ -87,8 +86,6 @@ def proxy_hint(settings: ClientSettings, environment: Mapping[str, str]) -> str:
 def _receive(sock: socket.socket, reader: ResponseReader) -> None:
     """Wait for more of a response. @raise TransportFailed: it is malformed or cut off."""
     if sys.platform == "win32":
-        from txconsul.cli.windows.socket_reader import receive
-
         data = receive(sock, _READ_BYTES)
     else:
         data = sock.recv(_READ_BYTES)

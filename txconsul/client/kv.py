@@ -31,6 +31,7 @@ from txconsul.client.watch import Watch
 from txconsul.net.http_client.response import Response
 from txconsul.records.codec.apipath import key_path
 from txconsul.records.watches.plan import Plan
+lazy from txconsul.client.typed_values import ConfigDecoder
 
 _ANONYMOUS_ACCESSOR = "00000000-0000-0000-0000-000000000002"
 
@@ -225,8 +226,6 @@ class KV[Mode = Asynchronous](Part[Mode]):
             typing error does not stop a program. If the token may not read a key, C{Refused}
             is raised, and the default is not used.
         """
-        from txconsul.client.typed_values import ConfigDecoder  # scripts that do not need it start faster
-
         decoder = ConfigDecoder(name, kind)
         options = ReadOptions(consistency, max_age, datacenter)
         # The values stay in base64 while changes are detected, which needs JSON.

@@ -11,6 +11,8 @@ import os
 import sys
 import weakref
 from contextlib import suppress
+lazy import hashlib
+lazy import tempfile
 
 from txconsul.system.file_locks import NO_FOLLOW, lock_shared, make_exclusive, user_id
 
@@ -34,9 +36,6 @@ class WorkerLock:
         @raise OSError: the file cannot be used.
         """
         if not self._is_current():
-            import hashlib
-            import tempfile  # both are slow to import, and most programs register nothing
-
             self.close()
             digest = hashlib.sha256(self._key.encode()).hexdigest()[:32]
             self._path = os.path.join(tempfile.gettempdir(), f"txconsul-{user_id()}-{digest}.lock")

@@ -12,6 +12,10 @@ from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS, TENANCY_FLAGS
 from txconsul.cli.tables import table
 from txconsul.language.go.flags import STRING, Flag
 from txconsul.records.codec.apipath import api_path
+lazy from txconsul.errors import RequestRefused
+lazy from txconsul.records.codec.json import from_json, to_json
+lazy from txconsul.records.config_entry.exported_services import ImportedService, ResolvedExportedService
+lazy from txconsul.records.filter import filter_for
 
 _KIND = "exported-services"
 
@@ -143,11 +147,6 @@ def _list(call: Call, what: str, heading: str, peers: Callable[[dict[str, Any]],
 
 
 def _apply_filter(services: list[dict[str, object]], expression: str, what: str) -> list[dict[str, object]]:
-    from txconsul.errors import RequestRefused
-    from txconsul.records.codec.json import from_json, to_json
-    from txconsul.records.config_entry.exported_services import ImportedService, ResolvedExportedService
-    from txconsul.records.filter import filter_for
-
     record = ImportedService if what == "imported" else ResolvedExportedService
     with failing("Error while creating filter", RequestRefused):
         entry_filter = filter_for(expression, record)

@@ -17,6 +17,7 @@ from txconsul.language.go.flags import KEY_VALUES, OPTIONAL_BOOL, STRING, Flag
 from txconsul.net.os_errors import file_error
 from txconsul.system.paths import exists
 from txconsul.system.special_files import is_special
+lazy from txconsul.cli.commands.acl import browser_login
 
 _CALLBACK_ADDRESS = "localhost:8550"
 #: Appended to the name of a token's file: the file with the URL of the logout at the OIDC provider.
@@ -105,11 +106,9 @@ def _log_in_with_bearer_token(call: Call) -> Item:
 
 
 def _log_in_with_browser(call: Call) -> Item:
-    from txconsul.cli.commands.acl.browser_login import log_in
-
     if call.flags["bearer-token-file"]:
         raise Failed("Cannot use '-bearer-token-file' flag with '-type=oidc'")
-    return log_in(call, call.flags["oidc-callback-listen-addr"] or _CALLBACK_ADDRESS)
+    return browser_login.log_in(call, call.flags["oidc-callback-listen-addr"] or _CALLBACK_ADDRESS)
 
 
 @command(
@@ -157,9 +156,6 @@ def _show_logout_url(call: Call) -> str:
     opens = flags["open-browser"]
     if opens is None:
         opens = environment.get("CONSUL_LOGOUT_OPEN_BROWSER", "").lower() in ("1", "t", "true")
-    if opens:
-        from txconsul.cli.commands.acl.browser_login import open_browser
-
-        if open_browser(call, url):
-            call.print("Opened the identity provider logout URL in your default browser.")
+    if opens and browser_login.open_browser(call, url):
+        call.print("Opened the identity provider logout URL in your default browser.")
     return name

@@ -16,6 +16,7 @@ from txconsul.language.go.flags import BOOL, STRING, Flag
 from txconsul.language.host_port import join_address
 from txconsul.language.ip_addresses import parse_ip
 from txconsul.records.codec.apipath import api_path
+lazy from txconsul.language.regexp.matching import Allowance, Pattern
 
 _ALL_SEGMENTS = "_all"
 _ANY = ".*"
@@ -98,8 +99,6 @@ def _fetch_members(call: Call) -> list[_Member]:
     status = call.flags["status"]
     pattern = None
     if status != _ANY:
-        from txconsul.language.regexp.matching import Allowance, Pattern
-
         with failing("Failed to compile status regexp", TxconsulError):
             pattern = Pattern(status, Allowance())
     client, segment = call.client(), call.flags["segment"]

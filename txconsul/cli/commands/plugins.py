@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping
 from os.path import abspath, exists, join
 from types import ModuleType
 from typing import Any, NamedTuple
+lazy import json
 
 from txconsul.cli.command_call import FORMAT_FLAG, Call, command
 from txconsul.system.process import plugin_loading
@@ -33,8 +34,6 @@ def run(call: Call) -> int:
     as_json = call.wants_json()
     rows = list(_find_plugins())
     if as_json:
-        import json
-
         call.print(json.dumps([{key.title(): value for key, value in row._asdict().items()} for row in rows], indent=3))
     else:
         table = [("Kind", "Name", "Module", "Status"), *[(*row[:3], row.problem or "ok") for row in rows]]

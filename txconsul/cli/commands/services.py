@@ -7,7 +7,7 @@ one: C{10.0.0.1.7} and C{1..2} are typing errors.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+lazy from msgspec.structs import replace
 
 from txconsul.cli.argument_bytes import require_utf8
 from txconsul.cli.arguments import MANY
@@ -19,9 +19,12 @@ from txconsul.language.go.strconv import atoi
 from txconsul.language.host_port import split_host_port
 from txconsul.language.ip_addresses import parse_ip
 from txconsul.records.codec.apipath import api_path
-
-if TYPE_CHECKING:
-    from txconsul.records.catalog.services import ServiceDefinition
+lazy from txconsul.configuration import ConfigurationError, load
+lazy from txconsul.configuration.definitions.conversion import from_configuration
+lazy from txconsul.configuration.flags import AgentFlags
+lazy from txconsul.records.catalog.services import CheckType, ServiceDefinition
+lazy from txconsul.records.catalog.sidecar_warning import NO_ALIAS
+lazy from txconsul.records.codec.json import encode, to_json
 
 
 def host_and_port(text: str) -> tuple[str, int]:
@@ -102,8 +105,6 @@ def register(call: Call) -> None:
     if not services:
         call.print_error(f"No service is defined in {', '.join(call.rest)}")
     client = call.client()
-    from txconsul.records.codec.json import encode
-
     for service in services:
         name = str(service["Name"])
         error_prefix = f"Error registering service {go_quoted(name)}"
@@ -140,11 +141,6 @@ def _tagged_address(name: str, text: str) -> dict[str, object]:
 
 def _services_of_files(call: Call) -> list[dict[str, object]]:
     """The services that files define, as the API takes them."""
-    from msgspec.structs import replace
-
-    from txconsul.records.catalog.services import CheckType, ServiceDefinition
-    from txconsul.records.codec.json import to_json
-
     definitions = []
     for definition in _definitions_of_files(call):
         name = definition.name
@@ -211,12 +207,6 @@ def _definitions_of_files(call: Call) -> list[ServiceDefinition]:
 
     @raise Failed: a file cannot be read, or is no configuration.
     """
-    from txconsul.configuration import ConfigurationError, load
-    from txconsul.configuration.definitions.conversion import from_configuration
-    from txconsul.configuration.flags import AgentFlags
-    from txconsul.records.catalog.services import ServiceDefinition
-    from txconsul.records.catalog.sidecar_warning import NO_ALIAS
-
     try:
         configuration = load(
             AgentFlags(dev=True, config_files=tuple(call.rest), config_expand=call.flags["config-expand"])

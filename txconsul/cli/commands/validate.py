@@ -2,9 +2,15 @@
 
 from __future__ import annotations
 
+lazy from twisted.internet.task import Clock
+
 from txconsul.cli.arguments import MANY
 from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.language.go.flags import BOOL, STRING, Flag
+lazy from txconsul.agent.lifecycle.missing_libraries import missing_libraries
+lazy from txconsul.agent.lifecycle.startup_validation import load_and_validate
+lazy from txconsul.configuration import ConfigurationError
+lazy from txconsul.configuration.flags import AgentFlags
 
 
 @command(
@@ -33,13 +39,6 @@ def run(call: Call) -> None:
     form = call.flags["config-format"]
     if form not in ("", "hcl", "json"):
         raise Failed("-config-format must be either 'hcl' or 'json")
-    from twisted.internet.task import Clock
-
-    from txconsul.agent.lifecycle.missing_libraries import missing_libraries
-    from txconsul.agent.lifecycle.startup_validation import load_and_validate
-    from txconsul.configuration import ConfigurationError
-    from txconsul.configuration.flags import AgentFlags
-
     flags = AgentFlags(config_files=tuple(call.rest), config_format=form, config_expand=call.flags["config-expand"])
     with failing("Config validation failed", ConfigurationError):
         configuration = load_and_validate(flags, Clock(), here=False)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+lazy import json
+
 from txconsul import CONSUL_VERSION, RELEASE_DATE, __version__
 from txconsul.cli.command_call import FORMAT_FLAG, Call, command
 
@@ -30,8 +32,6 @@ def _version_text() -> str:
 
 
 def _version_json() -> str:
-    import json
-
     fields = {
         "Version": CONSUL_VERSION,
         "Revision": f"txconsul-{__version__}",

@@ -28,6 +28,7 @@ from txconsul.language.ip_addresses import ANY_IPV4
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.connection_limit import ConnectionLimit, connections_allowed
 from txconsul.system.scheduling.alarm import Alarm
+lazy from txconsul.cli.proxy.telemetry import proxy_telemetry
 
 #: Seconds before a port that is in use is tried again.
 RETRY_SECONDS = 5.0
@@ -181,8 +182,6 @@ class BuiltinProxy(MultiService):
     def _create_metrics(self, settings: BuiltinProxySettings) -> Metrics:
         """Create the metrics, and send them if the registration says where, for as long as the proxy runs."""
         if settings.telemetry:
-            from txconsul.cli.proxy.telemetry import proxy_telemetry
-
             try:
                 telemetry = proxy_telemetry(settings.service, settings.telemetry, self._agent.network, self._now_utc)
             except InvalidRequest as error:

@@ -11,6 +11,8 @@ from txconsul.cli.commands.acl.object_requests import ACLObjectKind, Item
 from txconsul.cli.go_error_messages import go_quoted
 from txconsul.cli.input_data import read_text
 from txconsul.language.go.flags import LIST, STRING, Flag
+lazy from txconsul.language.hcl.scanner import HCLError
+lazy from txconsul.language.hcl.values import parse
 
 POLICY_FLAGS = (
     Flag("policy-id", LIST, "ID of a policy; its beginning is enough. May be repeated."),
@@ -172,9 +174,6 @@ def _parse_variables(arguments: Iterable[str]) -> dict[str, str] | None:
 
 def _templates_in_file(name: str) -> list[Item]:
     """Read templated policies from a file with blocks C{TemplatedPolicy "NAME" { Name = "..." }}, in HCL or JSON."""
-    from txconsul.language.hcl.scanner import HCLError
-    from txconsul.language.hcl.values import parse
-
     with failing_on_os_error("Failed to read file", name), failing(name, HCLError):
         document: Mapping[str, object] = parse(read_text(name))
     templates = []

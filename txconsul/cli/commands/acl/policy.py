@@ -11,6 +11,7 @@ from txconsul.cli.http_flags import HTTP_FLAGS, HTTP_WRITE_FLAGS
 from txconsul.cli.input_data import load_text
 from txconsul.language.go.flags import BOOL, LIST, STRING, Flag
 from txconsul.records.codec.apipath import api_path
+lazy from txconsul.acl.rule_warnings import warnings_for_rules
 
 _ID = Flag("id", STRING, "ID of the policy; its beginning is enough.")
 _NAME = Flag("name", STRING, "Name of the policy.")
@@ -31,8 +32,6 @@ def _load_rules(call: Call) -> str:
 
     @raise Failed: it cannot be read.
     """
-    from txconsul.acl.rule_warnings import warnings_for_rules
-
     argument: str = call.flags["rules"]
     text = load_text(argument, call.stdin)
     where = f"{argument[1:]}, " if argument.startswith("@") else ""

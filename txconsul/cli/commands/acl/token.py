@@ -35,6 +35,8 @@ from txconsul.cli.go_error_messages import go_quoted
 from txconsul.cli.http_flags import HTTP_FLAGS, HTTP_WRITE_FLAGS
 from txconsul.language.go.flags import BOOL, DURATION, STRING, Flag
 from txconsul.records.codec.apipath import api_path
+lazy from txconsul.cli.commands.acl.token_expanded import expanded_token_lines
+lazy from txconsul.cli.commands.acl.token_use import used_token_lines, with_last_use, with_last_use_if_possible
 
 _ACCESSOR_FLAGS = (
     Flag("accessor-id", STRING, "Accessor ID of the token; its beginning is enough."),
@@ -79,8 +81,6 @@ def list_(call: Call) -> None:
 
           $ txconsul acl token list -unused=720h
     """
-    from txconsul.cli.commands.acl.token_use import used_token_lines, with_last_use, with_last_use_if_possible
-
     if call.flags["unused"] < 0:
         raise Failed("-unused must not be negative")
     tokens = TOKEN.list_all(call.client())
@@ -118,8 +118,6 @@ def read(call: Call) -> None:
     id = _accessor_id(call, client, _MISSING)
     path, error_prefix = api_path(TOKEN.path, id), f"Error reading token {go_quoted(id)}"
     if call.flags["expanded"]:
-        from txconsul.cli.commands.acl.token_expanded import expanded_token_lines
-
         show(call, call_api(client, "GET", path, error_prefix, expanded="true"), expanded_token_lines)
     else:
         show(call, call_api(client, "GET", path, error_prefix), token_lines)

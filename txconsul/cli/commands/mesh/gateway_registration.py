@@ -9,6 +9,8 @@ from txconsul.cli.commands.mesh.sidecar_registration import only_registration
 from txconsul.errors import TxconsulError
 from txconsul.language.go.flags import BOOL, KEY_VALUES, STRING, Flag
 from txconsul.language.host_port import join_address, split_address
+lazy from txconsul.configuration.host.network_interfaces import read_interfaces
+lazy from txconsul.configuration.host.sockaddr import expand
 
 #: The values of -gateway, with the kinds of their registrations.
 GATEWAYS = {name: f"{name}-gateway" for name in ("api", "ingress", "mesh", "terminating")}
@@ -94,9 +96,6 @@ def _parse_address(flag: str, text: str) -> tuple[str, int]:
     """Host and port in a flag's value, which may be a template. The host may be empty."""
     with failing(f"-{flag}", ValueError, TxconsulError):
         if "{{" in text:
-            from txconsul.configuration.host.network_interfaces import read_interfaces
-            from txconsul.configuration.host.sockaddr import expand
-
             text = expand(text, read_interfaces)
         return split_address(text, _PORT)
 

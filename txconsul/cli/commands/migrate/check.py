@@ -1,10 +1,10 @@
-"""C{txconsul migrate check}. The modules of the server are imported when it runs, since they import Twisted."""
+"""C{txconsul migrate check}."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager
-from typing import TYPE_CHECKING, BinaryIO
+from typing import BinaryIO
 
 from txconsul.cli.command_call import FORMAT_FLAG, Call, Failed, command
 from txconsul.cli.commands.progress import ProgressLines
@@ -20,9 +20,9 @@ from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
 from txconsul.records.operator.object_problems import DIFFERS, FAILS, ObjectProblem
 from txconsul.records.operator.snapshot import SnapshotMeta
 from txconsul.remedies.first_start import replace_bootstrap
-
-if TYPE_CHECKING:
-    from txconsul.state.store import Store
+lazy from txconsul.agent.object_check.snapshot_file import load_state, problems_of_state
+lazy from txconsul.cli.commands.migrate.configuration_files import bootstrap_problems, check_files
+lazy from txconsul.state.store import Store
 
 #: The exit status if there are findings.
 _HAS_FINDINGS = 2
@@ -81,9 +81,6 @@ def _open(call: Call) -> AbstractContextManager[tuple[SnapshotMeta, BinaryIO]]:
 
 def _check(call: Call, state: BinaryIO) -> tuple[list[ObjectProblem], list[str]]:
     """Return the problems, those that fail first, and the notes."""
-    from txconsul.agent.object_check.snapshot_file import load_state, problems_of_state
-    from txconsul.cli.commands.migrate.configuration_files import bootstrap_problems, check_files
-
     paths, progress = [*call.flags["config-dir"], *call.flags["config-file"]], ProgressLines(call, always=True)
     configuration, problems = check_files(paths) if paths else (None, [])
     try:

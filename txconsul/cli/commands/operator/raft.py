@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+lazy from pathlib import Path
 
 from txconsul.cli.api_client import ApiError
 from txconsul.cli.arguments import Arguments
@@ -13,6 +14,10 @@ from txconsul.cli.tables import table
 from txconsul.errors import TxconsulError
 from txconsul.language.go.flags import BOOL, KEY_VALUES, STRING, UINT, Flag
 from txconsul.remedies.data_directory import choose_newest_data, continue_alone
+lazy from txconsul.cli.commands.operator.raft_recovery import recover_directory, save_directory
+lazy from txconsul.configuration.own_files import SECURED_AGENT_FILE
+lazy from txconsul.system.owners import explain_denial
+lazy from txconsul.system.paths import exists
 
 _COLUMNS = ("Node", "ID", "Address", "State", "Voter", "RaftProtocol", "Commit Index", "Trails Leader By")
 
@@ -156,13 +161,6 @@ def recover(call: Call) -> None:
         raise Failed("-save cannot be combined with -alone")
     if "before" in call.flags.given and not (target and call.flags["before"] > 1):
         raise Failed("-before needs -save, and an index above 1")
-    from pathlib import Path
-
-    from txconsul.cli.commands.operator.raft_recovery import recover_directory, save_directory
-    from txconsul.configuration.own_files import SECURED_AGENT_FILE
-    from txconsul.system.owners import explain_denial
-    from txconsul.system.paths import exists
-
     backend_options = call.flags["backend-option"]
     try:
         if target:

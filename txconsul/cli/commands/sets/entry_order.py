@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator
 from itertools import groupby
-from typing import TYPE_CHECKING
 
 from txconsul.cli.commands.sets.findings import Findings, ProblemKind
 from txconsul.cli.commands.sets.objects import ObjectID, SetChange, SetObject
@@ -18,9 +17,7 @@ from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.config_entry.kinds import KINDS
 from txconsul.records.config_entry.requests import ConfigEntryRequest
 from txconsul.records.weak_decode import from_mapping
-
-if TYPE_CHECKING:
-    from txconsul.state.store import Store
+lazy from txconsul.state.store import Store
 
 _INTENTIONS = "service-intentions"
 _FIRST_KINDS = (
@@ -48,8 +45,6 @@ def order_entries(
     """
     if not changes:
         return []
-    from txconsul.state.store import Store  # a run without changes does not wait for this import
-
     store = Store()
     for entry in stored:
         if not entry.reserved:

@@ -10,6 +10,8 @@ from txconsul.cli.command_call import Call
 from txconsul.cli.commands.progress import ProgressLines
 from txconsul.cli.commands.snapshot.file import open_archive
 from txconsul.records.operator.object_problems import FAILS, ObjectProblem
+lazy from txconsul.agent.object_check.snapshot_file import load_state, problems_of_state
+lazy from txconsul.leader.takeover import stored_role
 
 #: The most names that the text shows for one cause.
 _NAMES_MAX = 5
@@ -21,9 +23,6 @@ def warnings_after_restore(call: Call, file: BinaryIO, own_primary: str) -> list
 
     @param own_primary: the target datacenter, if it has no other one as its primary.
     """
-    from txconsul.agent.object_check.snapshot_file import load_state, problems_of_state
-    from txconsul.leader.takeover import stored_role
-
     show = ProgressLines(call).show_check
     try:
         file.seek(0)

@@ -8,6 +8,7 @@ from ipaddress import IPv4Address, IPv6Address, ip_address
 from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.go_error_messages import go_quoted
 from txconsul.language.go.flags import BOOL, INT, LIST, STRING, Flag
+lazy from txconsul.cli.commands.tls.certificates import CLIENT_AUTH, SERVER_AUTH, new_authority, read_authority, save
 
 #: The default: five years.
 _DAYS = 1825
@@ -43,8 +44,6 @@ def create_ca(call: Call) -> None:
 
       The command does not overwrite files.
     """
-    from txconsul.cli.commands.tls.certificates import new_authority, save
-
     flags, domain = call.flags, call.flags["domain"]
     certificate, key = f"{domain}-agent-ca.pem", f"{domain}-agent-ca-key.pem"
     for name in (certificate, key):
@@ -103,8 +102,6 @@ def create_certificate(call: Call) -> None:
       -server is for a server agent, -client for a client agent, and -cli for users
       of an HTTPS API that asks for certificates.
     """
-    from txconsul.cli.commands.tls.certificates import CLIENT_AUTH, SERVER_AUTH, read_authority, save
-
     flags = call.flags
     for name in ("ca", "key"):
         call.required_flag(name, f"Please provide the {name}")

@@ -39,6 +39,9 @@ from txconsul.records.config_entry.certificates import InlineCertificateConfigEn
 from txconsul.records.config_entry.intentions import ServiceIntentionsConfigEntry
 from txconsul.records.config_entry.kinds import KINDS
 from txconsul.records.weak_decode import from_mapping
+lazy from txconsul.api.methods.mesh.envoy_customizations import first_change, of_entry
+lazy from txconsul.connect.ca.certificate_parsing import BadCertificate
+lazy from txconsul.connect.ca.key_pair_validation import check_key_pair
 
 #: How often a write is tried while the servers change only the entry's status.
 _TRIES = 10
@@ -105,8 +108,6 @@ class ConfigEntryKind(SetKind):
         return [NeededPermission(access, resource, name)] if resource else []
 
     def permissions_for_content(self, change: SetChange) -> Iterator[NeededPermission]:
-        from txconsul.api.methods.mesh.envoy_customizations import first_change, of_entry  # it loads Twisted
-
         if KINDS[change.target.type].WRITE == "service":
             entry = record_of(change.target)
             yield from (NeededPermission("read", "service", name) for name in entry.related_services)
@@ -193,9 +194,6 @@ def _content(entry: ConfigEntry) -> dict[str, Any]:
 
 
 def _check_certificate(entry: InlineCertificateConfigEntry) -> None:
-    from txconsul.connect.ca.certificate_parsing import BadCertificate  # they load cryptography
-    from txconsul.connect.ca.key_pair_validation import check_key_pair
-
     try:
         check_key_pair(entry.certificate, entry.private_key)
     except BadCertificate as error:
