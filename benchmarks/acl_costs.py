@@ -6,8 +6,6 @@ A server's CPU time for a login with many binding rules, and for a read by one o
 Each token has a service identity of its own. The tokens are used in turn, and their first use is not counted.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import time

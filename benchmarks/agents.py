@@ -4,8 +4,6 @@ Agent processes for benchmarks, and their use of CPU and memory.
 Each agent listens at its own loopback address, at the default ports.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

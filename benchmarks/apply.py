@@ -9,8 +9,6 @@ of the smaller one, or more than 2 s. With --previous, the txconsul of 0.15.0 ap
 and the two programs take turns. The status is then also 3 if this checkout takes more than 1.2 times its CPU time.
 """
 
-from __future__ import annotations
-
 import argparse
 import resource
 import subprocess

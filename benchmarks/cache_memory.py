@@ -10,8 +10,6 @@ After that, 32 connections write and read values of 500 KB, and one lists them a
 does not count for the exit status. With `--requests 0`, the caches are still empty then.
 """
 
-from __future__ import annotations
-
 import argparse
 import base64
 import http.client

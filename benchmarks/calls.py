@@ -11,8 +11,6 @@ The exit status is 3 if a workload needs 10 % more calls than `calls.json` has r
 CPython 3.15 and a run of all workloads, since earlier ones fill caches.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import cProfile

@@ -1,7 +1,5 @@
 """The cluster of L{benchmarks.calls}: agents in memory, and an asyncio loop on their simulated time."""
 
-from __future__ import annotations
-
 import asyncio
 import selectors
 from collections.abc import Awaitable, Iterator

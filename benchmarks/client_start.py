@@ -6,8 +6,6 @@ How long a new process takes to import a client and read its first key: txconsul
 The programs run in turn against one server. The exit status is 3 if the blocking client is slower than py-consul.
 """
 
-from __future__ import annotations
-
 import argparse
 import subprocess
 import sys

@@ -8,8 +8,6 @@ Each process runs several complete agents. Each agent has its own loopback addre
 the same moment.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

@@ -7,8 +7,6 @@ Prints the CPU time of all three servers per request, the rate and the latency. 
 failed. Needs wrk.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

@@ -8,8 +8,6 @@ Loops send local and remote requests during all faults. At the end, dc2 is made 
 The exit status is 1 if a local request to txconsul fails. A run takes three to four minutes.
 """
 
-from __future__ import annotations
-
 import argparse
 import math
 import sys

@@ -6,8 +6,6 @@ How long C{agent -dev} takes from the start of the command to the first successf
 Starts in turn C{txconsul}, the same with C{TXCONSUL_KEEP_LOADED}, and Consul if there is one, each on free ports.
 """
 
-from __future__ import annotations
-
 import argparse
 import subprocess
 import sys

@@ -19,8 +19,6 @@ The output directory gets the samples, a plot, the tables, the errors and the lo
 are printed. The exit status is 1 if a limit is missed or something went wrong.
 """
 
-from __future__ import annotations
-
 import argparse
 import base64
 import io

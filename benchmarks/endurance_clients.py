@@ -1,7 +1,5 @@
 """The clients of L{benchmarks.endurance}: those of C{production} and C{soak}, with a state that does not grow."""
 
-from __future__ import annotations
-
 import http.client
 import itertools
 import json

@@ -1,7 +1,5 @@
 """The programs beside the agents of L{benchmarks.endurance}: an S3 store, Vault, and Python services in the mesh."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import uuid

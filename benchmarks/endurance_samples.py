@@ -11,8 +11,6 @@ Two parts are counted by themselves and have a fixed limit, because their median
 - Each blocking query has a timer. A server has few or many, because client agents choose their server at random.
 """
 
-from __future__ import annotations
-
 import json
 import math
 import os

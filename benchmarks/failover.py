@@ -7,8 +7,6 @@ Three servers run on loopback addresses. The leader is killed with SIGKILL, a wr
 is accepted, and the killed server is started again. Prints the seconds from the kill to the election and to the write.
 """
 
-from __future__ import annotations
-
 import argparse
 import re
 import statistics

@@ -5,8 +5,6 @@ C{dc1} is the primary, and is alone at its end of the link. It and C{dc2} have t
 C{dc3} is one server beside C{dc2}, so that a prepared query has a datacenter to fail over to.
 """
 
-from __future__ import annotations
-
 import base64
 import http.client
 import json

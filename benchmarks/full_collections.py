@@ -7,8 +7,6 @@ Such a collection visits all objects twice, to name the types. That which a clie
 once.
 """
 
-from __future__ import annotations
-
 import tempfile
 from contextlib import ExitStack
 from pathlib import Path

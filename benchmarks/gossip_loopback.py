@@ -4,8 +4,6 @@ A gossip pool on loopback, for L{benchmarks.transports}: the CPU use and memory 
 Each process runs several members, with the timing of a LAN. All join the first member at the same moment.
 """
 
-from __future__ import annotations
-
 import argparse
 import tempfile
 import time

@@ -8,8 +8,6 @@ Each kind of server runs in its own process, and wrk loads it on keep-alive conn
 of that many idle connections instead.
 """
 
-from __future__ import annotations
-
 import argparse
 import cProfile
 import pstats

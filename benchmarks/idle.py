@@ -7,8 +7,6 @@ The clusters of all programs run at once, so that a change of the machine's spee
 voluntary context switch of any thread. The ratio is the CPU time of the row's program divided by this checkout's.
 """
 
-from __future__ import annotations
-
 import argparse
 import re
 import signal

@@ -7,8 +7,6 @@ A start lasts until the first write through the agent. With --beside, the two pr
 the part that the system cannot reclaim.
 """
 
-from __future__ import annotations
-
 import argparse
 import signal
 import sys

@@ -7,8 +7,6 @@ Each command that writes gets a new, empty server. For the memory, the same numb
 with large values: first as missing keys, then as present ones.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

@@ -8,8 +8,6 @@ and acknowledges as Envoy does. A step lasts until both agents are idle again, s
 stores on its disk. What idle agents need in that time is subtracted.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import select

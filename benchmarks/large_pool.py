@@ -12,8 +12,6 @@ fails, and the servers need at most a tenth of --seconds longer to catch up than
 about a tenth too high. The catalog need not keep up.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import json

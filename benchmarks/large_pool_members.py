@@ -5,8 +5,6 @@ An agent receives as much as one member sends: a ping and up to 15 packets of go
 to probes and push/pulls, and refute suspicions. They make no RPC calls, and do not relay the agents' gossip.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket

@@ -1,7 +1,5 @@
 """The commands that make the large states of L{benchmarks.long_requests}. Each function takes a number of rows."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 from uuid import UUID

@@ -8,8 +8,6 @@ Requests have the token of an application, and ask for gzip as Go's client does.
 request, and their memory. The exit status is 1 if a request failed. Needs wrk, dnsperf and h2load.
 """
 
-from __future__ import annotations
-
 import argparse
 import base64
 import itertools

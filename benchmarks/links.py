@@ -1,7 +1,5 @@
 """Measure agents at both ends of a thin or long link, with TLS and raft_multiplier 1. It needs root."""
 
-from __future__ import annotations
-
 import argparse
 import os
 import re

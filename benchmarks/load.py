@@ -1,7 +1,5 @@
 """Load from wrk and dnsperf (script/debian-packages installs them), and the CPU time that agents need for it."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

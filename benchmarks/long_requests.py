@@ -10,8 +10,6 @@ The table has the longest turn of each agent's reactor: no other request is serv
 the reactor's thread, which other work on the machine changes little. The exit status is 3 after a turn above 25 ms.
 """
 
-from __future__ import annotations
-
 import argparse
 import http.client
 import json

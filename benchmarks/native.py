@@ -14,8 +14,6 @@ and CPU time are as above; memory is that of the application and its Envoy. All 
 offers only the curve P-256.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

@@ -8,8 +8,6 @@ Python package selenium. The exit status is 1 if a fault is not named within 30 
 With C{--pictures} it measures nothing, and saves pictures of the pages with an example catalog.
 """
 
-from __future__ import annotations
-
 import argparse
 import shutil
 import sys

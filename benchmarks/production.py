@@ -11,8 +11,6 @@ invented ones and with a valid one, also with long paths and large bodies.
 The exit status is 1 if something went wrong.
 """
 
-from __future__ import annotations
-
 import argparse
 import itertools
 import random

@@ -1,7 +1,5 @@
 """The clients of L{benchmarks.production}: threads that use every agent, and count what they see."""
 
-from __future__ import annotations
-
 import http.client
 import itertools
 import math

@@ -1,7 +1,5 @@
 """The flooding client of L{benchmarks.production}: it sends a datacenter more requests than its limits allow."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import random

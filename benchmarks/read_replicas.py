@@ -6,8 +6,6 @@ What a read costs the leader: forwarded by a follower, and served by a read repl
 Three voters and one read replica, with TLS and ACLs. It needs wrk. The leader's CPU time includes its idle work.
 """
 
-from __future__ import annotations
-
 import argparse
 import base64
 import shutil

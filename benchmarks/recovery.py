@@ -11,8 +11,6 @@ runs from the loss or refusal of a connection until it is served again. A real c
 all the time (recovery_user.py). The programs take turns, each time with new processes and a copy of the same data.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import gc

@@ -5,8 +5,6 @@ It prints a line when all of them work. The first line of input starts the measu
 prints the number of failures, and the name and longest wait of each way.
 """
 
-from __future__ import annotations
-
 import socket
 import ssl
 import sys

@@ -6,8 +6,6 @@ How long a client agent takes for 1,000 registrations from 32 connections, besid
 The programs run in turn, each time with a new server and client agent. C{TMPDIR} selects the disk.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import time

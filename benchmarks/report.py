@@ -1,7 +1,5 @@
 """The output of benchmarks: Markdown tables, and profiles."""
 
-from __future__ import annotations
-
 import pstats
 from collections.abc import Sequence
 from pathlib import Path

@@ -11,8 +11,6 @@ A case is listed if its cost grows more than 15-fold, or if a turn takes more th
 The exit status is 3 if that happens without a token.
 """
 
-from __future__ import annotations
-
 import argparse
 import gc
 import sys

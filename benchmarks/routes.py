@@ -14,8 +14,6 @@ copy of the same data. Only consecutive workloads that do nothing but read share
 --reverse, the figures should be the same.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import re

@@ -1,7 +1,5 @@
 """The filled cluster of L{benchmarks.routes}, and the connections to it."""
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 import json

@@ -1,7 +1,5 @@
 """What L{benchmarks.routes} measures: the samples of the routes, DNS names, and sequences of requests."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, closing

@@ -9,8 +9,6 @@ build/benchmarks, gets the output in NAME-ROUND.txt and NAME-consul-ROUND.txt, a
 and the exit status is 1.
 """
 
-from __future__ import annotations
-
 import argparse
 import compileall
 import os

@@ -8,8 +8,6 @@ instances. Then they update coordinates and run anti-entropy as often as real ag
 checks change each second. If a step takes over three minutes, the run ends there.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import itertools

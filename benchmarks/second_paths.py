@@ -8,8 +8,6 @@ each pair gives one share. The row `nothing` shows the noise. "Uses" are the hit
 The exit status is 1 if a request failed, or a workload did not use its path.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import re

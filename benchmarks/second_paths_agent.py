@@ -4,8 +4,6 @@ The program of L{benchmarks.second_paths}: txconsul with switches, which it take
 Most switches compile a function again without its cache, so no lookup and no estimate of a size remains.
 """
 
-from __future__ import annotations
-
 import cProfile
 import inspect
 import re

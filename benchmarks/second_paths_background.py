@@ -1,7 +1,5 @@
 """Background work for L{benchmarks.second_paths}. It runs in the benchmark's own process, with agents in memory."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Callable
 from functools import cache

@@ -1,7 +1,5 @@
 """The workloads of L{benchmarks.second_paths}: for each path, what it was made for."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 from collections.abc import AsyncIterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager

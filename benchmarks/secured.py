@@ -1,7 +1,5 @@
 """A datacenter of processes as it runs in production: TLS, encrypted gossip, and ACLs with default deny."""
 
-from __future__ import annotations
-
 import base64
 import gzip
 import http.client

@@ -7,8 +7,6 @@ Prints the server's CPU time per request, the rate and the latency. The exit sta
 Needs wrk and dnsperf.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

@@ -1,7 +1,5 @@
 """A link between two network namespaces with a delay and a rate. It drops packets without a reset or an ICMP error."""
 
-from __future__ import annotations
-
 import fcntl
 import heapq
 import math

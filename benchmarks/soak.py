@@ -4,8 +4,6 @@ Kinds of churn for L{benchmarks.endurance}.
 Everything has a new name, is read at a server and a client agent, and is deleted again, so the state does not grow.
 """
 
-from __future__ import annotations
-
 import socket
 from contextlib import closing
 from typing import NamedTuple

@@ -9,8 +9,6 @@ One process must be as quick as thousands of machines. So they do not gossip, ve
 the instances that they receive.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 import socket

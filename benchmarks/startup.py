@@ -7,8 +7,6 @@ Builds a data directory with a snapshot of small keys, followed by C{--log} entr
 it. Prints the seconds until the server is the leader, and its peak of resident memory.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import subprocess

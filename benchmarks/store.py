@@ -4,8 +4,6 @@ CPU time of the replicated state for writes, reads, waiting queries and snapshot
     python -m benchmarks.store [KEYS]
 """
 
-from __future__ import annotations
-
 import gc
 import io
 import sys

@@ -12,8 +12,6 @@ The churn changes the health of one remote instance each second, and one intenti
 for --seconds, as is the idle agent, and both are scaled to an hour. The bytes are those of the files' contents.
 """
 
-from __future__ import annotations
-
 import argparse
 import selectors
 import tempfile

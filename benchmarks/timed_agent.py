@@ -7,8 +7,6 @@ At C{SIGUSR2} it writes the seconds to the file, and starts to measure again. If
 is set, it samples its stack, and writes the most frequent stacks of that turn to C{FILE.stacks}.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import signal

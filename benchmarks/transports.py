@@ -8,8 +8,6 @@ It needs wrk, and microsocks as the proxy. All traffic between agents is encrypt
 transport has no TLS, and calls with the agents' TLS.
 """
 
-from __future__ import annotations
-
 import argparse
 import shutil
 import socket

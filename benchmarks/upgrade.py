@@ -12,8 +12,6 @@ A second one follows docs/operating.md, while clients use all agents. Then a ser
 back to the older release, becomes the leader, and is upgraded again. The exit status is 1 if something went wrong.
 """
 
-from __future__ import annotations
-
 import argparse
 import itertools
 import json

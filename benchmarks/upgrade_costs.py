@@ -1,7 +1,5 @@
 """A fixed amount of work across two datacenters, and what it costs at each stage of L{benchmarks.upgrade}."""
 
-from __future__ import annotations
-
 import itertools
 import re
 import subprocess

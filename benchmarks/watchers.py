@@ -7,8 +7,6 @@ Prints the agent's memory while they wait, the cost of unrelated writes with and
 until all have their response after a change of the service.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import re

@@ -7,8 +7,6 @@ Each stream is a sidecar with its own connection and five upstreams, one of whic
 acknowledges as Envoy does. The last rows are about one more sidecar, which has many upstreams.
 """
 
-from __future__ import annotations
-
 import argparse
 import selectors
 import socket

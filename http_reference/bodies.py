@@ -1,7 +1,5 @@
 """Records for the bodies that routes read or write as plain dicts. Tests compare them with real responses."""
 
-from __future__ import annotations
-
 from typing import Annotated, Any
 
 from msgspec import field

@@ -1,7 +1,5 @@
 """Makes the OpenAPI document."""
 
-from __future__ import annotations
-
 import inspect
 import re
 from types import NoneType

@@ -1,7 +1,5 @@
 """Gives each route an example and its permission, by sending a sample of the tests to a server in memory."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -1,7 +1,5 @@
 """Makes the Markdown pages of the docs site from the OpenAPI document."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from http_reference.schemas import JSON

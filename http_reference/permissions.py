@@ -1,7 +1,5 @@
 """The sets of permissions that a route's example is tried with, and what one example cannot show."""
 
-from __future__ import annotations
-
 from itertools import combinations
 
 from txconsul.acl.resource_types import NAMED

@@ -1,7 +1,5 @@
 """Makes JSON schemas from records and type hints, by the rules of L{txconsul.records.codec.json}."""
 
-from __future__ import annotations
-
 import inspect
 import re
 from collections.abc import Mapping

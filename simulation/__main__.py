@@ -1,7 +1,5 @@
 """C{python -m simulation KIND --seeds N}: runs many simulations, or repeats a failed one."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 import time

@@ -5,8 +5,6 @@ All writes must be linearizable, and so must all reads that are C{consistent} or
 have ended, requests must succeed again. An unexpected error in the log is a failure.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from random import Random
 

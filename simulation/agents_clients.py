@@ -5,8 +5,6 @@ real processes (C{tests/real/cluster_faults.py}).
 A refused request had no effect. If a request was interrupted, or its error does not say more, its outcome is unknown.
 """
 
-from __future__ import annotations
-
 import typing
 from collections.abc import Callable, Hashable
 from random import Random

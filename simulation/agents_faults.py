@@ -5,8 +5,6 @@ No snapshot is restored and no disk is emptied, since both may undo acknowledged
 servers get faults of disks, since client agents in memory store nothing.
 """
 
-from __future__ import annotations
-
 import typing
 from random import Random
 

@@ -4,8 +4,6 @@ Clients that follow the events of keys, and the check of what they got.
 The log says which events there must be: it is applied once more, and the keys before and after each entry are compared.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from base64 import b64decode

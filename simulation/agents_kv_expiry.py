@@ -6,8 +6,6 @@ writes its keys, one request after the other, so what it knows of a key is exact
 unknown is given up.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from random import Random
 

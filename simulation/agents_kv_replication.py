@@ -6,8 +6,6 @@ whose outcome is unknown is not written again. Copies never return to an earlier
 equal to the source.
 """
 
-from __future__ import annotations
-
 from base64 import b64decode
 from random import Random
 

@@ -1,7 +1,5 @@
 """Certificate files for simulated agents that gossip over TLS."""
 
-from __future__ import annotations
-
 import atexit
 import os
 import shutil

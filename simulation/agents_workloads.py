@@ -1,7 +1,5 @@
 """The kinds of clients for agents; see L{Workload}."""
 
-from __future__ import annotations
-
 from base64 import b64decode, b64encode
 from collections.abc import Callable, Coroutine, Mapping
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Clients that append to lists and read them, and check that the results are linearizable."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """The report about a failed simulation, with the command that repeats it."""
 
-from __future__ import annotations
-
 import subprocess
 import typing
 from collections import deque

@@ -5,8 +5,6 @@ Each run uses a random subset of the kinds of faults, so that some runs have man
 Groce et al., 2012).
 """
 
-from __future__ import annotations
-
 import typing
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping, Sequence

@@ -5,8 +5,6 @@ Only the protocol cores are real; packets and streams are events in a heap. A po
 share one L{Base<txconsul.swim.members.Base>}, and each stores only its differences.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Callable, Mapping
 from functools import lru_cache

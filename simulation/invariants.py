@@ -5,8 +5,6 @@ Each invariant is a small function of L{Facts}, the observations so far, and a n
 L{InvariantViolated}.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from simulation.state_machine import ListMachine, Place

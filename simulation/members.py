@@ -1,7 +1,5 @@
 """Where simulated agents belong, and what they know of each other."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from socket import inet_aton
 

@@ -5,8 +5,6 @@ both directions.
 Messages are passed as records; the test vectors cover their bytes.
 """
 
-from __future__ import annotations
-
 import typing
 from collections.abc import Callable, Iterable
 from functools import partial

@@ -5,8 +5,6 @@ In the end the catalog must have exactly what the living agents have, and the Ra
 on nothing may change, also when the members with former names are removed from gossip.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from random import Random
 from uuid import UUID

@@ -5,8 +5,6 @@ Simulated time stands still within a turn, so a slice of a L{TimeSlicer} would n
 between two steps.
 """
 
-from __future__ import annotations
-
 from contextlib import AbstractContextManager
 from unittest.mock import patch
 

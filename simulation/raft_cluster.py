@@ -5,8 +5,6 @@ Everything depends on one seed: there is one L{Random} for the simulation, and o
 seeds give equal transcripts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial

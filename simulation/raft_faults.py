@@ -1,7 +1,5 @@
 """The faults of a simulated Raft group, chosen by the seed."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from io import BytesIO
 from random import Random

@@ -1,7 +1,5 @@
 """A late phase of a simulated Raft group: most disks are full, and the leader is restarted or lost meanwhile."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from random import Random
 from typing import TYPE_CHECKING

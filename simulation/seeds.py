@@ -1,7 +1,5 @@
 """Runs the simulations of Raft servers and of whole agents, each from a seed, in several processes if wanted."""
 
-from __future__ import annotations
-
 import gc
 import multiprocessing
 import sys

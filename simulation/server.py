@@ -1,7 +1,5 @@
 """A simulated server across its starts and crashes: a disk that survives, and the running server."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from random import Random
 from typing import TYPE_CHECKING

@@ -4,8 +4,6 @@ Lets the snapshots of whole agents take time, as those of a large state do.
 Simulated time stands still within a turn, so a server would otherwise start, save and restore in no time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import AbstractContextManager
 from random import Random

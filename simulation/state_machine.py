@@ -6,8 +6,6 @@ values in order, so two states can be compared without storing the values. A use
 later I{epoch}; positions are compared by epoch first.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable, Iterator
 from typing import BinaryIO

@@ -1,7 +1,5 @@
 """Count the lines of Python that some work runs. Unlike its time, that number does not depend on the machine."""
 
-from __future__ import annotations
-
 import gc
 import sys
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The tables and lists of the manual that follow from the code. C{script/generate} writes them."""
 
-from __future__ import annotations
-
 import ast
 import re
 

@@ -9,8 +9,6 @@ The tests that need no other program, in suites for trial: C{trial -j3 tests.sui
   - C{changed} has the rules for the whole project, and the basic tests of the packages that have changed.
 """
 
-from __future__ import annotations
-
 import re
 import subprocess
 from collections.abc import Iterable, Iterator

@@ -1,7 +1,5 @@
 """The files in C{contrib/} that run agents, as far as they can be checked without systemd, Docker and Kubernetes."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

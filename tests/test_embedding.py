@@ -1,7 +1,5 @@
 """Agents inside an application's process, on real sockets."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import json

@@ -1,7 +1,5 @@
 """The examples of expiry and paging in docs/keys.md have the results that they show."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Iterator

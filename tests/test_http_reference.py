@@ -1,7 +1,5 @@
 """The reference of the HTTP API is complete. C{tests/interop/test_openapi.py} compares it with an agent."""
 
-from __future__ import annotations
-
 import re
 from functools import cache
 

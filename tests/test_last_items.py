@@ -1,7 +1,5 @@
 """Whatever computes which "last N" items to keep, with 0 to N+2 items. Others are tested beside their fixtures."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from twisted.internet.testing import StringTransport

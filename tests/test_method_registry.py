@@ -1,7 +1,5 @@
 """Declared methods can be called by reference."""
 
-from __future__ import annotations
-
 from inspect import unwrap
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """The Grafana dashboard and the alert rules of C{contrib}: a running agent has what they ask for."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -2,8 +2,6 @@
 What is installed is what is here.
 """
 
-from __future__ import annotations
-
 from configparser import ConfigParser
 from pathlib import Path
 

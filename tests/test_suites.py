@@ -1,7 +1,5 @@
 """The division of the tests among the stages of CI."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """C{twist txconsul}: its options, and the service that they make."""
 
-from __future__ import annotations
-
 import os
 import re
 from contextlib import chdir

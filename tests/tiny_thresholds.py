@@ -5,8 +5,6 @@ meant for large data::
     python -m tests.tiny_thresholds NEW_DIRECTORY
 """
 
-from __future__ import annotations
-
 import ast
 import shutil
 import subprocess

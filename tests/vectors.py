@@ -4,8 +4,6 @@ The recorded wire vectors: files of C{[{"name", "hex", "decoded", "notes"}]}.
 They are in wire/vectors of the folder of recordings. Without them, the tests that need them are skipped.
 """
 
-from __future__ import annotations
-
 import json
 import os
 from typing import Any

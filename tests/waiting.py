@@ -1,7 +1,5 @@
 """Waiting for what other processes, or our own nodes in this process, do in their own time."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import time

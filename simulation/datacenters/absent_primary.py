@@ -5,8 +5,6 @@ Each secondary has a mesh gateway and two sidecars with simulated Envoys. The si
 one through its own datacenter's gateways, and one through the other's.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from itertools import count
 from random import Random

@@ -6,8 +6,6 @@ replicated before the next step, since the manual says that late changes are los
 tokens and copied keys.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Clients of a simulated federation. They check the rules about single requests: isolation, silence and failover."""
 
-from __future__ import annotations
-
 from collections import Counter
 from random import Random
 from typing import TYPE_CHECKING, NamedTuple

@@ -1,7 +1,5 @@
 """The faults of a simulated federation: those of the links come and go, while an operator carries out one procedure."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
 from math import inf

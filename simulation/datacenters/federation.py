@@ -1,7 +1,5 @@
 """Three simulated datacenters with TLS, ACLs and data, started and federated. Their number chooses the layout."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from itertools import permutations
 from random import Random

@@ -1,7 +1,5 @@
 """The tokens and copied keys that must outlast the changes of the primary, and the tokens that must stay deleted."""
 
-from __future__ import annotations
-
 from simulation.agents_kv_replication import COPYING
 from simulation.datacenters.federation import DATACENTERS, USER_TOKEN, NoResponse, SimulatedFederation
 from simulation.invariants import InvariantViolated

@@ -1,7 +1,5 @@
 """Checks the certificates of a simulated federation: sidecars in different datacenters must trust each other."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """Changes the replicated data of a simulated federation, and compares it between the datacenters."""
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from collections.abc import Iterable, Mapping

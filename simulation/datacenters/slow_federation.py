@@ -1,7 +1,5 @@
 """Counts what the servers of many datacenters send while every link is slow, and no user asks the doctor."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from simulation.agents import TOKEN

@@ -4,8 +4,6 @@ What is wrong in a simulated federation, and when. The rules use it to decide wh
 A trouble of the network lasts to the end of the simulation, since TCP and gossip need time after its end.
 """
 
-from __future__ import annotations
-
 from enum import Enum, auto
 from math import inf
 

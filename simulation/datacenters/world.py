@@ -5,8 +5,6 @@ worlds, the secondaries must then work without the primary, or the primary chang
 The clients check the rules about single requests. An unexpected error in the log is a failure.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from functools import partial
 from random import Random

@@ -1,7 +1,5 @@
 """Finds out where a fault is, by comparing the machines and links before it and during it."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from copy import deepcopy
 from itertools import permutations

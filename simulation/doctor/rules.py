@@ -9,8 +9,6 @@ The rules for the doctor. They use only its JSON, the results of clients' reques
   - C{states_are_equal}: after the faults, the servers of a datacenter have equal digests of their tables.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable
 from typing import Any

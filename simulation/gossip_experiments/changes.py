@@ -4,8 +4,6 @@ Experiments with Serf pools that have just grown, restarted or lost a rack.
 In such a pool the rounds of probes are older than many members, and the queues are full of news about them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from math import inf
 from statistics import median

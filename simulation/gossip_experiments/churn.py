@@ -3,8 +3,6 @@ Experiments with Serf pools in which many members change at once: whether remove
 queues become.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from random import Random
 

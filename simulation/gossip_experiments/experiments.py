@@ -4,8 +4,6 @@ Experiments with gossip pools in virtual time: C{python -m simulation gossip}.
 Sources: SWIM section 5 for the measurements; Lifeguard section V for stalled nodes.
 """
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Connections and servers that stop working without a word, while others would work; and links that are only slow."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable
 

@@ -1,7 +1,5 @@
 """Raft on links with a limited rate and a long round trip."""
 
-from __future__ import annotations
-
 from itertools import combinations
 
 from simulation.invariants import InvariantViolated

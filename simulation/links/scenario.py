@@ -1,7 +1,5 @@
 """What the scenarios of the simulation C{links} share."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable
 from random import Random

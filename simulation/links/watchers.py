@@ -1,7 +1,5 @@
 """Everything that follows data at a client agent, and one change for each."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from functools import partial

@@ -1,7 +1,5 @@
 """Simulates one fault of a link, with rules that limit time and bytes. Consecutive seeds have different faults."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from twisted.python.failure import Failure

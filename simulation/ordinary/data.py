@@ -1,7 +1,5 @@
 """Steps that save, restore and recover data, or change the datacenters of a cluster."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from io import BytesIO

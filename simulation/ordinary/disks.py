@@ -5,8 +5,6 @@ The checks at an agent's start read its directory, so the stores in memory canno
 thread is started and nothing is synced: a simulated thread takes the time that its syncs would take.
 """
 
-from __future__ import annotations
-
 import os
 from collections import deque
 from collections.abc import Callable, Iterator

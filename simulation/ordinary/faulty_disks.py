@@ -5,8 +5,6 @@ The real files stand for the kernel's memory, so a killed process leaves all tha
 the disk is kept here, and replaces the files at a power cut. Only what C{os.pwrite} has written can get there.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil

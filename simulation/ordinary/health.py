@@ -1,7 +1,5 @@
 """What must hold between two steps, as an operator sees it: the Raft groups, the members, the data and its copies."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """A machine whose agent has a real data directory, and the network in which addresses and names are reused."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Mapping
 from random import Random

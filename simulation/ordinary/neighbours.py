@@ -1,7 +1,5 @@
 """Steps with a second cluster in the same network, whose datacenter has the same name."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 

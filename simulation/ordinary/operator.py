@@ -1,7 +1,5 @@
 """The commands of which the manual's procedures consist, for open and for secured clusters."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterable
 from random import Random

@@ -1,7 +1,5 @@
 """A step in which an agent does not run for a moment."""
 
-from __future__ import annotations
-
 from twisted.internet.defer import Deferred
 
 from simulation.ordinary.operator import OrdinaryOperator

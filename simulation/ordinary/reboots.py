@@ -5,8 +5,6 @@ Members forget one that has left only between their rounds of probes. In such a 
 some have forgotten it, and others still tell that it has left.
 """
 
-from __future__ import annotations
-
 from twisted.internet.defer import Deferred
 
 from simulation.ordinary.machine import OrdinaryMachine

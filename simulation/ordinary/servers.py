@@ -1,7 +1,5 @@
 """Steps that replace, restart, move and switch off machines."""
 
-from __future__ import annotations
-
 import shutil
 
 from simulation.ordinary.health import wait_for_group

@@ -1,7 +1,5 @@
 """All machines of a world, their clusters, their time, and the requests of their operator."""
 
-from __future__ import annotations
-
 import shutil
 from collections import Counter
 from collections.abc import Callable

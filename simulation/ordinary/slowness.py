@@ -1,7 +1,5 @@
 """Steps in which disks or links are evenly slow, or clients give up early. No agent has much to do in any of them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 

@@ -5,8 +5,6 @@ To add the harmless twin of a fault, write a function that gets the operator and
 finds a working cluster, does what an operator or a client may do, and need not wait for the end: the world does.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Lets simulated threads log a hanging disk, as real ones do."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any

@@ -14,8 +14,6 @@ The rules use only responses, the log, the doctor and the exits of agents:
 In the end all agents restart, and the doctor must find nothing. An unexpected error in the log is a failure.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from random import Random

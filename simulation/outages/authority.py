@@ -1,7 +1,5 @@
 """A CA in another service. It signs with an intermediate certificate, as Vault and secondary datacenters do."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any
 

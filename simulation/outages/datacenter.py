@@ -1,7 +1,5 @@
 """A simulated datacenter with one client agent: its settings, its data, and what an operator does to the servers."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from random import Random
 from uuid import UUID

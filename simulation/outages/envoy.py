@@ -1,7 +1,5 @@
 """A simulated Envoy, which accepts every configuration, and shows what that permits."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable
 

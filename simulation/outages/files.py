@@ -1,7 +1,5 @@
 """The rules about the files of the simulated client agent, and damage to them."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable
 from contextlib import suppress

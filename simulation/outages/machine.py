@@ -5,8 +5,6 @@ A I{view} is one way to learn something from the agent, such as one proxy's stre
 slightly different moments, so a denial is final for the view that has shown it.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Callable, Coroutine, Iterable
 from functools import lru_cache, partial

@@ -5,8 +5,6 @@ A world has a few rounds: changes, an outage with restarts, and the servers' ret
 single responses. An unexpected error in the log is a failure.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable
 from random import Random

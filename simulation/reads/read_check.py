@@ -5,8 +5,6 @@ After L{check_reads}, each read first runs on a store that records what it touch
 fails if its watch keys do not cover that, or if it is cached and uses more of a token than its permissions.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Generator
 from contextlib import closing, suppress

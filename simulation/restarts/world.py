@@ -4,8 +4,6 @@ client agents over under all the other faults. It is a world of its own, so that
 histories. When the faults have ended, it stops a follower and the leader close together.
 """
 
-from __future__ import annotations
-
 from random import Random
 
 from twisted.python.failure import Failure

@@ -5,8 +5,6 @@ A fault may begin at any moment of an operation, which the operator repeats unti
 docs/backups.md. They are checked after each operation, from what the HTTP API shows.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Two secured datacenters, their time, their clients, and what they must be able to do."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterator
 from random import Random

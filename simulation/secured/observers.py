@@ -1,7 +1,5 @@
 """The rules about TLS handshakes and about the log. They share no code with the checks of the agents."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """An operator who rotates keys, and replaces agents. Requests must succeed meanwhile."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from random import Random
 

@@ -6,8 +6,6 @@ an operator also rotates keys and replaces agents. No operator ever repairs anyt
 a failure.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from random import Random
 

@@ -1,7 +1,5 @@
 """What the doctor must say about each kind of fault. A test fails if a simulation has a fault that is not here."""
 
-from __future__ import annotations
-
 from enum import Enum, auto
 
 

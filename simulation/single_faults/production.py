@@ -1,7 +1,5 @@
 """Faults of disks, credentials and firewalls, in a datacenter with TLS, encrypted gossip and a token for each agent."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 from collections.abc import Callable, Collection, Iterable, Sequence
 from random import Random

@@ -1,7 +1,5 @@
 """The faults of the other simulations, one at a time, lasting until they are repaired."""
 
-from __future__ import annotations
-
 import typing
 from collections.abc import Collection, Iterable, Sequence
 from random import Random

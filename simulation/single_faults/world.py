@@ -4,8 +4,6 @@ Simulates one long fault, and checks the doctor's rules during it and after its 
 Consecutive seeds have different faults, until each has had its turn. An unexpected error in the log is a failure.
 """
 
-from __future__ import annotations
-
 from twisted.python.failure import Failure
 
 from simulation.doctor.places import FaultPlace, state_of_parts

@@ -1,7 +1,5 @@
 """Proxies that follow their certificates and the roots, and the check of their trust. It uses OpenSSL, as they do."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from datetime import UTC, datetime
 from functools import lru_cache

@@ -1,7 +1,5 @@
 """What users of the federation must be able to do, and what the doctor must say."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator
 from itertools import count
 

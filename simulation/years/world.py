@@ -5,8 +5,6 @@ Each round goes to the next end of a certificate, switches machines off for a wh
 before each replacement of a root, so that the world can watch it. An unexpected error in the log is a failure.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from random import Random

@@ -4,8 +4,6 @@ Simulates servers in redundancy zones. Servers and whole zones are lost and retu
 Each fault leaves a majority of the voters. So the cluster must survive all of them, one after the other.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from random import Random
 

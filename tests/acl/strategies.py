@@ -1,7 +1,5 @@
 """Hypothesis strategies for the rules of policies."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Authorization decisions."""
 
-from __future__ import annotations
-
 import weakref
 from unittest.mock import patch
 

@@ -1,7 +1,5 @@
 """Restrictions that the parser drops."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 

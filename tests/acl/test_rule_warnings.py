@@ -1,7 +1,5 @@
 """Parts of a policy without effect."""
 
-from __future__ import annotations
-
 import doctest
 
 from hypothesis import given

@@ -1,7 +1,5 @@
 """Parsing the rules of policies."""
 
-from __future__ import annotations
-
 import contextlib
 from unittest import mock
 

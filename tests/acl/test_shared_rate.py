@@ -1,7 +1,5 @@
 """A rate that is shared among tokens."""
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from random import Random

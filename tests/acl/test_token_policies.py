@@ -1,7 +1,5 @@
 """The policies of a token."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.acl.authorizer import authorizer

@@ -1,7 +1,5 @@
 """A door with a catalog, and the agent's cache before it."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

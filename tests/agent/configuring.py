@@ -1,7 +1,5 @@
 """A small world for configurations: no file of the machine, one network interface, a known name."""
 
-from __future__ import annotations
-
 import ipaddress
 import os
 from typing import Any

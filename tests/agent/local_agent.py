@@ -1,7 +1,5 @@
 """An agent's own services and checks, with a door that commits at once and a clock that the test advances."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from random import Random
 from typing import Any

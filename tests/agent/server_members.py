@@ -1,7 +1,5 @@
 """Servers as members of a gossip pool, without agents."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 from txconsul.serf.members import Member, MemberStates

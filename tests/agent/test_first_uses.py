@@ -1,7 +1,5 @@
 """What an agent creates at its first use may fail once, and works later. docs/internals/agent.md has the list."""
 
-from __future__ import annotations
-
 import errno
 import socket
 import tempfile

@@ -1,7 +1,5 @@
 """When a client agent makes a full collection. C{tests.real.test_leaking_plugin} shows what that frees."""
 
-from __future__ import annotations
-
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 

@@ -1,7 +1,5 @@
 """The cycle collector: what it walks, and that there is hardly anything for it to find."""
 
-from __future__ import annotations
-
 import gc
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """Each setting, check and object that takes a host name, with each kind of name and resolver."""
 
-from __future__ import annotations
-
 import base64
 import json
 from pathlib import Path

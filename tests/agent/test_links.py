@@ -1,7 +1,5 @@
 """Each connection of an agent goes over its link, in whole clusters with a transport that records its use."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 

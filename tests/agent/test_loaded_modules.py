@@ -1,7 +1,5 @@
 """What the programs load at their start. Each module costs time at the start, and memory in every client agent."""
 
-from __future__ import annotations
-
 import ast
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Agents start and stop the networks that provide C{IService}."""
 
-from __future__ import annotations
-
 import signal
 from unittest.mock import AsyncMock, Mock
 

@@ -5,8 +5,6 @@ The agent serves all the same, another destination of the same kind goes on, the
 one, and its job resumes by itself.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import re

@@ -1,7 +1,5 @@
 """A configuration directory that also has the agent's own files."""
 
-from __future__ import annotations
-
 import os
 
 from twisted.internet.task import Clock

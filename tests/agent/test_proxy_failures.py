@@ -1,7 +1,5 @@
 """The mesh never fails open: whatever else fails, Envoy gets its intentions, and only with a token that permits it."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.defer import Deferred

@@ -1,7 +1,5 @@
 """Prepared queries and JWT providers of a simulated Envoy, at a cluster in memory."""
 
-from __future__ import annotations
-
 from tests.agent.cluster.memory_mesh import ACL, MeshTestCase
 from tests.connect.envoy.envoy import Envoy
 from tests.connect.envoy.snapshots import found

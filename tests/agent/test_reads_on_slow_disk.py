@@ -1,7 +1,5 @@
 """What requests read from the disk is read by a worker."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from twisted.internet.defer import CancelledError, Deferred

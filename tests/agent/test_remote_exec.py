@@ -1,7 +1,5 @@
 """Commands of C{consul exec} at an agent: reading them, writing their output, and errors."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Sequence

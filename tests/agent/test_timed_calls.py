@@ -1,7 +1,5 @@
 """How the doctor waits."""
 
-from __future__ import annotations
-
 from twisted.internet.defer import CancelledError, Deferred, fail, succeed
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """Tests for L{txconsul.basics.sized_cache}."""
 
-from __future__ import annotations
-
 from random import Random
 
 from twisted.trial.unittest import SynchronousTestCase

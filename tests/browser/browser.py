@@ -1,7 +1,5 @@
 """Agents with the web UI, and a browser that shows it."""
 
-from __future__ import annotations
-
 import atexit
 import json
 import os

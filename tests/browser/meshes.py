@@ -1,7 +1,5 @@
 """A small service mesh for the tests of the web UI."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

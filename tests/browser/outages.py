@@ -3,8 +3,6 @@ A datacenter with access control, backups and a peer, the faults that can be inj
 shows each. L{tests.browser.test_outages} tests them, and C{benchmarks.outages} measures them.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """JavaScript that tests run in the pages of the web UI."""
 
-from __future__ import annotations
-
 import json
 
 from tests.real.process import ROOT

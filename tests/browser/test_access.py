@@ -1,7 +1,5 @@
 """Logging in, tokens, policies, roles and auth methods in a browser."""
 
-from __future__ import annotations
-
 import json
 import re
 from time import time

@@ -1,7 +1,5 @@
 """What the UI says about which services get requests."""
 
-from __future__ import annotations
-
 from tests.browser.browser import BrowserTestCase
 from tests.browser.scripts import refusing
 

@@ -1,7 +1,5 @@
 """Services and nodes in a browser."""
 
-from __future__ import annotations
-
 from tests.browser.browser import BrowserTestCase, task
 from tests.browser.scripts import refusing, responding
 

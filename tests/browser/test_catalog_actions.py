@@ -1,7 +1,5 @@
 """Maintenance, deregistration and force-leave in a browser, with access control."""
 
-from __future__ import annotations
-
 import json
 
 from tests.browser.browser import MANAGER, BrowserTestCase

@@ -1,7 +1,5 @@
 """The overview, and the pages of servers, members and requests, while the cluster works."""
 
-from __future__ import annotations
-
 import json
 import tarfile
 

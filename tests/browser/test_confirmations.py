@@ -1,7 +1,5 @@
 """What the UI says about its actions and about lost services, while a real cluster loses its servers."""
 
-from __future__ import annotations
-
 import re
 
 from tests.browser.browser import MANAGER, WindowTestCase

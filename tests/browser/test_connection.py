@@ -1,7 +1,5 @@
 """The web UI while its agent or the server does not respond, and with several windows."""
 
-from __future__ import annotations
-
 import signal
 import time
 

@@ -1,7 +1,5 @@
 """The pages of another datacenter than that of the agent that serves them."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

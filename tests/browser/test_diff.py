@@ -1,7 +1,5 @@
 """The difference between two texts in a browser."""
 
-from __future__ import annotations
-
 import json
 from random import Random
 

@@ -1,7 +1,5 @@
 """What was typed into a form stays, whatever happens to the user's token or to the edited object."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """What all pages of the web UI share: the command palette, the size of the first page, and errors in a page."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 
 from tests.browser.browser import BrowserTestCase

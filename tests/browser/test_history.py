@@ -1,7 +1,5 @@
 """Causes, probes, the timeline, the links of datacenters and the changes of checks in a browser."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.browser.browser import BrowserTestCase

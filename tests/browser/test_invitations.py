@@ -1,7 +1,5 @@
 """The dialog "Add an agent" in a browser."""
 
-from __future__ import annotations
-
 import json
 
 from tests.browser.browser import WindowTestCase

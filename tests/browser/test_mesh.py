@@ -1,7 +1,5 @@
 """Topology, routing, intentions and config entries in a browser."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

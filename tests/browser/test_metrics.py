@@ -1,7 +1,5 @@
 """Graphs and dashboards in a browser."""
 
-from __future__ import annotations
-
 import json
 import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer

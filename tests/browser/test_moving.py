@@ -1,7 +1,5 @@
 """Finding things in the web UI, and moving between its pages and dialogs."""
 
-from __future__ import annotations
-
 from tests.browser.browser import BrowserTestCase
 
 #: The list of a folder's keys arrives only when the test calls C{release}.

@@ -1,7 +1,5 @@
 """Logins with OIDC at a real provider, npm's C{oidc-provider}. The commands are those of C{docs/oidc.md}."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -1,7 +1,5 @@
 """The overview in outages of a real cluster with access control, seen through a client agent."""
 
-from __future__ import annotations
-
 from tests.browser import outages
 from tests.browser.browser import WindowTestCase, task
 from tests.browser.outages import SERVICE, Condition, Datacenter, Fault, View, call, look

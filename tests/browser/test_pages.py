@@ -1,7 +1,5 @@
 """Every page of the web UI in a browser: its address, its width, and what axe-core says about its accessibility."""
 
-from __future__ import annotations
-
 from typing import Any
 from unittest import SkipTest
 

@@ -1,7 +1,5 @@
 """Two clusters that become peers in a browser."""
 
-from __future__ import annotations
-
 import json
 import re
 from typing import Any

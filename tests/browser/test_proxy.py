@@ -1,7 +1,5 @@
 """The web UI behind nginx, under path prefixes that the agent does not know."""
 
-from __future__ import annotations
-
 import shutil
 from unittest import SkipTest
 

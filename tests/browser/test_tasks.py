@@ -1,7 +1,5 @@
 """Each task that Consul's web UI can do has a browser test."""
 
-from __future__ import annotations
-
 import re
 from importlib import import_module
 from pkgutil import iter_modules

@@ -1,7 +1,5 @@
 """HTTP servers on this machine that respond with the request."""
 
-from __future__ import annotations
-
 import threading
 from http.server import BaseHTTPRequestHandler, HTTPServer
 

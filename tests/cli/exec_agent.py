@@ -1,7 +1,5 @@
 """An agent and a clock for C{txconsul exec}."""
 
-from __future__ import annotations
-
 import json
 from base64 import b64encode
 from types import SimpleNamespace

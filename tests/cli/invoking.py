@@ -1,7 +1,5 @@
 """Run commands without a process or a socket."""
 
-from __future__ import annotations
-
 import typing
 from collections.abc import Callable
 from dataclasses import dataclass, field

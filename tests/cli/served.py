@@ -1,7 +1,5 @@
 """An agent whose HTTP API answers commands, without a process or a socket."""
 
-from __future__ import annotations
-
 from io import BytesIO
 
 from tests.agent.local_agent import LocalAgent

@@ -1,7 +1,5 @@
 """Snapshot files, and commands that work with them against an agent in memory."""
 
-from __future__ import annotations
-
 from io import BytesIO
 from pathlib import Path
 

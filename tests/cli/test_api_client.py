@@ -1,7 +1,5 @@
 """The HTTP client, alone and against real sockets."""
 
-from __future__ import annotations
-
 import os
 import socket
 import ssl

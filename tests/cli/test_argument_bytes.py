@@ -1,7 +1,5 @@
 """Arguments of commands that are not ASCII."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Surplus words never make a command ignore a flag."""
 
-from __future__ import annotations
-
 import json
 import shlex
 

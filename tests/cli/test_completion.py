@@ -1,7 +1,5 @@
 """Completion in shells: the words, and the shells' files."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

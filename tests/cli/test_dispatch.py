@@ -1,7 +1,5 @@
 """From words to a command: help, versions, unknown names, exit statuses."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """What commands do in clusters in memory: other datacenters, warnings, and advice that can be followed."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -1,7 +1,5 @@
 """Go's error texts, and columns."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase

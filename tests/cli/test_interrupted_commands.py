@@ -1,7 +1,5 @@
 """Each command that runs or waits for something either finishes its work, or fails and says why."""
 
-from __future__ import annotations
-
 import json
 import re
 import signal

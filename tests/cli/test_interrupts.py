@@ -1,7 +1,5 @@
 """Signals that interrupt a command."""
 
-from __future__ import annotations
-
 import os
 import select
 import signal

@@ -1,7 +1,5 @@
 """Each command that reads prints one JSON document with C{-format=json}."""
 
-from __future__ import annotations
-
 import json
 from io import BytesIO
 

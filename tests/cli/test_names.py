@@ -1,7 +1,5 @@
 """Names with slashes, dots, spaces and percent signs lead to exactly the named object."""
 
-from __future__ import annotations
-
 import json
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """The settings of a client: flags, then the environment, then defaults."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """Text files that commands read, as Windows and old editors save them."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

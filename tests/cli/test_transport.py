@@ -1,7 +1,5 @@
 """Requests of the commands, as bytes."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.cli.api_client import APIRequest

@@ -1,7 +1,5 @@
 """Commands give up on an agent that is paused, but not on one that is only slow."""
 
-from __future__ import annotations
-
 import socket
 import ssl
 import threading

@@ -1,7 +1,5 @@
 """Tests of ACLs, config entries, intentions, snapshots and reports that run with txconsul and with Consul."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import jwt

@@ -1,7 +1,5 @@
 """Cancel a recipe of the client at each await."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from itertools import count
 

@@ -1,7 +1,5 @@
 """Programs in the mesh, at a client agent in memory, with ACLs that deny by default."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 from twisted.internet.error import ConnectError

@@ -1,7 +1,5 @@
 """Classes of settings that the client fills from keys."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from datetime import timedelta
 from enum import Enum

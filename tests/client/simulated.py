@@ -1,7 +1,5 @@
 """Programs that use the client, in a cluster in memory."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable
 from typing import Any
 

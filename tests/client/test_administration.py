@@ -1,7 +1,5 @@
 """ACLs, config entries, intentions and snapshots."""
 
-from __future__ import annotations
-
 import json
 from datetime import timedelta
 

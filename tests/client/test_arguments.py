@@ -1,7 +1,5 @@
 """Arguments of the wrong type, and errors that travel between processes."""
 
-from __future__ import annotations
-
 import pickle
 from collections.abc import Callable, Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Each recipe is cancelled after each event of its life in a simulation, and so at each await. Nothing stays behind."""
 
-from __future__ import annotations
-
 from itertools import count
 
 from tests import slow

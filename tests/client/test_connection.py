@@ -1,7 +1,5 @@
 """Several agents, many watches, outages, and the end of a client."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A program in the mesh holds what it needs, is sent each change, and decides by itself."""
 
-from __future__ import annotations
-
 import os
 from collections import Counter
 from pathlib import Path

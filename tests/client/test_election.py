@@ -1,7 +1,5 @@
 """Leader election between programs."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine
 from typing import Any
 

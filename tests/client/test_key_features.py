@@ -1,7 +1,5 @@
 """What only txconsul has: keys that expire, pages of keys, and their events."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.defer import CancelledError

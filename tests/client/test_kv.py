@@ -1,7 +1,5 @@
 """Keys, and watches of keys and of configuration."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from tests.client.simulated import ClientTestCase

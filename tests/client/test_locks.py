@@ -1,7 +1,5 @@
 """Locks and elections in clusters with cut links, failing servers and paused programs."""
 
-from __future__ import annotations
-
 from base64 import b64decode
 from collections.abc import Callable
 from random import Random

@@ -1,7 +1,5 @@
 """The endpoints of the mesh, at a client agent in memory, with ACLs that deny by default."""
 
-from __future__ import annotations
-
 from random import Random
 
 from twisted.internet.defer import CancelledError

@@ -1,7 +1,5 @@
 """The decisions of a program in the mesh, without I/O."""
 
-from __future__ import annotations
-
 from collections import Counter
 from itertools import product
 from random import Random

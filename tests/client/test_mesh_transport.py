@@ -1,7 +1,5 @@
 """What a connection of the mesh does before its protocol is made. tests/real/client has the duties after that."""
 
-from __future__ import annotations
-
 from random import Random
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """When a watch of settings accepts that it may not read a key that is missing in a list."""
 
-from __future__ import annotations
-
 import json
 from types import SimpleNamespace
 

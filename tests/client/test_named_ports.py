@@ -1,7 +1,5 @@
 """Services with named ports."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.client.simulated import ClientTestCase

@@ -1,7 +1,5 @@
 """A lock has one holder however its session ends, and what that means for a holder with a long TTL."""
 
-from __future__ import annotations
-
 import contextlib
 import logging
 from collections.abc import Callable

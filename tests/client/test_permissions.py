@@ -1,7 +1,5 @@
 """A program without the permissions that it needs."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Each policy of docs/acl.md is enough for its job at a client agent, and no rule of it can be weaker or missing."""
 
-from __future__ import annotations
-
 import re
 
 from twisted.internet.defer import Deferred

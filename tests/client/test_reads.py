@@ -1,7 +1,5 @@
 """Consistency, age and datacenter of reads and writes."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from typing import Any

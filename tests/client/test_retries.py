@@ -1,7 +1,5 @@
 """A program leaves a lock or a registration while its agent is down."""
 
-from __future__ import annotations
-
 import logging
 from unittest.mock import AsyncMock
 

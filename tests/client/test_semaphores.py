@@ -1,7 +1,5 @@
 """Semaphores, and the values of held locks, with cut links and paused programs."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Registration, discovery, and connections to healthy instances."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.application.internet import ClientService

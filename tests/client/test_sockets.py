@@ -1,7 +1,5 @@
 """The thread's connections, to a server that plays an agent or a proxy: TLS, tunnels, and unusual responses."""
 
-from __future__ import annotations
-
 import contextlib
 import gc
 import socket

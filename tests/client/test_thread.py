@@ -1,7 +1,5 @@
 """The client's thread."""
 
-from __future__ import annotations
-
 import threading
 from queue import Queue
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """A client's TLS files change while it runs."""
 
-from __future__ import annotations
-
 import os
 import tempfile
 import threading

@@ -1,7 +1,5 @@
 """Transactions of the client."""
 
-from __future__ import annotations
-
 import pickle
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The tutorial shows the code of examples/shop, which has its own tests."""
 
-from __future__ import annotations
-
 import re
 
 from twisted.trial.unittest import SynchronousTestCase

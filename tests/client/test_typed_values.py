@@ -1,7 +1,5 @@
 """The conversion of keys to the configuration of a program."""
 
-from __future__ import annotations
-
 import json
 import logging
 import subprocess

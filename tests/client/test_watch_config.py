@@ -1,7 +1,5 @@
 """No stored key ends a running watch of a configuration."""
 
-from __future__ import annotations
-
 import json
 from base64 import b64encode
 

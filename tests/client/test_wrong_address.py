@@ -1,7 +1,5 @@
 """Addresses at which something else than an agent's HTTP API responds."""
 
-from __future__ import annotations
-
 from tests.client.simulated import ClientTestCase
 from txconsul.client import Client, ClientError, Transaction
 from txconsul.client.agents.connections import AgentConnections

@@ -1,7 +1,5 @@
 """Addresses, templates and interfaces."""
 
-from __future__ import annotations
-
 import ipaddress
 
 from hypothesis import given

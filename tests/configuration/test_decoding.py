@@ -1,7 +1,5 @@
 """The schema of configuration files, and values that are decoded by it."""
 
-from __future__ import annotations
-
 import os
 import re
 from typing import Any

@@ -1,7 +1,5 @@
 """Each duration setting has its effect when it alone differs from its default. Equal defaults can hide a mix-up."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator
 from itertools import product

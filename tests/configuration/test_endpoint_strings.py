@@ -1,7 +1,5 @@
 """Twisted's endpoint strings in C{addresses.*}."""
 
-from __future__ import annotations
-
 import json
 
 from tests.agent.configuring import ConfigurationTestCase

@@ -1,7 +1,5 @@
 """The agent's flags."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.configuration import AGENT_FLAGS, ConfigurationError, agent_flags, load

@@ -1,7 +1,5 @@
 """The sources of the configuration, and their priority."""
 
-from __future__ import annotations
-
 import os
 from typing import Any
 

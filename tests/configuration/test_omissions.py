@@ -1,7 +1,5 @@
 """Settings that would allow more than their author has meant are refused, or cause a warning."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

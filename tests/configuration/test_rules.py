@@ -1,7 +1,5 @@
 """Rules for a whole configuration, and the resulting settings."""
 
-from __future__ import annotations
-
 import base64
 import dataclasses
 import os

@@ -1,7 +1,5 @@
 """The settings of secured agents."""
 
-from __future__ import annotations
-
 import os
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Declarations of settings, and their documentation."""
 
-from __future__ import annotations
-
 import os
 import re
 from typing import Annotated

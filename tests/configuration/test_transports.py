@@ -1,7 +1,5 @@
 """The setting C{transports} and its flag, from parsing to the validation of the plugins."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from typing import Any

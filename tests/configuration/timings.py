@@ -4,8 +4,6 @@ Measurements of how long agents in memory take for something, as their users see
 Each function gets a L{Trial}, which sets one setting, and returns simulated seconds.
 """
 
-from __future__ import annotations
-
 import os
 from bisect import bisect_left
 from collections.abc import Callable, Mapping

@@ -3,8 +3,6 @@ Run scenarios with the txconsul of PATH, and compare its responses with those of
 TXCONSUL_RECORDINGS. tests/conformance/README.md has more.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import sys

@@ -1,7 +1,5 @@
 """The agents of a scenario, as processes of txconsul or Consul."""
 
-from __future__ import annotations
-
 import json
 import os
 import socket

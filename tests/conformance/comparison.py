@@ -1,7 +1,5 @@
 """The differences between the recorded result of a step and today's."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """One run of a scenario: start its agents, take its steps, and collect their results."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -1,7 +1,5 @@
 """DNS queries with their responses as JSON. This shares no code with the server that it tests."""
 
-from __future__ import annotations
-
 import socket
 import struct
 from typing import Any

@@ -1,7 +1,5 @@
 """Placeholders for the values that differ from run to run, such as IDs, times and ports."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The files with Consul's results, which stay outside the repository."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

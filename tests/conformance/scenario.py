@@ -1,7 +1,5 @@
 """The files of scenarios, and the lists that say which of them must agree."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """The comparison with recordings finds what differs, and accepts only what README.md here names."""
 
-from __future__ import annotations
-
 import io
 import os
 import sys

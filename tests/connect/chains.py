@@ -1,7 +1,5 @@
 """Compiled discovery chains, and random entries for them."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Self-signed certificates, as users give them to gateways."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from ipaddress import ip_address
 

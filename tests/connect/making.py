@@ -1,7 +1,5 @@
 """Certificates and requests for tests, which are always the same."""
 
-from __future__ import annotations
-
 from random import Random
 
 from cryptography import x509

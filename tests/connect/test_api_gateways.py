@@ -1,7 +1,5 @@
 """The computed entries and statuses of API gateways. The texts are Consul's."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The settings of a CA. Its errors are tested with the agent's configuration."""
 
-from __future__ import annotations
-
 import contextlib
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Discovery chains: compiled from entries; any entries give a chain or an error."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from hypothesis import given, settings

@@ -1,7 +1,5 @@
 """Values that Envoy would reject. The verdicts on regular expressions are those of RE2."""
 
-from __future__ import annotations
-
 from typing import Any
 from unittest.mock import Mock, call
 

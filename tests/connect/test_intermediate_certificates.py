@@ -1,7 +1,5 @@
 """Intermediate certificates from the primary datacenter."""
 
-from __future__ import annotations
-
 import contextlib
 
 from cryptography import x509

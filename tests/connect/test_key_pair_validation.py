@@ -1,7 +1,5 @@
 """Certificates and private keys in configuration entries."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa

@@ -1,7 +1,5 @@
 """The times for requesting certificates."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from itertools import product
 from random import Random

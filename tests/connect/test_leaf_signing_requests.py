@@ -1,7 +1,5 @@
 """The permitted certificate signing requests."""
 
-from __future__ import annotations
-
 import contextlib
 from base64 import encodebytes
 from random import Random

@@ -1,7 +1,5 @@
 """A peer's service is not confused with a local service of the same name."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """Peering tokens, which operators copy between clusters."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import json

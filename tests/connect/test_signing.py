@@ -1,7 +1,5 @@
 """Keys and certificates."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from ipaddress import ip_address
 from random import Random

@@ -1,7 +1,5 @@
 """The SPIFFE ids of the mesh."""
 
-from __future__ import annotations
-
 import contextlib
 
 from hypothesis import given

@@ -1,7 +1,5 @@
 """A cluster in memory in which one credential is replaced."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from twisted.internet.defer import Deferred

@@ -1,7 +1,5 @@
 """The credentials, their long-lived users, and the ways in which the manual replaces them."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Sequence
 from functools import partial

@@ -4,8 +4,6 @@ All users of the credential are at work meanwhile. A deletion ends the queries t
 some tests delete it only after the time in which its use must end.
 """
 
-from __future__ import annotations
-
 import re
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """The long-lived users of credentials."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 from random import Random
 from types import SimpleNamespace

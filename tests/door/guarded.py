@@ -1,7 +1,5 @@
 """A door with access control."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.api.methods.serving import Served

@@ -1,7 +1,5 @@
 """Requests for keys, as a door gets them."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from txconsul.records.kv.keys import DirEntry, KeyRequest, KVSRequest

@@ -3,8 +3,6 @@ Guarantees of all blocking queries: an answer that changes has a newer index, an
 the change.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from hypothesis import given, settings

@@ -1,7 +1,5 @@
 """Views: their values are never old, they answer blocking queries only after a change, and their size is limited."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Iterator
 from io import BytesIO

@@ -1,7 +1,5 @@
 """The one door: placing, consistency, blocking, waiting for a leader, and what is proposed."""
 
-from __future__ import annotations
-
 from itertools import product
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Rate limits of requests."""
 
-from __future__ import annotations
-
 import math
 from typing import Any
 

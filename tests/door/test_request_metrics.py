@@ -1,7 +1,5 @@
 """The metrics of the door."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.defer import Deferred

@@ -1,7 +1,5 @@
 """Deleted tokens leave nothing in memory."""
 
-from __future__ import annotations
-
 import weakref
 
 from twisted.trial.unittest import SynchronousTestCase

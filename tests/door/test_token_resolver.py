@@ -1,7 +1,5 @@
 """The permissions of tokens, from the current state."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.defer import Deferred, succeed

@@ -1,7 +1,5 @@
 """Writes that are prepared in steps or repeated, and writes whose caller cancels."""
 
-from __future__ import annotations
-
 from twisted.internet.defer import CancelledError, Deferred, fail, maybeDeferred
 from twisted.trial.unittest import SynchronousTestCase
 

@@ -7,8 +7,6 @@ Fuzz parsers with Atheris, one after another, and print a row of results for eac
 The directory of a target has its inputs, with which the next run continues, and each finding with its traceback.
 """
 
-from __future__ import annotations
-
 import argparse
 import gc
 import re

@@ -1,7 +1,5 @@
 """Targets for the protocols that carry calls: HTTP/1.1, HTTP/2 with gRPC, and yamux."""
 
-from __future__ import annotations
-
 import struct
 from typing import Any
 

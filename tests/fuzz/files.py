@@ -1,7 +1,5 @@
 """Targets for what agents read from a disk: snapshots, the Raft log and the stored cache."""
 
-from __future__ import annotations
-
 import gzip
 import struct
 import zlib

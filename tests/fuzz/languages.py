@@ -1,7 +1,5 @@
 """Targets for the texts that users write: JSON, HCL, filters, ACL rules and invitations."""
 
-from __future__ import annotations
-
 import json
 from base64 import urlsafe_b64encode
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Targets for gossip and DNS."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from functools import cache

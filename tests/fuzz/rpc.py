@@ -1,7 +1,5 @@
 """Targets for the server port: headers of calls, Raft's messages, bodies of all methods, and a whole server."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from functools import cache

@@ -1,7 +1,5 @@
 """Records, states and responses from which the first inputs are encoded."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from functools import cache
 from random import Random

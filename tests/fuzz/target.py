@@ -1,7 +1,5 @@
 """What a target is, and how inputs are divided and changed. It needs no fuzzer."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable, Iterable, Iterator

@@ -1,7 +1,5 @@
 """Each target reads a few hundred fixed inputs, without a fuzzer."""
 
-from __future__ import annotations
-
 import gc
 from unittest.mock import patch
 

@@ -1,7 +1,5 @@
 """Gossip pools on loopback sockets."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Parsing the addresses of agents."""
 
-from __future__ import annotations
-
 from ipaddress import ip_address
 
 from hypothesis import given

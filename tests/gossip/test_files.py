@@ -1,7 +1,5 @@
 """The files of a gossip pool, and coalesced events."""
 
-from __future__ import annotations
-
 import os
 import stat
 from collections import Counter

@@ -1,7 +1,5 @@
 """A gossip pool on the simulated network, with failures that last minutes."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from random import Random
 

@@ -1,7 +1,5 @@
 """The joins that a node starts by itself take turns."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from twisted.internet.protocol import Factory, Protocol

@@ -1,7 +1,5 @@
 """The state of a large pool is written, read and merged in steps."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The incarnation of a node that restarts, with and without its snapshot file."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from random import Random
 

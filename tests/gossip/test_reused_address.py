@@ -1,7 +1,5 @@
 """Two pools stay apart when a node of one takes the address of a member of the other that has just stopped."""
 
-from __future__ import annotations
-
 from random import Random
 
 from twisted.internet.task import Clock

@@ -1,7 +1,5 @@
 """C{twist txconsul-gossip}: its options and its service, on a simulated network."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 from collections.abc import Iterator
 from contextlib import contextmanager

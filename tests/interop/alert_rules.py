@@ -1,7 +1,5 @@
 """Evaluates the alert rules of C{contrib} with C{promtool}, which has the code of Prometheus for that."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from shutil import which

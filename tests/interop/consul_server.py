@@ -4,8 +4,6 @@ A real Consul server in one Raft group with servers of ours.
 C{TXCONSUL_TEST_CONSUL} is the path of a consul 1.21 program; without it the tests of this kind are skipped.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """A real Vault in its development mode, which all tests of a process share. Each test has its own paths."""
 
-from __future__ import annotations
-
 import atexit
 import json
 from functools import cache

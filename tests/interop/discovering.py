@@ -1,7 +1,5 @@
 """An agent with HTTP and DNS on addresses of its own, for programs of others that find services in it."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """A program of the mesh, and an agent beside it, for tests of proxies."""
 
-from __future__ import annotations
-
 import select
 import socket
 import threading

@@ -1,7 +1,5 @@
 """A configuration file for nginx."""
 
-from __future__ import annotations
-
 #: Only what is needed to run in the foreground, and in a directory of its own.
 CONFIGURATION = """
 daemon off;

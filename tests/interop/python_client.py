@@ -1,7 +1,5 @@
 """py-consul, the PyPI client, and one agent for all tests with it."""
 
-from __future__ import annotations
-
 import atexit
 import threading
 from collections.abc import Callable

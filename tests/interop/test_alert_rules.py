@@ -1,7 +1,5 @@
 """The alert rules of C{contrib}, evaluated by C{promtool test rules}: each fires for its fault, and for no other."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import yaml

@@ -1,7 +1,5 @@
 """WebSockets of Autobahn, which Daphne and Buildbot use, between two endpoints of the mesh."""
 
-from __future__ import annotations
-
 import sys
 from importlib.util import find_spec
 from unittest import SkipTest

@@ -1,7 +1,5 @@
 """The commands and programs on the pages about keys, sessions, ACLs and balancing, with default deny."""
 
-from __future__ import annotations
-
 import json
 import re
 import sys

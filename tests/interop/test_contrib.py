@@ -1,7 +1,5 @@
 """The files in C{contrib/}, checked by systemd and with the schemas of Kubernetes."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

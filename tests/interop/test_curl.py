@@ -4,8 +4,6 @@ starts the agent, this test does it in its own way. L{tests.real.test_readme} ru
 The commands of the gossip pool in docs/extending/gossip.md run here too, with serf.
 """
 
-from __future__ import annotations
-
 from tests.real.pages import PageTestCase
 from tests.real.process import ROOT
 

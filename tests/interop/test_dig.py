@@ -1,7 +1,5 @@
 """All kinds of DNS names, queried with dig."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.interop.discovering import DiscoveryTestCase, needs

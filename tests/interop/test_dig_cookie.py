@@ -1,7 +1,5 @@
 """A question of dig with its default options."""
 
-from __future__ import annotations
-
 import shutil
 
 from twisted.internet.defer import Deferred

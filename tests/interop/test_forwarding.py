@@ -1,7 +1,5 @@
 """Resolvers forward the domain to the agent, with the recipes of docs/dns.md. They can reach no other machine."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 from typing import Any

@@ -4,8 +4,6 @@ Tests of a Go program, with HashiCorp's API client and its test harness, which s
 They are skipped where there is no Go, or where its modules cannot be fetched.
 """
 
-from __future__ import annotations
-
 import os
 import shlex
 import shutil

@@ -1,7 +1,5 @@
 """The public gRPC services with gRPC's own client: three servers and a client agent, with TLS and ACLs."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from importlib.util import find_spec

@@ -1,7 +1,5 @@
 """HAProxy finds the servers of a backend by SRV records, with C{server-template}."""
 
-from __future__ import annotations
-
 import socket
 
 from tests.interop.discovering import DiscoveryTestCase, needs

@@ -3,8 +3,6 @@ A real API server of Kubernetes: the objects of C{contrib/}, agents that find ea
 the tokens of service accounts. Pods have no processes here; their status is written as a kubelet would.
 """
 
-from __future__ import annotations
-
 import json
 import shutil
 import ssl

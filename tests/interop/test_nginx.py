@@ -1,7 +1,5 @@
 """Server-Sent Events pass nginx with its default settings."""
 
-from __future__ import annotations
-
 from typing import Any
 from urllib.request import Request, urlopen
 

@@ -1,7 +1,5 @@
 """Nomad registers its jobs in an agent of ours, and logs in with their identities."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import signal

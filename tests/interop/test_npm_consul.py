@@ -1,7 +1,5 @@
 """The npm client C{consul}, run by node; script/npm-packages installs it."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 from unittest import SkipTest

@@ -1,7 +1,5 @@
 """The OpenAPI document, with a public validator, the samples of all routes, and a generated client."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """OpenTofu keeps its state, and the lock of it, in our key-value store. Terraform reads the same state."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -5,8 +5,6 @@ leaders are killed.
 C{TXCONSUL_TEST_PATRONI_KILLS} says how many of each are; one if it says nothing.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """The alerts of Prometheus for the probes of whole agents."""
 
-from __future__ import annotations
-
 from tests.agent.cluster.probed import ProbeTestCase, refuse
 from tests.interop.alert_rules import assert_rule_tests_pass, firing
 from txconsul.agent.doctor import probes

@@ -3,8 +3,6 @@ Prometheus finds its targets by C{consul_sd_configs}. Debian 12 has one that was
 installs one with it. script/prometheus builds a newer one, which TXCONSUL_PROMETHEUS can name.
 """
 
-from __future__ import annotations
-
 import os
 from typing import Any
 from unittest import SkipTest

@@ -1,7 +1,5 @@
 """A real Prometheus scrapes a secured cluster, and evaluates the alert rules of C{contrib}."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

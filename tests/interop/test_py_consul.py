@@ -2,8 +2,6 @@
 py-consul, the PyPI client, against a real agent: its KV, session, transaction, status, catalog and snapshot calls.
 """
 
-from __future__ import annotations
-
 import base64
 from typing import Any
 

@@ -1,7 +1,5 @@
 """py-consul on services: its agent, catalog, health, query, coordinate, transaction and session calls."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from typing import Any

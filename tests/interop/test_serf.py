@@ -4,8 +4,6 @@ Debian's C{serf} in one pool with ours: members, events and queries in both dire
 It is skipped where C{serf} is not installed (script/debian-packages).
 """
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

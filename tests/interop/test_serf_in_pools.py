@@ -4,8 +4,6 @@ Debian's C{serf} in the pools of an agent: as in Consul, a member needs Consul's
 It is skipped where C{serf} is not installed (script/debian-packages).
 """
 
-from __future__ import annotations
-
 import shutil
 from unittest import SkipTest
 

@@ -1,7 +1,5 @@
 """Shells other than sh read what the command line writes for them."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Traefik finds its routes in an agent of ours: in the catalog, as a part of the mesh, and in the key-value store."""
 
-from __future__ import annotations
-
 import json
 import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer

@@ -1,7 +1,5 @@
 """Vault, which keeps its data, its lock and its service in our cluster, and whose secrets engine makes tokens here."""
 
-from __future__ import annotations
-
 import json
 import signal
 from typing import Any

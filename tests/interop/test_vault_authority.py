@@ -1,7 +1,5 @@
 """A server process with a real Vault, and the policies and settings of docs/mesh/certificates.md."""
 
-from __future__ import annotations
-
 import json
 import time
 from ipaddress import ip_address

@@ -1,7 +1,5 @@
 """The grammar of filters: parsed trees, and error messages."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase

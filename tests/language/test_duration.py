@@ -1,7 +1,5 @@
 """Go's durations."""
 
-from __future__ import annotations
-
 import doctest
 
 from hypothesis import given

@@ -1,7 +1,5 @@
 """The template language of prepared queries: results and error messages."""
 
-from __future__ import annotations
-
 import contextlib
 
 from hypothesis import given, settings

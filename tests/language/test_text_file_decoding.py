@@ -1,7 +1,5 @@
 """Text files in different encodings."""
 
-from __future__ import annotations
-
 import codecs
 
 from hypothesis import given

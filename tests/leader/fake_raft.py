@@ -1,7 +1,5 @@
 """A Raft group for tests of the leader's jobs."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 from twisted.internet.defer import Deferred, fail, succeed

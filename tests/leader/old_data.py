@@ -1,7 +1,5 @@
 """Data in the forms in which older releases of Consul have stored it."""
 
-from __future__ import annotations
-
 from hashlib import sha256
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Limit the permissions of replication tokens."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 from tests.api.methods.serving import Served

@@ -1,7 +1,5 @@
 """The leader of dc1, without a cluster, in the states that a change of the primary datacenter leaves."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import msgspec

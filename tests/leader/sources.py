@@ -1,7 +1,5 @@
 """Datacenters in memory that replicate from another."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from uuid import UUID
 

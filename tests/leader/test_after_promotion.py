@@ -1,7 +1,5 @@
 """What a change of the primary must not lose or revive: copied keys, tokens and exports."""
 
-from __future__ import annotations
-
 from tests import slow
 from tests.agent.cluster.secured import ROOT, acl, ask
 from tests.leader.sources import CONFIRM, NO_MESH, SourceTestCase

@@ -1,7 +1,5 @@
 """Autopilot: the leader checks its servers, promotes new ones to voters, and removes dead ones."""
 
-from __future__ import annotations
-
 from twisted.internet.defer import Deferred, succeed
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase

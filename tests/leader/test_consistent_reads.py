@@ -3,8 +3,6 @@ A new leader of Consul responds to default reads while it still replays its log.
 response lacks, may send only consistent reads.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 
 from twisted.internet.defer import Deferred

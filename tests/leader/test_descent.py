@@ -1,7 +1,5 @@
 """A datacenter gets another primary, which may have older data."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow

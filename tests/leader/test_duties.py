@@ -1,7 +1,5 @@
 """Tasks of the leader: session timers, tombstones, its own node."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """A datacenter that was its own primary gets another one."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow

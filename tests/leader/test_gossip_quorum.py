@@ -1,7 +1,5 @@
 """Whether a leader hands over when its gossip has lost both followers, in pools of several sizes."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 from twisted.internet.task import Clock

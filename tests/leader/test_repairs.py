@@ -1,7 +1,5 @@
 """The commands that repair the data of an older Consul, and the intentions that hold until then."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from io import BytesIO
 from itertools import combinations, product

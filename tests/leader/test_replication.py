@@ -1,7 +1,5 @@
 """Replication of configuration entries and federation states from the primary datacenter."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Replication after its source was lost, restored or replaced."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """The role of a datacenter, and the duties that wait for it."""
 
-from __future__ import annotations
-
 from twisted.application.service import Service
 from twisted.internet.defer import succeed
 from twisted.trial.unittest import SynchronousTestCase

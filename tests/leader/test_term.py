@@ -1,7 +1,5 @@
 """A duty's write ends with the leadership or at a restore, and the duty decides again if the term goes on."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 from twisted.internet.defer import Deferred, fail

@@ -1,7 +1,5 @@
 """The decisions of L{VerifiedSource} in dc1, whose settings name dc0 as the primary."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from unittest.mock import Mock
 

@@ -1,7 +1,5 @@
 """Waits in observed time."""
 
-from __future__ import annotations
-
 from itertools import product
 
 from twisted.trial.unittest import SynchronousTestCase

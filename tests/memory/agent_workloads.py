@@ -1,7 +1,5 @@
 """Workloads with agents that come and go."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from tests.memory.churn import Churn

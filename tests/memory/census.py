@@ -1,7 +1,5 @@
 """Counts the items of all containers, and all other objects, that can be reached from agents."""
 
-from __future__ import annotations
-
 import gc
 import sys
 from array import array

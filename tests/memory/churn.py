@@ -1,7 +1,5 @@
 """A cluster in memory, in which workloads create, use and delete objects, round after round."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Sequence
 from typing import Any

@@ -4,8 +4,6 @@ Finds the reference cycles that are garbage. An agent freezes its objects, so th
 The collector cannot be asked for them: it first closes generators and coroutines, which breaks their cycles.
 """
 
-from __future__ import annotations
-
 import gc
 import sys
 from collections import Counter

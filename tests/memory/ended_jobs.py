@@ -1,7 +1,5 @@
 """A cluster with lasting gateways, a sidecar and a peering, in which jobs with marked names come and go for good."""
 
-from __future__ import annotations
-
 from tests.agent.cluster.envoys import Stream
 from tests.agent.grpc_services.calling import GRPC_PORT, ROOT, TLS_PORT
 from tests.memory.churn import Churn

@@ -1,7 +1,5 @@
 """Runs the rounds of a scenario with the collector off, and describes what they leave behind."""
 
-from __future__ import annotations
-
 import gc
 from collections import Counter
 from collections.abc import Iterator

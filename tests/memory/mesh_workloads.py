@@ -1,7 +1,5 @@
 """Workloads for the service mesh: config entries, intentions, certificates, Envoys and peerings."""
 
-from __future__ import annotations
-
 from tests.agent.cluster.envoys import Stream
 from tests.agent.grpc_services.messages import registration
 from tests.memory.churn import Churn

@@ -1,7 +1,5 @@
 """Workloads for DNS, RPC and gRPC, and for requests that fail or are dropped."""
 
-from __future__ import annotations
-
 import json
 import re
 import struct

@@ -1,7 +1,5 @@
 """The clusters in which the workloads run."""
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Callable, Sequence
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Jobs that have ended leave no work, no files and no names behind, although the proxies that have read them stay."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import long_search, slow

@@ -1,7 +1,5 @@
 """A server's memory stops growing when its histories are full."""
 
-from __future__ import annotations
-
 from tests import slow
 from tests.agent.cluster.secured import LoggingTestCase, acl, ask
 from tests.memory.census import Census

@@ -4,8 +4,6 @@ An agent keeps nothing of what has been deleted: no reference cycle, and no item
 C{tox -e search} compares 50 rounds with 500. docs/internals/tools.md says what to do when a test fails.
 """
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import long_search, slow, tries

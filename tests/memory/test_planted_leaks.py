@@ -1,7 +1,5 @@
 """The search for leaks finds those that are planted in an agent."""
 
-from __future__ import annotations
-
 import gc
 import weakref
 

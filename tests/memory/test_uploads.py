@@ -1,7 +1,5 @@
 """An uploaded snapshot leaves nothing in memory, however its request ends."""
 
-from __future__ import annotations
-
 import gc
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """Workloads for the HTTP API. Each creates objects with new names, uses them, and deletes them."""
 
-from __future__ import annotations
-
 import base64
 from hashlib import sha256
 

@@ -1,7 +1,5 @@
 """A program that forwards TCP connections to Twisted's endpoints. Each argument is C{HOST:PORT=DESCRIPTION}."""
 
-from __future__ import annotations
-
 import sys
 
 from twisted.internet import reactor

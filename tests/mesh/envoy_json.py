@@ -1,7 +1,5 @@
 """Parts of Envoy's configuration as JSON."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.mesh.harness import Address

@@ -1,7 +1,5 @@
 """A table with a usual value, an empty one, and one with a percent sign for each argument of each extension."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterator
 from copy import copy

@@ -1,7 +1,5 @@
 """Two datacenters that are federated through mesh gateways."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """An issuer of JWTs, and the fields that require them."""
 
-from __future__ import annotations
-
 import json
 import time
 from base64 import b64encode, urlsafe_b64encode

@@ -1,7 +1,5 @@
 """Export services to a peer, call them, and count the connections of gateways."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.mesh.harness import Cluster, Service

@@ -1,7 +1,5 @@
 """Two callers whose sidecars keep their connections to three services, and the changes that these must outlive."""
 
-from __future__ import annotations
-
 import json
 import socket
 from collections.abc import Callable, Iterator

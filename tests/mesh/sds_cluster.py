@@ -1,7 +1,5 @@
 """Starts L{tests.mesh.sds_server} for a test."""
 
-from __future__ import annotations
-
 import json
 import sys
 from importlib.util import find_spec

@@ -4,8 +4,6 @@ A program that serves certificates by Envoy's secret discovery service.
 Arguments: its address, and a JSON object with the C{cert_file} and C{key_file} of each secret.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 from collections.abc import Iterator

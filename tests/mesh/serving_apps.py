@@ -1,7 +1,5 @@
 """The applications of L{tests.mesh.test_uvicorn_serving}."""
 
-from __future__ import annotations
-
 import asyncio
 
 #: More than the buffers of a connection hold.

@@ -1,7 +1,5 @@
 """Runs an agent that loads the data of a few services as slowly as that of a thousand."""
 
-from __future__ import annotations
-
 from itertools import count
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Access logs of real Envoys."""
 
-from __future__ import annotations
-
 import json
 import re
 from typing import Any

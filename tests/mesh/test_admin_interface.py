@@ -1,7 +1,5 @@
 """No registration leads a proxy's traffic to its admin interface, and that interface does not show the token."""
 
-from __future__ import annotations
-
 import socket
 
 from tests.mesh.harness import Address, MeshTestCase, new_address

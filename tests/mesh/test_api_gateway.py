@@ -1,7 +1,5 @@
 """Real traffic through API gateways: docs/mesh/api-gateway.md."""
 
-from __future__ import annotations
-
 import http.client
 import ssl
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """The effects of the bootstrap settings, and of the flags of C{connect envoy}, on real Envoys."""
 
-from __future__ import annotations
-
 import json
 import socket
 import ssl

@@ -1,7 +1,5 @@
 """Intentions, tokens, rate limits and an extension at one real Envoy."""
 
-from __future__ import annotations
-
 import json
 
 from tests.mesh.envoy_json import envoy_address

@@ -1,7 +1,5 @@
 """What the manual says about traffic where Envoy's own defaults decide."""
 
-from __future__ import annotations
-
 from tests.mesh.harness import MeshTestCase, Response
 
 

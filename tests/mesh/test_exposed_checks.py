@@ -1,7 +1,5 @@
 """Checks that go through a real Envoy."""
 
-from __future__ import annotations
-
 from tests.mesh.harness import Address, MeshTestCase, Request, Response, examples
 from tests.mesh.harness.application import echo
 from tests.mesh.harness.messages import GRPC, grpc_frame

@@ -5,8 +5,6 @@ Each row becomes a listener in one file. Envoy accepts or rejects each listener 
 It also gets a request at each, since some values end the process only when they are used.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import re

@@ -3,8 +3,6 @@ The effect of each example in the manual's page on extensions, and of errors in 
 without extras. Only the addresses and paths of an example are replaced.
 """
 
-from __future__ import annotations
-
 import json
 import socket
 import sys

@@ -1,7 +1,5 @@
 """Extensions and the C{envoy_..._json} settings, with real Envoys."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 from typing import Any

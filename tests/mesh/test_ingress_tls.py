@@ -1,7 +1,5 @@
 """Real traffic through ingress gateways with TLS: docs/mesh/gateways.md."""
 
-from __future__ import annotations
-
 import ssl
 
 from tests.mesh.harness import Address, MeshTestCase, certificate_files, examples, new_address

@@ -1,7 +1,5 @@
 """Callers get only what intentions and routes give them."""
 
-from __future__ import annotations
-
 import contextlib
 import posixpath
 import re

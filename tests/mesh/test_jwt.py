@@ -1,7 +1,5 @@
 """Intentions that require JSON web tokens, with real Envoys."""
 
-from __future__ import annotations
-
 import json
 import ssl
 import time

@@ -1,7 +1,5 @@
 """Envoys that are only in the catalog, as on Kubernetes: docs/mesh/kubernetes.md."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

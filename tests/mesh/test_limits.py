@@ -1,7 +1,5 @@
 """Rate limits, locality-aware routing, and the limits of a gateway, with real Envoys."""
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 from threading import Event
 

@@ -1,7 +1,5 @@
 """Programs without a proxy, beside Envoy: twisted.web, treq and httpx, as in docs/mesh/python.md."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -1,7 +1,5 @@
 """Beside odd but accepted objects, a change of an ordinary service still reaches each kind of proxy."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 from typing import Any
 

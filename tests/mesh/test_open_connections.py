@@ -1,7 +1,5 @@
 """Changes of intentions, config entries and health, as callers with open connections see them."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import json

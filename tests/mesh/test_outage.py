@@ -1,7 +1,5 @@
 """Machines restart while no server runs, and their services come back."""
 
-from __future__ import annotations
-
 import signal
 import socket
 import sys

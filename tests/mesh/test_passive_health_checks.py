@@ -1,7 +1,5 @@
 """Real traffic with passive health checks: docs/mesh/envoy.md."""
 
-from __future__ import annotations
-
 from tests.mesh.harness import MeshTestCase, Response, examples, new_address
 
 

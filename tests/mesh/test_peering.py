@@ -1,7 +1,5 @@
 """Traffic through the mesh gateways of peered clusters and of other datacenters."""
 
-from __future__ import annotations
-
 from tests.mesh.harness import MeshTestCase, examples
 from tests.mesh.peering_steps import connections, export, intend, open_connections, upstream
 

@@ -1,7 +1,5 @@
 """A prepared query as the upstream of a real Envoy."""
 
-from __future__ import annotations
-
 from tests.mesh.harness import MeshTestCase, examples
 
 

@@ -1,7 +1,5 @@
 """The adapter for requests as a caller in the mesh."""
 
-from __future__ import annotations
-
 import os
 import ssl
 from unittest import mock

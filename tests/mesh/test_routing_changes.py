@@ -1,7 +1,5 @@
 """Routing entries are added, changed and removed under steady traffic, and no request fails."""
 
-from __future__ import annotations
-
 import http.client
 from collections import Counter
 from collections.abc import Callable, Iterator

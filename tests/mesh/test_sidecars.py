@@ -1,7 +1,5 @@
 """Envoys as sidecars: the protocols, intentions, and failures."""
 
-from __future__ import annotations
-
 from tests.mesh.harness import MeshTestCase, examples, new_address
 
 #: Envoy names its timeout of a request in this header.

@@ -1,7 +1,5 @@
 """On each way to a service, real requests reach the instances that a model of the manual names."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import ExitStack
 from itertools import count

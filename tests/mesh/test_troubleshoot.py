@@ -1,7 +1,5 @@
 """C{txconsul troubleshoot} with real Envoys."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 

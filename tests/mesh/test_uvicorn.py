@@ -1,7 +1,5 @@
 """Applications under C{txconsul connect uvicorn}, in a cluster with access control."""
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

@@ -1,7 +1,5 @@
 """Probes, metrics and the health check of applications under C{txconsul connect uvicorn}."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """An application under C{txconsul connect uvicorn} gets the same requests as one behind a real Envoy."""
 
-from __future__ import annotations
-
 from collections import Counter
 from random import Random
 

@@ -1,7 +1,5 @@
 """The scheme under C{txconsul connect uvicorn}, and how its connections and workers begin and end."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import signal

@@ -1,7 +1,5 @@
 """Vault becomes the certificate authority, and is left again, while requests flow."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from collections import Counter

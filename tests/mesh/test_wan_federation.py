@@ -1,7 +1,5 @@
 """Two datacenters that are federated through real mesh gateways, as docs/mesh/datacenters.md shows it."""
 
-from __future__ import annotations
-
 from tests.mesh.federation import FederationTestCase
 
 

@@ -1,7 +1,5 @@
 """Which instances get the requests for a service, as the manual says. This uses nothing of the product."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple

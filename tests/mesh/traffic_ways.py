@@ -1,7 +1,5 @@
 """A service with three instances in C{dc1}, and a caller for each way to it."""
 
-from __future__ import annotations
-
 import logging
 import sys
 from collections import Counter

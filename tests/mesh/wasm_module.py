@@ -4,8 +4,6 @@ A tiny module for Envoy. It adds the header C{x-wasm: wasm} to requests, and put
 Source: the specifications of WebAssembly's binary format, and of the Proxy-Wasm ABI 0.2.1.
 """
 
-from __future__ import annotations
-
 _TEXT = b"x-wasm"
 _I32, _CONSTANT, _CALL, _DROP, _END = 0x7F, 0x41, 0x10, 0x1A, 0x0B
 #: Where the text is in the memory; the kinds of header maps and buffers.

@@ -1,7 +1,5 @@
 """The applications that the tests run by C{txconsul connect uvicorn}."""
 
-from __future__ import annotations
-
 import json
 
 from txconsul.client.web.caller import caller_of

@@ -1,7 +1,5 @@
 """Which failures at an entrance count, and when they last."""
 
-from __future__ import annotations
-
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 

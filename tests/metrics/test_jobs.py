@@ -1,7 +1,5 @@
 """When a background job counts as failing, and what its status has."""
 
-from __future__ import annotations
-
 from math import isnan
 
 from twisted.internet.defer import Deferred

@@ -1,7 +1,5 @@
 """Instruments, intervals, and the reported metrics."""
 
-from __future__ import annotations
-
 import math
 from math import nan
 from typing import Any

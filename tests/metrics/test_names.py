@@ -1,7 +1,5 @@
 """The documentation of each metric."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -2,8 +2,6 @@
 C{python -m tests.mutations}: plant each mistake, look for the first seed that finds it, and write the table anew.
 """
 
-from __future__ import annotations
-
 import sys
 import time
 

@@ -2,8 +2,6 @@
 Looks for a seed whose simulated world breaks a law when a mistake is planted.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterable, Sequence
 from pathlib import Path

@@ -2,8 +2,6 @@
 Known mistakes, planted into core and driver from outside: what the simulation must find.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from typing import Any

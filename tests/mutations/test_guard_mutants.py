@@ -1,7 +1,5 @@
 """The check C{tox -e mutate} finds the conditions of a module, and its lists name code that exists."""
 
-from __future__ import annotations
-
 import ast
 from pathlib import Path
 

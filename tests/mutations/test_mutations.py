@@ -1,7 +1,5 @@
 """Each planted mistake is found by the simulation."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import planted_error

@@ -1,7 +1,5 @@
 """Substitutes for the reactor, the poller and the users of a stream, which record their calls."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.error import ConnectionDone

@@ -1,7 +1,5 @@
 """Count the objects in memory."""
 
-from __future__ import annotations
-
 import gc
 
 

@@ -1,7 +1,5 @@
 """Small protocols and factories that record what happens to their connections."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Outgoing TCP connections of the default network."""
 
-from __future__ import annotations
-
 import errno
 import socket
 from typing import Any

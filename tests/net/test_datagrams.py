@@ -1,7 +1,5 @@
 """UDP by a descriptor of our own, without a network."""
 
-from __future__ import annotations
-
 import socket
 from typing import Any
 

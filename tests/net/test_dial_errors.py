@@ -1,7 +1,5 @@
 """Failed connections, in the words of Go's programs."""
 
-from __future__ import annotations
-
 import errno
 
 from twisted.internet.defer import TimeoutError as DeferredTimeout

@@ -1,7 +1,5 @@
 """The order and the bookkeeping of the agent's reactor."""
 
-from __future__ import annotations
-
 import os
 import select
 from threading import Event

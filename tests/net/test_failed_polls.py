@@ -1,7 +1,5 @@
 """One failed C{epoll_ctl} costs at most one connection."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

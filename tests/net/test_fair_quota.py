@@ -1,7 +1,5 @@
 """The shared memory limit."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from hypothesis import given

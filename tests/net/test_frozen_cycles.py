@@ -1,7 +1,5 @@
 """Connections that have ended are freed without the cycle collector, which skips the objects that it has frozen."""
 
-from __future__ import annotations
-
 import gc
 
 from twisted.internet.protocol import Protocol

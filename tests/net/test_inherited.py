@@ -1,7 +1,5 @@
 """Descriptors that are not what an endpoint string says."""
 
-from __future__ import annotations
-
 import os
 import socket
 

@@ -1,7 +1,5 @@
 """One suite for Twisted's TCP transport and for each of ours."""
 
-from __future__ import annotations
-
 from io import BytesIO
 from random import Random
 

@@ -1,7 +1,5 @@
 """Lookups in threads, and connections to the addresses of a name."""
 
-from __future__ import annotations
-
 import socket
 from queue import SimpleQueue
 from threading import Event, Thread

@@ -1,7 +1,5 @@
 """The network without sockets: what may happen between hosts, and that a seed decides it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from random import Random
 from typing import Any

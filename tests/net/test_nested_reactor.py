@@ -1,7 +1,5 @@
 """The timers of a nested reactor follow the monotonic clock, whatever the outer reactor's clock does."""
 
-from __future__ import annotations
-
 from queue import SimpleQueue
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The behaviour of every INetwork, for each provider."""
 
-from __future__ import annotations
-
 import errno
 import os
 import socket

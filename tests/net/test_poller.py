@@ -1,7 +1,5 @@
 """The order in which our own epoll reactor serves connections."""
 
-from __future__ import annotations
-
 import select
 import socket
 from typing import Any

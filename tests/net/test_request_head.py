@@ -1,7 +1,5 @@
 """The heads of outgoing requests."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.net.http_client.request_head import encode_head

@@ -1,7 +1,5 @@
 """A peer that reads slowly keeps its connection, although the kernel takes no more data for a long time."""
 
-from __future__ import annotations
-
 import socket
 import struct
 from math import inf

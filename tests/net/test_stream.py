@@ -1,7 +1,5 @@
 """A connection as a descriptor, on a pair of connected sockets, without a reactor."""
 
-from __future__ import annotations
-
 import socket
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The rate limit of the log."""
 
-from __future__ import annotations
-
 from twisted.internet.task import Clock
 from twisted.logger import formatEvent
 from twisted.trial.unittest import SynchronousTestCase

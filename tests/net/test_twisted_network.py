@@ -1,7 +1,5 @@
 """The network of the transport C{twisted} behaves as the default one."""
 
-from __future__ import annotations
-
 import os
 import socket
 import stat

@@ -5,8 +5,6 @@ L{tests.omissions.test_omissions} leaves out or empties each field in turn. If t
 the row must cite the sentence of the manual that says so.
 """
 
-from __future__ import annotations
-
 import json
 from base64 import b64encode
 from collections.abc import Mapping

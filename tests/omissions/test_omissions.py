@@ -4,8 +4,6 @@ Each field of each restriction is left out, and emptied.
 The result must be a refusal, a warning, or no more access than before. Otherwise the manual must say what it means.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterator
 from fnmatch import fnmatchcase

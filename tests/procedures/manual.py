@@ -1,7 +1,5 @@
 """The table of the manual's procedures that a cluster in memory can run."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 from functools import cache, partial
 

@@ -1,7 +1,5 @@
 """Runs a procedure in a cluster in memory, in the manual's order or in another."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Sequence
 from itertools import pairwise

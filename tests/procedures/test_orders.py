@@ -1,7 +1,5 @@
 """Steps of the manual's procedures that are swapped, repeated, or started before the last has finished."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from twisted.trial.unittest import SynchronousTestCase

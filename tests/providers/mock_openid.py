@@ -1,7 +1,5 @@
 """A small OpenID provider and Kubernetes API for simulated networks, with a switch for each quirk of real ones."""
 
-from __future__ import annotations
-
 import gzip
 import json
 import zlib

@@ -1,7 +1,5 @@
 """Small plugins, with switches that make them misbehave."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Auth methods: accepted and refused tokens."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 from unittest import mock

@@ -1,7 +1,5 @@
 """The servers' own authority."""
 
-from __future__ import annotations
-
 from collections.abc import Coroutine
 from random import Random
 from typing import Any

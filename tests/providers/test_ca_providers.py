@@ -1,7 +1,5 @@
 """The storage and the thread that the plugin of a certificate authority gets."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.defer import Deferred

@@ -1,7 +1,5 @@
 """The contract tests, for the built-in certificate authority, auth methods and metric exporters, and for plugins."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

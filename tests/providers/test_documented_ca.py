@@ -1,7 +1,5 @@
 """The CA provider of docs/extending/ca.md."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Fetching documents: proxies, redirects and TLS."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.protocol import Factory, Protocol

@@ -1,7 +1,5 @@
 """Patterns in selectors and claim assertions, for a login that lacks the claim."""
 
-from __future__ import annotations
-
 import re
 from itertools import product
 

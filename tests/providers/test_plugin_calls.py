@@ -1,7 +1,5 @@
 """The caller of plugins, and the proxies for their objects. L{tests.providers.test_plugin_faults} uses whole agents."""
 
-from __future__ import annotations
-
 import gc
 import json
 from inspect import unwrap

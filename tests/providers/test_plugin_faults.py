@@ -4,8 +4,6 @@ Each method of each kind of plugin raises once, and then works. The tests are ma
 The agent recovers, or stops if it must. No request hangs, and the log leads to the line in the plugin, without secrets.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable
 from functools import partial

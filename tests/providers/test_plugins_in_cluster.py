@@ -1,7 +1,5 @@
 """Plugins for the certificate authority, auth methods and metrics, in whole agents."""
 
-from __future__ import annotations
-
 import json
 from itertools import count, pairwise
 from typing import Any

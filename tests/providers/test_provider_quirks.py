@@ -1,7 +1,5 @@
 """Logins of each type at a provider with one quirk or fault at a time. The auth methods run without an agent."""
 
-from __future__ import annotations
-
 import gzip
 import json
 from unittest.mock import patch

@@ -4,8 +4,6 @@ Several Raft cores with their disks and network, controlled step by step by a te
 A message is delivered only by L{Cluster.run}. Time advances only by L{Cluster.timeout} and L{Cluster.wait}.
 """
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

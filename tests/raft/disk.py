@@ -1,7 +1,5 @@
 """A log store for tests of the core: a list, with a disk that can be slow or full."""
 
-from __future__ import annotations
-
 from txconsul.records.raft.log import Entry
 
 

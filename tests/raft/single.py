@@ -1,7 +1,5 @@
 """Helpers for tests of a single core: its inputs and outputs."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.raft.cluster import Cluster

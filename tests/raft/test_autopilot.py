@@ -2,8 +2,6 @@
 Tests for L{txconsul.raft.autopilot}.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from hypothesis import given

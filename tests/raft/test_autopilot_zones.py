@@ -1,7 +1,5 @@
 """When autopilot removes a failed standby."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.raft.autopilot import AutopilotSettings, Known, NodeStatus, assess

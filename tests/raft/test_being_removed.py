@@ -1,7 +1,5 @@
 """A voter whose removal is not committed yet may be the only server that can commit it."""
 
-from __future__ import annotations
-
 from random import Random
 
 from twisted.trial.unittest import SynchronousTestCase

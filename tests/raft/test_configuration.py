@@ -1,7 +1,5 @@
 """The members of a group."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.raft.cluster import configuration, entry, log_of

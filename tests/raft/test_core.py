@@ -1,7 +1,5 @@
 """The methods of the core, and the rules for its driver."""
 
-from __future__ import annotations
-
 from random import Random
 
 from twisted.trial.unittest import SynchronousTestCase

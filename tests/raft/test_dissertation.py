@@ -3,8 +3,6 @@ The statements of Ongaro's dissertation on membership changes (with Raft 6), lea
 (with Raft 8).
 """
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.raft.cluster import Cluster

@@ -1,7 +1,5 @@
 """Invalid messages never raise an exception, and never break a server's own guarantees."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

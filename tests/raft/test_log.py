@@ -1,7 +1,5 @@
 """The core's view of its log."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.raft.cluster import entry

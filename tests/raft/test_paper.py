@@ -3,8 +3,6 @@ The statements of the Raft paper: Ongaro and Ousterhout's extended version (Raft
 of Ongaro's dissertation, are in L{test_dissertation}.
 """
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.raft.cluster import Cluster, configuration, entry

@@ -1,7 +1,5 @@
 """What a follower does with a leader's read index. Raft dissertation 6.4"""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.raft.cluster import Cluster

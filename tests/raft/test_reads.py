@@ -1,7 +1,5 @@
 """Rounds, and the reads that wait for them."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.raft.reads import ROUND_SECONDS, Reads, Rounds

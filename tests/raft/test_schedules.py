@@ -5,8 +5,6 @@ full disks, partitions, snapshots, and membership changes.
 The simulation does the same with whole servers. This test is faster, and closer to the core.
 """
 
-from __future__ import annotations
-
 import contextlib
 from random import Random
 

@@ -5,8 +5,6 @@ C{REWRITE=1 trial tests.raft.test_transcripts} rewrites the events. Read the dif
 commands are L{Script}'s methods.
 """
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

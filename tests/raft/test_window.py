@@ -1,7 +1,5 @@
 """The bytes on their way to a follower."""
 
-from __future__ import annotations
-
 from collections import deque
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """Format messages, outputs and entries for transcripts: entries as C{term/index}."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Agents as processes, with the files of the documentation's example of C{auto_config}."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

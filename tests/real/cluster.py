@@ -3,8 +3,6 @@ A datacenter of agents as processes: servers and clients, each with a loopback a
 there.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import signal

@@ -8,8 +8,6 @@ everything that was written or read, C{consistent} or by default, must be linear
 what the clients do; when what happens is up to the machine.
 """
 
-from __future__ import annotations
-
 import argparse
 import shutil
 import signal

@@ -1,7 +1,5 @@
 """Several agents as processes, with certificates of C{txconsul tls}; some may be other programs' agents."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from typing import Any

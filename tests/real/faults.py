@@ -1,7 +1,5 @@
 """Faults of the processes of a datacenter: they are killed, suspended and restarted, as a seed chooses."""
 
-from __future__ import annotations
-
 from collections import Counter
 from random import Random
 from typing import TYPE_CHECKING

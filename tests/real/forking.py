@@ -3,8 +3,6 @@ Programs forked by a process that has imported all their modules: tests start hu
 about a second of CPU time on its imports.
 """
 
-from __future__ import annotations
-
 import atexit
 import contextlib
 import ctypes

@@ -3,8 +3,6 @@ Run tests that use clouds' libraries where no other machine can be reached: in a
 loopback interface, without the user's environment and home.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 import subprocess

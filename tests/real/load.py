@@ -3,8 +3,6 @@ Writers on keep-alive connections, for the plug-pulling test: one thread, many r
 was sent, what was acknowledged, and therefore of what must be found afterwards.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import select

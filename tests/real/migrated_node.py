@@ -1,7 +1,5 @@
 """A machine whose agent is replaced by one of another program, as in C{docs/migrating.md}."""
 
-from __future__ import annotations
-
 import json
 from base64 import b64encode
 from pathlib import Path

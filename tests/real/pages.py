@@ -6,8 +6,6 @@ that the page shows is written, and a program that it starts runs until the end.
 until its output is right.
 """
 
-from __future__ import annotations
-
 import re
 import select
 import shlex

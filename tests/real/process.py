@@ -4,8 +4,6 @@ Agents as processes of their own, for tests: each has a directory, listens on a 
 Whoever waits here waits for something to happen, with a deadline: a line of the log, the end of the process, an answer.
 """
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import json

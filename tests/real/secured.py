@@ -1,7 +1,5 @@
 """The secrets of secured agents, for tests that look for them where they must not be."""
 
-from __future__ import annotations
-
 import json
 import re
 from base64 import b64decode

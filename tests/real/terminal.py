@@ -1,7 +1,5 @@
 """An interactive shell on a pseudo-terminal, which is independent of the terminal and the signals of the tests."""
 
-from __future__ import annotations
-
 import os
 import select
 import signal

@@ -1,7 +1,5 @@
 """The example of C{auto_config} in docs/tls.md, with real processes."""
 
-from __future__ import annotations
-
 import signal
 import sys
 

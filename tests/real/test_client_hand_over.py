@@ -1,7 +1,5 @@
 """The signals of a server process that hands its client agents over."""
 
-from __future__ import annotations
-
 import socket
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A datacenter of processes that are killed, paused and restarted."""
 
-from __future__ import annotations
-
 import signal
 import socket
 import sys

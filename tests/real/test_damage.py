@@ -2,8 +2,6 @@
 Data directories that were damaged, are in use, are newer than the program, or are full.
 """
 
-from __future__ import annotations
-
 import atexit
 import os
 import re

@@ -1,7 +1,5 @@
 """The commands of docs/datacenters.md, with real servers at loopback addresses of their own."""
 
-from __future__ import annotations
-
 import os
 import re
 

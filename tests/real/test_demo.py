@@ -1,7 +1,5 @@
 """C{txconsul demo}, and the cluster of processes below it."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

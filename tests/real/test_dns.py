@@ -1,7 +1,5 @@
 """DNS of a process: the port, UDP and TCP, the wildcard address, and what cannot be listened on."""
 
-from __future__ import annotations
-
 import json
 import socket
 

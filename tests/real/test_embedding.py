@@ -1,7 +1,5 @@
 """An agent in the process of an application."""
 
-from __future__ import annotations
-
 import os
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A datacenter whose agents use TLS."""
 
-from __future__ import annotations
-
 import re
 import socket
 import ssl

@@ -1,7 +1,5 @@
 """Agents with inherited sockets, and behind the real HAProxy."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import signal

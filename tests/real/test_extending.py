@@ -1,7 +1,5 @@
 """The examples in docs/extending and their tests, saved and run as a reader would."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

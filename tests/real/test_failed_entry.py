@@ -1,7 +1,5 @@
 """The manual's steps after a log entry has stopped the servers, with a planted bug."""
 
-from __future__ import annotations
-
 import json
 import re
 import sys

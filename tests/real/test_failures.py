@@ -3,8 +3,6 @@ Rare failures, which a script causes in a whole agent: a failing disk, a command
 without file descriptors.
 """
 
-from __future__ import annotations
-
 import contextlib
 import resource
 import socket

@@ -1,7 +1,5 @@
 """An agent goes on serving while one of its files cannot be written. Opening a FIFO hangs, as on a bad disk."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 from pathlib import Path

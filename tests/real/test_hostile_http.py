@@ -6,8 +6,6 @@ the work that such clients cause.
 C{TXCONSUL_MEASURES} names a file to which each test adds a line with its measurements.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import resource

@@ -4,8 +4,6 @@ the others are served, and the agent's memory and log stay limited. L{tests.requ
 that such peers cause.
 """
 
-from __future__ import annotations
-
 import select
 import socket
 import struct

@@ -2,8 +2,6 @@
 HTTPS as an agent's users meet it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import shutil
 import signal

@@ -1,7 +1,5 @@
 """Agents that join by themselves, as processes."""
 
-from __future__ import annotations
-
 import socket
 
 from tests.real.process import DEADLINE_SECONDS, ProcessTestCase

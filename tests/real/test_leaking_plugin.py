@@ -1,7 +1,5 @@
 """A client agent whose plugin leaves a reference cycle in each run of a check."""
 
-from __future__ import annotations
-
 import re
 import sys
 

@@ -1,7 +1,5 @@
 """Agents that join, and that leave, as processes."""
 
-from __future__ import annotations
-
 import signal
 
 from tests.real.process import ProcessTestCase

@@ -1,7 +1,5 @@
 """What a client agent has loaded once it runs. L{tests.agent.test_loaded_modules} checks the time before its start."""
 
-from __future__ import annotations
-
 import re
 import sys
 

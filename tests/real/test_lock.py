@@ -1,7 +1,5 @@
 """C{txconsul lock} as a process: the lock, its duration, and the end of the program."""
 
-from __future__ import annotations
-
 import fcntl
 import signal
 import sys

@@ -1,7 +1,5 @@
 """Rotation of logs by another program, such as logrotate."""
 
-from __future__ import annotations
-
 import os
 import signal
 from urllib.request import urlopen

@@ -1,7 +1,5 @@
 """The metrics of a process, as monitoring reads them."""
 
-from __future__ import annotations
-
 from prometheus_client.parser import text_string_to_metric_families
 
 from tests.real.process import ProcessTestCase

@@ -5,8 +5,6 @@ If C{TXCONSUL_TEST_CONSUL} is the path of a consul 1.21 program, the clusters mo
 they move from txconsul to txconsul, which needs the same files.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 from typing import Any

@@ -4,8 +4,6 @@ Pulling the plug: an agent under load is killed at a random moment, again and ag
 C{TXCONSUL_SEED_BASE} picks the moments.
 """
 
-from __future__ import annotations
-
 import base64
 from random import Random
 from typing import Any

@@ -1,7 +1,5 @@
 """Agents that are forked by a background process which has loaded their modules (C{TXCONSUL_KEEP_LOADED})."""
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

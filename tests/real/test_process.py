@@ -2,8 +2,6 @@
 The agent as a process: signals, its supervisor, its logs, its exit statuses, and a wall clock that is set back.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """The examples below README's headings, and those of the manual that use default ports or twist."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

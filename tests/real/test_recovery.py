@@ -1,7 +1,5 @@
 """The recovery of a server without its group, as a process."""
 
-from __future__ import annotations
-
 import json
 import sys
 

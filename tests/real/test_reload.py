@@ -1,7 +1,5 @@
 """The effect of a reload on a running agent, and on its open streams."""
 
-from __future__ import annotations
-
 import signal
 import socket
 import ssl

@@ -1,7 +1,5 @@
 """One table of tests for Twisted's own web server and each of our services, under each way to run them."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

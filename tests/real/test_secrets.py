@@ -1,7 +1,5 @@
 """No secret of a secured cluster is in what its agents log or show."""
 
-from __future__ import annotations
-
 import json
 import tarfile
 

@@ -1,7 +1,5 @@
 """Each signal that Consul handles, at each phase, under each program that runs an agent; and the exit."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

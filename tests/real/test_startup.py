@@ -2,8 +2,6 @@
 Starting with a large state: C{benchmarks/startup.py} measures a million keys, this test a tenth.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from benchmarks.startup import build, start

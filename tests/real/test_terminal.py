@@ -1,7 +1,5 @@
 """C{lock} and C{watch} on a pseudo-terminal: pagers, password prompts, Ctrl-C and Ctrl-Z."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import sys

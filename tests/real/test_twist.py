@@ -2,8 +2,6 @@
 C{twist txconsul}, as the README's first command runs it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

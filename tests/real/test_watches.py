@@ -3,8 +3,6 @@ Watches as processes: those of an agent's configuration over a restart and a rel
 and the command that shows a log.
 """
 
-from __future__ import annotations
-
 import json
 import signal
 import sys

@@ -1,7 +1,5 @@
 """Real agents on a Python from which Linux's calls are removed. script/without-linux runs these tests."""
 
-from __future__ import annotations
-
 import os
 import resource
 import socket

@@ -1,7 +1,5 @@
 """Records with each type of field that a filter can select."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from txconsul.records.base import Record, Text, Time, Uint

@@ -1,7 +1,5 @@
 """Compare values whatever the order of their maps."""
 
-from __future__ import annotations
-
 from typing import Any
 
 

@@ -1,7 +1,5 @@
 """Hypothesis strategies for records, derived from their declarations."""
 
-from __future__ import annotations
-
 from functools import cache
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The warnings about claims that no mapping provides."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.records.acl.claim_warnings import binding_rule_warnings, claim_assertion_warnings

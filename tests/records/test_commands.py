@@ -1,7 +1,5 @@
 """The records of log commands and snapshots are decoded, and encoded to Consul's bytes."""
 
-from __future__ import annotations
-
 import contextlib
 
 from hypothesis import given, settings

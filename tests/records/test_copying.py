@@ -1,7 +1,5 @@
 """Copies between records."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.records.base import Record

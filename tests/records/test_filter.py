@@ -1,7 +1,5 @@
 """Filters: each operator with each type of field, errors, and the time for an expression."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from hypothesis import given, settings

@@ -4,8 +4,6 @@ Every selector in Consul's documentation, with its documented operators.
 Source: Consul's documentation of the catalog, health and agent HTTP APIs, the tables below each C{filter} parameter.
 """
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.language.bexpr_grammar import BadExpression, Operator

@@ -1,7 +1,5 @@
 """Tests for L{txconsul.records.memory_size}."""
 
-from __future__ import annotations
-
 import tracemalloc
 from random import Random
 

@@ -1,7 +1,5 @@
 """Rules for the metadata of nodes and services."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.errors import InvalidRequest

@@ -1,7 +1,5 @@
 """Record the data and the names of this checkout as a release, under its version: C{python -m tests.released}."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import sys

@@ -4,8 +4,6 @@ What a recording adds to the data of the release before. Add each kind that is s
 Nothing here may expire, or have a response that depends on the time.
 """
 
-from __future__ import annotations
-
 from txconsul import __version__
 
 #: The default checks of a sidecar would connect to its port.

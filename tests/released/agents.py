@@ -1,7 +1,5 @@
 """Agents at the loopback addresses that the recorded data has. Test processes take turns at them."""
 
-from __future__ import annotations
-
 import json
 import re
 import socket

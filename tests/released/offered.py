@@ -4,8 +4,6 @@ The names that txconsul offers today, and those of the last release. The files i
 C{names/samples.txt} has settings with values that it has accepted. A recording does not change that file.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from pathlib import Path

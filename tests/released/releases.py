@@ -20,8 +20,6 @@ From 21 December 2034, the plain server replaces the recorded root of its mesh, 
 of the secured agents and the states of the TTL checks end in December 2036.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import tarfile

@@ -1,7 +1,5 @@
 """Today's responses, compared with those of a release."""
 
-from __future__ import annotations
-
 import difflib
 import json
 from typing import Any

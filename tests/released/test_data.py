@@ -1,7 +1,5 @@
 """Today's agents on the data of each release."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

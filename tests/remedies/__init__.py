@@ -5,8 +5,6 @@ Mark such a test, or its class, with L{follows}. A remedy that no test follows n
 module for its subject: a dictionary from the remedy's function to the reason. C{test_rules.py} checks both.
 """
 
-from __future__ import annotations
-
 #: The functions of C{txconsul.remedies} that the imported tests follow.
 FOLLOWED = set()
 

@@ -1,7 +1,5 @@
 """An operator who does what a text about a data directory says, and nothing else, to agents with real files."""
 
-from __future__ import annotations
-
 import re
 import shlex
 

@@ -1,7 +1,5 @@
 """Several datacenters with a mesh, and an operator who does what a text says."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

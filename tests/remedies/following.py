@@ -1,7 +1,5 @@
 """What an operator does with the text of a remedy, and what must hold afterwards."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -1,7 +1,5 @@
 """An operator who adds, removes and moves agents in memory, as a text says."""
 
-from __future__ import annotations
-
 import re
 from functools import partial
 

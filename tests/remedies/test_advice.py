@@ -1,7 +1,5 @@
 """Runs the commands that findings print, and sees the findings go without harm to the cluster."""
 
-from __future__ import annotations
-
 import ast
 import json
 import re

@@ -1,7 +1,5 @@
 """The remedies for a server's data directory, followed word for word."""
 
-from __future__ import annotations
-
 import re
 import shutil
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The remedies for lost datacenters, the choice of the primary, and paused replication."""
 
-from __future__ import annotations
-
 import re
 from uuid import UUID
 

@@ -1,7 +1,5 @@
 """Follows the remedy for a log entry that stops the servers, with a planted bug."""
 
-from __future__ import annotations
-
 import re
 import shlex
 

@@ -1,7 +1,5 @@
 """Follows the manual's steps that replace the management token of a secured cluster."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -1,7 +1,5 @@
 """Follows the remedies that add, remove or move an agent. C{test_advice.py} has those that are only commands."""
 
-from __future__ import annotations
-
 import re
 
 from tests import slow

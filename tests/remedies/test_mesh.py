@@ -1,7 +1,5 @@
 """The remedies that change a certificate authority, or a cluster peering."""
 
-from __future__ import annotations
-
 import os
 import re
 

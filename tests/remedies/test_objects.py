@@ -1,7 +1,5 @@
 """Follows the remedies that change or delete a stored object."""
 
-from __future__ import annotations
-
 from tests import slow
 from tests.agent.doctor.faults import FaultTestCase, SecuredFaultTestCase
 from tests.remedies import follows

@@ -1,7 +1,5 @@
 """What a reload does with the tokens of C{set-agent-token}, what the operator is told, and whether the advice works."""
 
-from __future__ import annotations
-
 import re
 from itertools import product
 from pathlib import Path

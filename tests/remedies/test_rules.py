@@ -1,7 +1,5 @@
 """Rules about all remedies: each is used, is followed by a test or listed, and names only sections that exist."""
 
-from __future__ import annotations
-
 import ast
 import inspect
 import pkgutil

@@ -1,7 +1,5 @@
 """Follows the remedies that keep a lost server, a removed agent or another cluster out."""
 
-from __future__ import annotations
-
 import re
 import shlex
 

@@ -1,7 +1,5 @@
 """Follows the remedies that switch on access control or encryption. A secured cluster always has both."""
 
-from __future__ import annotations
-
 import re
 from functools import partial
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Follows the remedies for a server whose role, bootstrap mode or keyring does not fit its cluster."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Follows the remedy for a secondary datacenter that cannot check tokens."""
 
-from __future__ import annotations
-
 import re
 
 from tests import slow

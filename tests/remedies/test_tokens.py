@@ -1,7 +1,5 @@
 """Follows the remedies that create, replace or delete a token."""
 
-from __future__ import annotations
-
 import re
 
 from tests import slow

@@ -1,7 +1,5 @@
 """All cases."""
 
-from __future__ import annotations
-
 from tests.request_sizes import http_cases, other_cases
 from tests.request_sizes.measuring import Case
 from txconsul.api.http.route_table import ROUTES_WITH_ACL

@@ -1,7 +1,5 @@
 """The parts of HTTP requests, and the shapes in which they grow."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterator
 from functools import partial

@@ -1,7 +1,5 @@
 """Sends requests of growing size to agents in memory, and measures their cost and the longest turn."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from contextlib import nullcontext

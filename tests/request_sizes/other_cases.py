@@ -1,7 +1,5 @@
 """The parts of DNS, gRPC and RPC requests, and the shapes in which they grow."""
 
-from __future__ import annotations
-
 import re
 import struct
 from collections.abc import Callable, Iterator

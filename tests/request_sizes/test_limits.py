@@ -1,7 +1,5 @@
 """What users send is within the limits, and each limit has a clear refusal."""
 
-from __future__ import annotations
-
 import base64
 import json
 from urllib.parse import quote

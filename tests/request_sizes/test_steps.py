@@ -1,7 +1,5 @@
 """The quick version of C{benchmarks.request_sizes}: without a token, and in lines of Python instead of time."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from twisted.internet.protocol import Factory

@@ -3,8 +3,6 @@ Fuzz a server port: calls, frames of yamux and txconsul, snapshots, subscription
 values, lengths and order are sent to a whole in-memory server.
 """
 
-from __future__ import annotations
-
 import struct
 from collections import Counter, deque
 from collections.abc import Callable

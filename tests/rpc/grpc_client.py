@@ -1,7 +1,5 @@
 """A gRPC client for tests: one connection to a server, without a network."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from h2.connection import H2Connection

@@ -1,7 +1,5 @@
 """A Raft server with in-memory stores and real connections."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from random import Random
 from typing import Any

@@ -1,7 +1,5 @@
 """Connections for tests of the Raft transport, controlled by the test."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.defer import Deferred

@@ -1,7 +1,5 @@
 """Many long replies on one connection do not all arrive at once."""
 
-from __future__ import annotations
-
 from tests.rpc.wire import PEER, WireCase
 from txconsul.rpc import arriving_replies
 from txconsul.rpc.arriving_replies import ArrivingReplies

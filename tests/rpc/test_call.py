@@ -1,7 +1,5 @@
 """Requests and responses on a stream."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from hypothesis import given

@@ -1,7 +1,5 @@
 """Incoming calls, valid and invalid."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """A call does not wait behind a flood of others: neither at the server, nor in the connection."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Calls in frames, between two hosts on a simulated network."""
 
-from __future__ import annotations
-
 import gc
 from collections.abc import Iterator
 from itertools import product

@@ -1,7 +1,5 @@
 """A short attack on a whole server; C{tox -e fuzz} runs a longer one."""
 
-from __future__ import annotations
-
 from random import Random
 
 from twisted.trial.unittest import SynchronousTestCase

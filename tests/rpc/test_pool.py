@@ -1,7 +1,5 @@
 """Calls between two hosts on a simulated network."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.defer import CancelledError, Deferred

@@ -1,7 +1,5 @@
 """Selecting a server."""
 
-from __future__ import annotations
-
 from collections import Counter
 from random import Random
 

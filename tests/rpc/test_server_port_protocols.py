@@ -1,7 +1,5 @@
 """The first byte of a connection."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.address import IPv4Address

@@ -1,7 +1,5 @@
 """Calls inside TLS on a simulated network."""
 
-from __future__ import annotations
-
 import gc
 from io import BytesIO
 

@@ -1,7 +1,5 @@
 """Two hosts on a simulated network: a server with a server port, and its client."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from random import Random
 from typing import Any

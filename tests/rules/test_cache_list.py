@@ -1,7 +1,5 @@
 """docs/internals/caching.md lists every cache."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -2,8 +2,6 @@
 Links in the documentation and mentions of its pages in the code.
 """
 
-from __future__ import annotations
-
 import ast
 import json
 import re

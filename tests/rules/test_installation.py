@@ -1,7 +1,5 @@
 """What users are told to install. No index has txconsul, so that name would give an error or a stranger's package."""
 
-from __future__ import annotations
-
 import re
 
 from twisted.trial.unittest import SynchronousTestCase

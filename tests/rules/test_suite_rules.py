@@ -1,7 +1,5 @@
 """Rules for the tests themselves, so that the same commit has the same result on each machine."""
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """What differs between Linux and macOS is used only in C{txconsul/system}."""
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Users' bytes become text in one place."""
 
-from __future__ import annotations
-
 import re
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """A pool of Serf nodes, on the network of tests.swim.pool."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Network coordinates for tests."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from hypothesis import strategies as st

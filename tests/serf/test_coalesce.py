@@ -1,7 +1,5 @@
 """Coalescing several events to one."""
 
-from __future__ import annotations
-
 from random import Random
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """Network coordinates: distances, and the comparable coordinates of two nodes."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from twisted.trial.unittest import SynchronousTestCase
 

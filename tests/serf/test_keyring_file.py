@@ -1,7 +1,5 @@
 """Keyring files."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 from base64 import b64encode

@@ -1,7 +1,5 @@
 """Key queries whose responses are lost."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 

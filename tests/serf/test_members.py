@@ -1,7 +1,5 @@
 """Intents of the same time, and the index of servers."""
 
-from __future__ import annotations
-
 from itertools import permutations
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """Pools of Serf nodes: members, events, queries and keys, in virtual time."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 from functools import partial
 

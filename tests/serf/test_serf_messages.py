@@ -1,7 +1,5 @@
 """Serf's messages, compared with recorded ones."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from random import Random

@@ -1,7 +1,5 @@
 """Serf's snapshot file: its lines give the members, also after damage."""
 
-from __future__ import annotations
-
 from random import Random
 
 from hypothesis import given

@@ -1,7 +1,5 @@
 """Vivaldi: the recorded steps, and invariants after any step."""
 
-from __future__ import annotations
-
 from random import Random
 
 from hypothesis import given

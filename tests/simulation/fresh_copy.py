@@ -1,7 +1,5 @@
 """Responses that are computed from a fresh copy of the state, without any cache. They are what L{truth} expects."""
 
-from __future__ import annotations
-
 import dataclasses
 import json
 import re

@@ -1,7 +1,5 @@
 """For tests that plant errors for a simulation's own rules."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from simulation.agents import AgentsWorld

@@ -1,7 +1,5 @@
 """Random writes for L{truth}. They use the few names that the reads of L{tests.api.http.route_samples} ask for."""
 
-from __future__ import annotations
-
 from tests.api.http.route_samples import RULES
 
 NODES = ("one", "two", "three", "hidden", "a.b", "ext")

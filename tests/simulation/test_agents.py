@@ -1,7 +1,5 @@
 """Simulated clusters of whole agents with faults, and planted errors that they must find."""
 
-from __future__ import annotations
-
 from typing import Any
 from unittest.mock import patch
 

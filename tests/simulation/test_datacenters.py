@@ -1,7 +1,5 @@
 """Simulated federations with faults, and planted errors that their rules must find."""
 
-from __future__ import annotations
-
 from unittest.mock import patch
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """The doctor with each fault of the simulations, and planted errors that its rules must find."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 

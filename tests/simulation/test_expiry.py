@@ -1,7 +1,5 @@
 """Keys that expire, in simulated clusters with faults; and planted errors that these must find."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The seeds that have ever failed in the simulations with whole agents. They are too slow for each change."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from simulation.seeds import simulate

@@ -1,7 +1,5 @@
 """The report of a failed simulation, which must be reproducible."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Simulated pools of SWIM nodes: a small one for each experiment."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from simulation.__main__ import main

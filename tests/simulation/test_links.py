@@ -1,7 +1,5 @@
 """The simulation of thin links, forgotten connections and servers that are cut off."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from simulation.links.world import SCENARIOS

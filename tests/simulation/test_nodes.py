@@ -1,7 +1,5 @@
 """Rebuilt and renamed nodes in simulated clusters, and planted errors that these must find."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """Ordinary life without faults, and planted errors that its rules must find."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from simulation.invariants import InvariantViolated

@@ -1,7 +1,5 @@
 """Simulated client agents that restart without servers, and planted errors that the rules must find."""
 
-from __future__ import annotations
-
 import contextlib
 from unittest.mock import patch
 

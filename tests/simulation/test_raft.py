@@ -1,7 +1,5 @@
 """Simulated Raft groups with faults."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Keys that one datacenter copies from another, in simulations with faults; and planted errors that these must find."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Simulated servers that are stopped by signals under random faults, and planted errors that the rule must find."""
 
-from __future__ import annotations
-
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 

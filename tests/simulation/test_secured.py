@@ -1,7 +1,5 @@
 """Two simulated years of a secured cluster, and planted errors that the rules must find."""
 
-from __future__ import annotations
-
 from unittest.mock import patch
 
 from twisted.logger import Logger

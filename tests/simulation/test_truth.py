@@ -1,7 +1,5 @@
 """Responses equal those from a fresh copy of the state, and planted mistakes that this comparison must find."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from twisted.internet.defer import gatherResults

@@ -1,7 +1,5 @@
 """Years of a secured federation without an operator; and renewals that are left out, which the rules must notice."""
 
-from __future__ import annotations
-
 from collections import deque
 
 from twisted.trial.unittest import SynchronousTestCase

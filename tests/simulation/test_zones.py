@@ -1,7 +1,5 @@
 """Redundancy zones in simulated clusters, and planted errors that these must find."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from simulation.seeds import simulate

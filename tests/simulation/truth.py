@@ -8,8 +8,6 @@ rows.
     python -m tests.simulation.truth --seeds 20 [--first SEED] [--rounds N]
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import re

@@ -1,7 +1,5 @@
 """ACL commands for tests: short forms, and random ones for the same objects."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Drive a state machine with commands, each encoded and at the next index."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from txconsul.records.base import Record

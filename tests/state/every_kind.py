@@ -1,7 +1,5 @@
 """A state with objects of every kind."""
 
-from __future__ import annotations
-
 import io
 
 from tests.state.acl_commands import AccessControlled, uuid

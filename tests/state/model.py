@@ -9,8 +9,6 @@ A query is C{(kind, argument)}. L{Model.ask} returns its index, its result, and 
 query returns when a command changes this data and the index has passed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from copy import deepcopy
 from typing import Any

@@ -1,7 +1,5 @@
 """Make templates of prepared queries: ordinary and damaged ones, and those with odd numbers or extreme shapes."""
 
-from __future__ import annotations
-
 from random import Random
 
 from txconsul.records.catalog.prepared_queries import PreparedQuery, QueryTemplateOptions, ServiceQuery

@@ -4,8 +4,6 @@ Random sequences of commands, for the model and for the real store.
 A generated command compares with no index, the right one or a wrong one. L{settled} replaces these by numbers.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """The digests of tables."""
 
-from __future__ import annotations
-
 from collections import deque
 from io import BytesIO
 

@@ -1,7 +1,5 @@
 """The work for one more object grows linearly, not quadratically. This is counted, not timed."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable
 from typing import Any
 

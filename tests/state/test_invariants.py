@@ -1,7 +1,5 @@
 """Invariants after any commands for the catalog and its sessions."""
 
-from __future__ import annotations
-
 import io
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The state machine: supported and unknown commands."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from hypothesis import given, settings

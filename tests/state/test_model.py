@@ -1,7 +1,5 @@
 """Compare the store with a simple model; the endpoints are compared in L{tests.api.methods.test_model}."""
 
-from __future__ import annotations
-
 import io
 from functools import partial
 from typing import Any

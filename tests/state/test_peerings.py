@@ -1,7 +1,5 @@
 """Cluster peerings, and the separate catalogs of imported services."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """Prepared queries: storage, lookup by name, and templates."""
 
-from __future__ import annotations
-
 import contextlib
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Any template in the log is applied or refused, with little work and little of Python's stack."""
 
-from __future__ import annotations
-
 import contextlib
 from io import BytesIO
 from random import Random

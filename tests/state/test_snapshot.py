@@ -1,7 +1,5 @@
 """Snapshots in Consul's format: writing and restoring."""
 
-from __future__ import annotations
-
 import io
 import tarfile
 from typing import Any

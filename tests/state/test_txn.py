@@ -1,7 +1,5 @@
 """Transactions: all operations or none are applied, and every failure is reported."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.state.driving import Driven, key_op, rows

@@ -1,7 +1,5 @@
 """An in-memory disk with faults, and workers that a test controls."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

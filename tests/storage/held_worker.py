@@ -1,7 +1,5 @@
 """A worker for a disk that hangs."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Check the errors of a store."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.defer import Deferred

@@ -1,7 +1,5 @@
 """Files that gossip writes: appending, replacing, and disks that are full or fail."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

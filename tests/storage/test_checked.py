@@ -1,7 +1,5 @@
 """Reading a file while its checksum is verified."""
 
-from __future__ import annotations
-
 from io import BytesIO
 
 from twisted.trial.unittest import SynchronousTestCase

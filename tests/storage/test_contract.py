@@ -1,7 +1,5 @@
 """The contract tests for every implementation."""
 
-from __future__ import annotations
-
 import os
 from typing import Any
 

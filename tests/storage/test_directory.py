@@ -1,7 +1,5 @@
 """The data directory: only one process may use it, its format must be supported, and errors are clear."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import stat

@@ -1,7 +1,5 @@
 """The thread of a store, with the real reactor."""
 
-from __future__ import annotations
-
 import os
 import threading
 from queue import SimpleQueue

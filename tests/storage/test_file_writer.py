@@ -1,7 +1,5 @@
 """Small files are written in the background."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from threading import Barrier
 from unittest.mock import Mock

@@ -1,7 +1,5 @@
 """The cache of the newest entries of the log."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.records.raft.log import Entry

@@ -1,7 +1,5 @@
 """What the stores of a Raft server count."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.storage.disk import FakeDisk

@@ -1,7 +1,5 @@
 """In-memory stores: their content after a crash."""
 
-from __future__ import annotations
-
 from random import Random
 
 from hypothesis import given

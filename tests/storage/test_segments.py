@@ -1,7 +1,5 @@
 """The rules of the segment log: group commit, recovery at start, and disk failures."""
 
-from __future__ import annotations
-
 import errno
 from random import Random
 

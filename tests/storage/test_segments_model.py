@@ -1,7 +1,5 @@
 """Compare the log with a list, for random operations, full disks, crashes and restarts."""
 
-from __future__ import annotations
-
 from random import Random
 
 from hypothesis import Phase, given, settings

@@ -1,7 +1,5 @@
 """Snapshot archives: Consul's own can be read, the result is the same, and invalid ones are refused."""
 
-from __future__ import annotations
-
 import gzip
 import hashlib
 import tarfile

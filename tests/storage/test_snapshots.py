@@ -1,7 +1,5 @@
 """Snapshot directories: only complete ones are listed, and every byte has a checksum."""
 
-from __future__ import annotations
-
 import errno
 import os
 from random import Random

@@ -1,7 +1,5 @@
 """Term and vote: a crash never loses a confirmed value, and flipped bits are detected."""
 
-from __future__ import annotations
-
 import errno
 from random import Random
 

@@ -3,8 +3,6 @@ Fuzz a gossip pool: send packets and streams with errors in their fields, length
 the pool's own keys, so that they reach every decoder.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager

@@ -3,8 +3,6 @@ Create the packets and streams of a hostile member: valid ones with errors in th
 encrypted again.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Sequence
 from random import Random

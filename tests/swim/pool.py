@@ -1,7 +1,5 @@
 """A pool of SWIM nodes on a small simulated network, with virtual time and without sockets."""
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Callable
 from random import Random

@@ -1,7 +1,5 @@
 """Compare recorded gossip with the messages that this program reads and writes."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from txconsul.swim.messages import ErrorMessage, Message, NodeState, User

@@ -1,7 +1,5 @@
 """Small parts of SWIM and Lifeguard: formulas, suspicion, awareness, broadcasts, and the order of probes."""
 
-from __future__ import annotations
-
 from collections import Counter
 from functools import partial
 from random import Random

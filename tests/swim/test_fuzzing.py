@@ -1,7 +1,5 @@
 """Attacks on a gossip pool: the packets of tests.swim.fuzzing, and limits on what a node stores and sends."""
 
-from __future__ import annotations
-
 from random import Random
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """The keys of an encrypted pool."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import vectors

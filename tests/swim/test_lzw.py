@@ -1,7 +1,5 @@
 """LZW compression gives the same bytes as Go."""
 
-from __future__ import annotations
-
 import contextlib
 from random import Random
 

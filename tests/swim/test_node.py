@@ -1,7 +1,5 @@
 """A single SWIM node: its view of members, and its messages."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from random import Random
 

@@ -1,7 +1,5 @@
 """Packets with their layers, compared with recorded ones."""
 
-from __future__ import annotations
-
 import contextlib
 from random import Random
 from typing import Any

@@ -1,7 +1,5 @@
 """Pools of SWIM nodes: joins, failures, packet loss and suspended nodes."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow

@@ -1,7 +1,5 @@
 """Which members a node probes while its pool changes."""
 
-from __future__ import annotations
-
 from random import Random
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Streams: requests and responses over a connection."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 from random import Random

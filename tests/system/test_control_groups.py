@@ -1,7 +1,5 @@
 """Tests for L{txconsul.system.control_groups}."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """Durable writes where the system has C{F_FULLFSYNC}, whose results are simulated, and bounded reads."""
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import os

@@ -1,7 +1,5 @@
 """The limits of open files and of sockets. Where macOS differs from Linux, its responses are simulated."""
 
-from __future__ import annotations
-
 import errno
 import os
 import resource

@@ -1,7 +1,5 @@
 """One of several default routes is preferred."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.system.network_interfaces import default_interface

@@ -1,7 +1,5 @@
 """On Linux, psutil and the kernel must say the same."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """Files for secrets."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from unittest import skipUnless

@@ -1,7 +1,5 @@
 """Facts about this process, and looking for the processes of a group."""
 
-from __future__ import annotations
-
 import os
 
 import psutil

@@ -1,7 +1,5 @@
 """Tests for L{txconsul.system.signals}."""
 
-from __future__ import annotations
-
 import signal
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """Right plugins, and variants of them that each differ in one thing. L{tests.testing.test_verdicts} judges them."""
 
-from __future__ import annotations
-
 import pickle
 import sqlite3
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """Virtual time."""
 
-from __future__ import annotations
-
 from twisted.internet.error import AlreadyCalled, AlreadyCancelled
 from twisted.internet.interfaces import IReactorTime
 from twisted.trial.unittest import SynchronousTestCase

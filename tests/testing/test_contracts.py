@@ -1,7 +1,5 @@
 """The built-in plugins and those of docs/extending pass their contracts, and planted mistakes fail them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

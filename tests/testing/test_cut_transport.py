@@ -1,7 +1,5 @@
 """The transport with which the demo cuts links."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from twisted.internet.defer import succeed

@@ -1,7 +1,5 @@
 """The tests in the page on testing are run here unchanged."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """The checker of histories: valid histories, and planted violations."""
 
-from __future__ import annotations
-
 from itertools import permutations
 from math import inf
 from random import Random

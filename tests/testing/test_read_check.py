@@ -1,7 +1,5 @@
 """The check of the declarations of reads."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from inspect import unwrap
 from random import Random

@@ -1,7 +1,5 @@
 """A server on real ports."""
 
-from __future__ import annotations
-
 import socket
 
 from twisted.internet import reactor

@@ -1,7 +1,5 @@
 """Contracts and agents agree: both accept each right plugin, and both refuse each wrong one."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path

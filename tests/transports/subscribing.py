@@ -1,7 +1,5 @@
 """A check that subscriptions cross a link between datacenters."""
 
-from __future__ import annotations
-
 from txconsul.agent.cache.streaming.remote_streams import RemoteStreams
 from txconsul.testing import MemoryAgent, MemoryCluster
 

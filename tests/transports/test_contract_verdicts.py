@@ -1,7 +1,5 @@
 """C{TransportContract} and whole agents give the same verdict on small right and wrong transports."""
 
-from __future__ import annotations
-
 from itertools import combinations
 
 from twisted.internet.defer import Deferred, fail

@@ -1,7 +1,5 @@
 """Packets and streams over plain connections. The tests of the transport C{tls} cover the pool in detail."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 from unittest.mock import Mock

@@ -1,7 +1,5 @@
 """A transport with C{ISinglePortNetwork} carries all that crosses datacenters."""
 
-from __future__ import annotations
-
 import json
 from itertools import permutations
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Correct transports that have less than the built-in ones."""
 
-from __future__ import annotations
-
 from twisted.application.service import Service
 from twisted.internet.protocol import Protocol
 from twisted.protocols.policies import ProtocolWrapper, WrappingFactory

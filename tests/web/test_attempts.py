@@ -1,7 +1,5 @@
 """The instances that a request for a service is sent to."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import httpx

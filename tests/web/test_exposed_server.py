@@ -1,7 +1,5 @@
 """The exposed port of C{connect uvicorn}, at a real socket and without an agent."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from functools import wraps

@@ -1,7 +1,5 @@
 """The addresses at which a single worker listens, and whether its sockets are open."""
 
-from __future__ import annotations
-
 import socket
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """What the parent of uvicorn's workers sends to its agent."""
 
-from __future__ import annotations
-
 import os
 import tempfile
 

@@ -1,7 +1,5 @@
 """What L{txconsul.client.web.uvicorn} refuses before it serves, and what L{caller_of} refuses without it."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 import uvicorn

@@ -1,7 +1,5 @@
 """Which of the workers of an instance is the last. Locks in one process exclude each other like those in several."""
 
-from __future__ import annotations
-
 import tempfile
 from pathlib import Path
 

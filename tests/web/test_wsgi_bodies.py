@@ -1,7 +1,5 @@
 """What a WSGI application under uvicorn reads of a body of unknown length."""
 
-from __future__ import annotations
-
 import asyncio
 from unittest.mock import AsyncMock
 

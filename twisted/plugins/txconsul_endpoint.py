@@ -3,8 +3,6 @@ The endpoint strings that begin with C{consul:} and C{mesh:}. Every use of an en
 so it imports nothing of ours.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.interfaces import IStreamClientEndpointStringParserWithReactor, IStreamServerEndpointStringParser

@@ -11,6 +11,8 @@ changes its arguments. These are credentials:
 A secret under another name, or in a script, is not found.
 """
 
+from __future__ import annotations
+
 import json
 import re
 from collections import defaultdict, deque

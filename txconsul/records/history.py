@@ -1,5 +1,7 @@
 """The history of changes: its request, and the form in which it keeps objects. Consul has none."""
 
+from __future__ import annotations
+
 from typing import Any
 
 from txconsul.records.base import Record, Text, Uint

@@ -1,7 +1,5 @@
 """A datacenter in memory with TLS, gossip encryption and ACLs, whose client agent has only an intro token."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
 from pathlib import Path

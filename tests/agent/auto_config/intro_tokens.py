@@ -1,7 +1,5 @@
 """JWTs for C{auto_config}, and the settings of servers that accept them."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import jwt

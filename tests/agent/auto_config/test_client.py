@@ -1,7 +1,5 @@
 """A client agent with C{auto_config}: its start, its file, and its certificate over time."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A client agent with C{auto_config} and a rotation of the gossip key."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 from unittest.mock import Mock
 

@@ -1,7 +1,5 @@
 """C{auto_config} in a secondary datacenter, which is federated through mesh gateways."""
 
-from __future__ import annotations
-
 from simulation.agents_tls import openssl_time
 from tests import slow
 from tests.agent.auto_config.intro_tokens import authorization, intro_token

@@ -1,7 +1,5 @@
 """What a server with C{auto_config.authorization} accepts and refuses."""
 
-from __future__ import annotations
-
 import json
 from base64 import b64encode
 

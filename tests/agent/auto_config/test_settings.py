@@ -1,7 +1,5 @@
 """The settings of C{auto_config}, and the place of the servers' settings among the others."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """The agent's cache above a real door, by the clock."""
 
-from __future__ import annotations
-
 import math
 from random import Random
 from typing import Any

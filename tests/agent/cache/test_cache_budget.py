@@ -1,7 +1,5 @@
 """The budget of an agent's caches, in clusters."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.agent.tokens.proxy_tokens import PROXY_SOURCE

@@ -1,7 +1,5 @@
 """The agent's cache frees its results without the garbage collector, which skips frozen objects."""
 
-from __future__ import annotations
-
 import gc
 
 from twisted.trial.unittest import SynchronousTestCase

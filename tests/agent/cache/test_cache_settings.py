@@ -1,7 +1,5 @@
 """The configuration and the metrics of the agent's cache."""
 
-from __future__ import annotations
-
 import math
 
 from twisted.trial.unittest import SynchronousTestCase

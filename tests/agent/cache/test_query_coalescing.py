@@ -1,7 +1,5 @@
 """Many equal blocking queries at one agent, and their cost for the servers."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.defer import Deferred

@@ -1,7 +1,5 @@
 """A cached response ends with the permission for it."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 from twisted.internet.defer import fail

@@ -1,7 +1,5 @@
 """Certificates of agents, their files, and the settings that verify them."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 from typing import Any

@@ -1,7 +1,5 @@
 """An intermediate certificate of the agents' CA, and changed copies of certificates."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from typing import Any
 

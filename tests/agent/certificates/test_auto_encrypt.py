@@ -2,8 +2,6 @@
 Client agents get their certificates from the servers: whole agents that verify everything, on a simulated network.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.defer import Deferred

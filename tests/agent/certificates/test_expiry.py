@@ -1,7 +1,5 @@
 """Warnings before an agent's certificate expires."""
 
-from __future__ import annotations
-
 from math import isnan
 
 from twisted.internet.task import Clock

@@ -3,8 +3,6 @@ TLS between agents: which connections are accepted and which settings are used, 
 network.
 """
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

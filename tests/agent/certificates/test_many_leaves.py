@@ -1,7 +1,5 @@
 """Many leaf certificates that are requested at once are signed a few at a time."""
 
-from __future__ import annotations
-
 from unittest.mock import patch
 
 from twisted.internet.defer import Deferred, gatherResults

@@ -1,7 +1,5 @@
 """Certificates and permissions that a client agent has stored: whole agents with TLS and ACLs, and restarts."""
 
-from __future__ import annotations
-
 from unittest.mock import patch
 
 from cryptography import x509

@@ -1,7 +1,5 @@
 """A reload that turns C{verify_outgoing} on replaces the open connections, and no request fails."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.protocol import Factory, Protocol

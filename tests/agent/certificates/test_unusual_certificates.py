@@ -1,7 +1,5 @@
 """Certificates that Consul accepts: agents accept them too, or name the cause."""
 
-from __future__ import annotations
-
 import json
 from itertools import product
 from pathlib import Path

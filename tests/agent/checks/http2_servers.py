@@ -1,7 +1,5 @@
 """A server for checks by HTTP/2, and the messages of gRPC's health service."""
 
-from __future__ import annotations
-
 from h2.config import H2Configuration
 from h2.connection import H2Connection
 from h2.events import DataReceived, RequestReceived, StreamEnded

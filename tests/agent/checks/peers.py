@@ -1,7 +1,5 @@
 """The servers that checks connect to in tests: listeners on this host, with and without TLS."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from OpenSSL import SSL, crypto

@@ -1,7 +1,5 @@
 """Kinds of checks and what repeats them, by a clock and without a network."""
 
-from __future__ import annotations
-
 from itertools import product
 from random import Random
 from typing import Any

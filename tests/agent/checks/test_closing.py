@@ -1,7 +1,5 @@
 """A check closes its socket, even if the server never closes its own."""
 
-from __future__ import annotations
-
 from twisted.internet.protocol import Factory, Protocol
 from twisted.internet.task import Clock
 

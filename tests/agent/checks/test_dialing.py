@@ -1,7 +1,5 @@
 """Checks of ports that really listen: TCP, TCP with TLS, UDP, and pages with TLS."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any
 

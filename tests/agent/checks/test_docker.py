@@ -1,7 +1,5 @@
 """Checks within containers, by a daemon that a test plays."""
 
-from __future__ import annotations
-
 import json
 import os
 from typing import Any

@@ -1,7 +1,5 @@
 """Checks of an agent that does not run all the time."""
 
-from __future__ import annotations
-
 from random import Random
 
 from twisted.internet.protocol import Factory, Protocol

@@ -1,7 +1,5 @@
 """Checks by HTTP/2, of servers that really listen: pings and gRPC's health service."""
 
-from __future__ import annotations
-
 import contextlib
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Kinds of checks that are plugins: the example of docs/extending/checks.md."""
 
-from __future__ import annotations
-
 import os
 import sys
 from typing import Any

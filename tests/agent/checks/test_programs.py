@@ -1,7 +1,5 @@
 """Script checks: their results, with a simulated clock, and the programs themselves, which really run."""
 
-from __future__ import annotations
-
 import errno
 import os
 import shlex

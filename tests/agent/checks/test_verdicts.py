@@ -1,7 +1,5 @@
 """Our column of the table in L{tests.agent.checks.verdicts}."""
 
-from __future__ import annotations
-
 from twisted.internet.defer import gatherResults
 
 from tests import slow

@@ -4,8 +4,6 @@ A table of servers that misbehave in ordinary ways, with the verdicts of Consul 
 L{tests.agent.checks.test_verdicts} checks our column, and L{tests.interop.consul.test_verdicts} that of Consul.
 """
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Callable
 from functools import partial

@@ -1,7 +1,5 @@
 """Makes agents in memory busy, and sends them steady traffic."""
 
-from __future__ import annotations
-
 import struct
 
 from txconsul.basics.steps import SLICE_SECONDS

@@ -1,7 +1,5 @@
 """Run commands with agents in memory."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.cli.invoking import answer

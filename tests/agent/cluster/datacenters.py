@@ -1,7 +1,5 @@
 """Several datacenters in memory."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.records.raft.log import Configuration, Server

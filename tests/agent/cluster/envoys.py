@@ -1,7 +1,5 @@
 """Simulated Envoys that call the xDS server of an agent in memory."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.protocol import Factory

@@ -1,7 +1,5 @@
 """Datacenters in memory with ACLs, whose links can go silent."""
 
-from __future__ import annotations
-
 from twisted.internet.protocol import DatagramProtocol
 
 from simulation.agents_tls import openssl_time

@@ -1,7 +1,5 @@
 """Servers that each test configures itself."""
 
-from __future__ import annotations
-
 from tests.agent.cluster.secured import LoggingTestCase
 from txconsul.testing import MemoryCluster
 

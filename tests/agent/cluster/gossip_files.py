@@ -1,7 +1,5 @@
 """Real files for the gossip pools of an agent in memory, which otherwise has none."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

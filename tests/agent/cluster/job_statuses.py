@@ -1,7 +1,5 @@
 """The background jobs of an agent in memory."""
 
-from __future__ import annotations
-
 from txconsul.records.operator.jobs import JobStatus
 from txconsul.testing import MemoryAgent
 

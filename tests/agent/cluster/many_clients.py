@@ -1,7 +1,5 @@
 """Servers that know thousands of client agents."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """A cluster in memory with the proxies of a service mesh."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Checks that the proxies of all agents would accept each other's certificates."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from functools import lru_cache
 

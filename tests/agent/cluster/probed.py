@@ -1,7 +1,5 @@
 """A cluster whose probes a test makes fail."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.agent.doctor.examiner import SHARED_SECONDS

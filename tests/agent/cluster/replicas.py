@@ -1,7 +1,5 @@
 """A cluster in memory to which tests add read replicas."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.records.raft.log import Suffrage

@@ -1,7 +1,5 @@
 """An agent with a real data directory and every kind of local state, in a simulated cluster with ACLs."""
 
-from __future__ import annotations
-
 from base64 import b64decode
 from contextlib import ExitStack
 from random import Random

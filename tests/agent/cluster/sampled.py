@@ -1,7 +1,5 @@
 """Two datacenters that have the data of the route samples."""
 
-from __future__ import annotations
-
 import base64
 import gzip
 import json

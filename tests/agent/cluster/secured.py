@@ -1,7 +1,5 @@
 """Clusters in memory with ACLs, and their log."""
 
-from __future__ import annotations
-
 from twisted.logger import LogLevel, formatEvent, globalLogPublisher
 from twisted.trial.unittest import SynchronousTestCase
 

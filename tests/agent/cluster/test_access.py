@@ -1,7 +1,5 @@
 """Access control across whole agents: a token has the same permissions at all agents and in all datacenters."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.logger import formatEvent, globalLogPublisher

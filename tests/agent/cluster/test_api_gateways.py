@@ -1,7 +1,5 @@
 """API gateways in a cluster with access control, which loses its leader."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.protocol import Factory

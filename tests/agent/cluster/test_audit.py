@@ -1,7 +1,5 @@
 """The audit log of agents: its events for requests by HTTP, without secrets, to files that a reload can change."""
 
-from __future__ import annotations
-
 import json
 from itertools import product
 from pathlib import Path

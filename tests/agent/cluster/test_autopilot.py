@@ -1,7 +1,5 @@
 """Every server can report the health of its group, also without a leader."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow

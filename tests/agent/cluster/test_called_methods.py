@@ -5,8 +5,6 @@ permissions, which no test with our own servers shows.
 Source: the HTTP handlers, DNS server, cache types and local state of Consul 1.21.4.
 """
 
-from __future__ import annotations
-
 import json
 from base64 import b64encode
 from collections import defaultdict

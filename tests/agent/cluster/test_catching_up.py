@@ -1,7 +1,5 @@
 """Servers that have just started or joined: their answers before they have the state of the others."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

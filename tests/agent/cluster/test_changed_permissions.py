@@ -1,7 +1,5 @@
 """Cached responses and waiting requests follow the permissions of their token, with the default ACL settings."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.testing import MemoryCluster

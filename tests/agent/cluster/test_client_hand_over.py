@@ -1,7 +1,5 @@
 """A server that stops sends its client agents to the other servers a few at a time."""
 
-from __future__ import annotations
-
 from twisted.internet.defer import succeed
 from twisted.internet.task import deferLater
 from twisted.logger import formatEvent, globalLogPublisher

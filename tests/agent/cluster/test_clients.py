@@ -1,7 +1,5 @@
 """Client agents, which keep no state, beside three servers on a network in memory."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from twisted.trial.unittest import SynchronousTestCase

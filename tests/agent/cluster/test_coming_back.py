@@ -1,7 +1,5 @@
 """After an outage of all servers, every part of a client agent is current again within ten seconds."""
 
-from __future__ import annotations
-
 import txconsul.agent.lifecycle.agent
 from tests import slow
 from tests.agent.cluster.gossip_files import keep_gossip_files

@@ -1,7 +1,5 @@
 """Config entries are checked without being written, through a client agent."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.agent.cluster.envoys import SECRET

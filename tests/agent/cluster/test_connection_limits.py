@@ -1,7 +1,5 @@
 """Every port of an agent has its own connection limit."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

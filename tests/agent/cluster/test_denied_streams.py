@@ -1,7 +1,5 @@
 """No stream outlives its token."""
 
-from __future__ import annotations
-
 import gc
 
 from http_reference.operations import OPERATIONS

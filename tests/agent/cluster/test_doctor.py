@@ -1,7 +1,5 @@
 """C{txconsul operator doctor} in whole clusters: each test injects a fault, which is named with its figure."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

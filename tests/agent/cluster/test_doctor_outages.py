@@ -3,8 +3,6 @@ The diagnosis as the UI's overview polls it during outages: at a client agent, w
 denies by default.
 """
 
-from __future__ import annotations
-
 import gc
 from collections.abc import Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Extensions, Envoy JSON and values that reach the machine of a proxy need C{mesh:write}, on every way in."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests import slow

@@ -4,8 +4,6 @@ Every field of a service, a check and a node is written, and read back in each w
 The values follow from the declarations of the records. So a new field fails these tests until it is carried everywhere.
 """
 
-from __future__ import annotations
-
 import json
 from zlib import crc32
 

@@ -1,7 +1,5 @@
 """C{/v1/txconsul/health/failing} at a client agent of three servers with access control."""
 
-from __future__ import annotations
-
 from datetime import datetime
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Rate limits of whole agents: a flood of one client does not take the share of another."""
 
-from __future__ import annotations
-
 import itertools
 from collections import Counter
 

@@ -1,7 +1,5 @@
 """What whole agents have acknowledged survives a power cut, and they stay usable on full or failing disks."""
 
-from __future__ import annotations
-
 from contextlib import ExitStack
 from random import Random
 

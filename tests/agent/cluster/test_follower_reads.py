@@ -1,7 +1,5 @@
 """Linearizable reads at read replicas and followers, with a read index from the leader."""
 
-from __future__ import annotations
-
 from twisted.internet.defer import CancelledError, Deferred, gatherResults
 from twisted.internet.task import deferLater
 

@@ -1,7 +1,5 @@
 """Servers that form no cluster, or more than one."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from tests import slow

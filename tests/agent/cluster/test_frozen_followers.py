@@ -1,7 +1,5 @@
 """A server whose disk is full or hangs, while the others go on."""
 
-from __future__ import annotations
-
 from random import Random
 
 from twisted.internet.defer import gatherResults

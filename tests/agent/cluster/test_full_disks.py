@@ -1,7 +1,5 @@
 """Groups of servers with full disks: their answers, and their recovery once there is space."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow

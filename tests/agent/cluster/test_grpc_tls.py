@@ -1,7 +1,5 @@
 """The port for gRPC with TLS, with Envoys and cluster peers at once."""
 
-from __future__ import annotations
-
 import json
 from base64 import b64decode
 from typing import Any

@@ -1,7 +1,5 @@
 """A server without a certificate for HTTPS gets one from the mesh's CA."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.protocol import Factory, Protocol

@@ -1,7 +1,5 @@
 """Writes that would not do what they say are refused, at every agent of two datacenters."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.logger import formatEvent, globalLogPublisher

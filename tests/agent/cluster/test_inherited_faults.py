@@ -1,7 +1,5 @@
 """Faults that Consul has, and rules of it that the program must point out."""
 
-from __future__ import annotations
-
 from tests import slow
 from tests.agent.cluster.one_server import EXACT, HTTP, OneServerTestCase
 from tests.agent.doctor.faults import ACL, ROOT

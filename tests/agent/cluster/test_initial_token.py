@@ -1,7 +1,5 @@
 """A deleted token of C{acl.tokens.initial_management} returns, and the operator gets a warning."""
 
-from __future__ import annotations
-
 from twisted.logger import LogLevel, formatEvent, globalLogPublisher
 
 from tests import slow

@@ -1,7 +1,5 @@
 """While another datacenter is silent, requests that need only local data and a known token succeed within a second."""
 
-from __future__ import annotations
-
 import base64
 import json
 from itertools import count, product

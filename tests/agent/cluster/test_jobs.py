@@ -1,7 +1,5 @@
 """The status of background jobs in whole clusters: faults show within seconds, and end with their repair."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Any, NoReturn

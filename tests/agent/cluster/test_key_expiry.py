@@ -1,7 +1,5 @@
 """Keys that expire, in a group of servers with a client agent."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow

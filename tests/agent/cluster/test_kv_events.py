@@ -1,7 +1,5 @@
 """The events of keys in a datacenter: at each server, and across restarts, restored snapshots and client agents."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

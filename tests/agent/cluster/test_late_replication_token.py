@@ -1,7 +1,5 @@
 """A secondary datacenter that gets its replication token after it has joined."""
 
-from __future__ import annotations
-
 from tests import slow
 from tests.agent.cluster.secured import ROOT, LoggingTestCase, acl, ask
 from txconsul.leader.replication import PAUSE_SECONDS, Replicator

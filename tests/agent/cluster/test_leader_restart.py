@@ -1,7 +1,5 @@
 """Requests at other agents do not fail while the leader hands over its leadership and stops."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow

@@ -1,7 +1,5 @@
 """Whole servers that leave their group, on a network in memory."""
 
-from __future__ import annotations
-
 from io import BytesIO
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Hosts without a token or key cannot fill the log, at any port."""
 
-from __future__ import annotations
-
 import base64
 from collections import Counter
 from random import Random

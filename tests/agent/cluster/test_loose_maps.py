@@ -1,7 +1,5 @@
 """Each field of each C{Config} means the same in each form that Consul takes, through the API and a snapshot."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, NamedTuple
 

@@ -1,7 +1,5 @@
 """C{/v1/txconsul/members}: the members of the servers' gossip pools, through a client agent."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase

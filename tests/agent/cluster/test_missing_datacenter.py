@@ -1,7 +1,5 @@
 """A datacenter that is down: DNS at a server that has restarted since, and the start of the outage."""
 
-from __future__ import annotations
-
 import os
 from unittest.mock import patch
 

@@ -1,7 +1,5 @@
 """A datacenter in which a server announces that it runs Consul, and the last steps of a migration."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 

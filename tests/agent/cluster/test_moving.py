@@ -1,7 +1,5 @@
 """Servers that restart with other addresses: the group works, and its configuration gets the new addresses."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow

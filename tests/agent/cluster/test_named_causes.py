@@ -1,7 +1,5 @@
 """The messages about a newcomer's mistakes name their causes, and do not appear without the mistake."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from twisted.internet.error import ConnectError

@@ -1,7 +1,5 @@
 """Every route obeys C{?dc}, unless its object is global or belongs to the agent."""
 
-from __future__ import annotations
-
 import re
 
 from tests import slow

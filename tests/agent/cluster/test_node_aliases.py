@@ -1,7 +1,5 @@
 """A check with C{alias_node} follows a failure through other aliases, and cycles of such checks recover."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow

@@ -1,7 +1,5 @@
 """Nodes that are rebuilt or renamed, and names that differ only in case."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -6,8 +6,6 @@ the catalog, a secondary datacenter, a peer, a subscription, a sidecar, and each
 accept everything; C{tests/mesh} has real ones.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests import slow

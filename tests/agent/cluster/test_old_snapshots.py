@@ -1,7 +1,5 @@
 """A snapshot of an older Consul is restored under a running leader."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

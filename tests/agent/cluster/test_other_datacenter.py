@@ -1,7 +1,5 @@
 """What the agents of one datacenter get from another: WAN addresses, and sessions."""
 
-from __future__ import annotations
-
 from ipaddress import ip_address
 
 from twisted.internet.protocol import DatagramProtocol

@@ -1,7 +1,5 @@
 """The rules for overload, with a server and a client agent."""
 
-from __future__ import annotations
-
 import json
 from itertools import count
 from unittest.mock import Mock

@@ -1,7 +1,5 @@
 """Two peered clusters of several servers: exported services are visible in the other cluster, also after elections."""
 
-from __future__ import annotations
-
 import base64
 import gc
 import json

@@ -1,7 +1,5 @@
 """A secondary datacenter takes over as the primary. At each step, all proxies accept each other's certificates."""
 
-from __future__ import annotations
-
 import jwt
 from twisted.internet.task import deferLater
 

@@ -1,7 +1,5 @@
 """Envoys at an agent of a cluster: they get each change of their own configuration, and no other."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.protocol import Factory, Protocol

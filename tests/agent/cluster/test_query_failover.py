@@ -1,7 +1,5 @@
 """Prepared queries fail over past silent datacenters in time for a DNS client."""
 
-from __future__ import annotations
-
 from tests import slow
 from tests.agent.cluster.federated import NOTICE_SECONDS, FederationTestCase
 from tests.agent.cluster.secured import ROOT

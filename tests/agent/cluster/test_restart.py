@@ -1,7 +1,5 @@
 """A restart of an agent changes nothing: not its services and checks, not the catalog, and no old event runs again."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from tests import slow

@@ -1,7 +1,5 @@
 """A restored snapshot: of an earlier time, or of another cluster."""
 
-from __future__ import annotations
-
 from itertools import count
 from typing import Any
 

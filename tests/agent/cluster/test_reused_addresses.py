@@ -1,7 +1,5 @@
 """Servers at addresses that the WAN pool still lists for servers of another datacenter."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """Whole servers that forward requests to each other, on a network in memory."""
 
-from __future__ import annotations
-
 from itertools import product
 from typing import Any
 

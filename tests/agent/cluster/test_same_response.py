@@ -1,7 +1,5 @@
 """Every route gives the same response at the leader, a follower, a client agent, and agents of another datacenter."""
 
-from __future__ import annotations
-
 import json
 import re
 from itertools import product

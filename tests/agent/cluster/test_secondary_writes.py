@@ -1,7 +1,5 @@
 """A new secondary datacenter accepts the primary's tokens, and what is written through it can be used there at once."""
 
-from __future__ import annotations
-
 from tests import slow
 from tests.agent.cluster.federated import FederationTestCase
 from tests.agent.cluster.secured import ROOT, ask

@@ -1,7 +1,5 @@
 """Whole servers that start again, on a network in memory."""
 
-from __future__ import annotations
-
 import contextlib
 from typing import Any
 

@@ -1,7 +1,5 @@
 """C{txconsul doctor -verify-state} in a whole datacenter."""
 
-from __future__ import annotations
-
 from twisted.internet.defer import gatherResults
 
 from tests import slow

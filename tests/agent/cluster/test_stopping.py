@@ -1,7 +1,5 @@
 """An agent that stops while requests of every kind and background work are in progress logs no failure."""
 
-from __future__ import annotations
-
 import base64
 import gc
 import json

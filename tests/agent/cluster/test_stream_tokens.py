@@ -1,7 +1,5 @@
 """Streams without a token follow the default token, and waiting queries of an agent notice a deleted token."""
 
-from __future__ import annotations
-
 import gc
 
 from twisted.internet.defer import Deferred

@@ -1,7 +1,5 @@
 """Service health by streaming, as Consul's client agents read it."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.protocol import Factory

@@ -1,7 +1,5 @@
 """Try each cell of the tables "What each caller can do" in C{docs/internals/acl.md}."""
 
-from __future__ import annotations
-
 import json
 from base64 import b64decode, b64encode
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Servers of one federation that have different primary datacenters."""
 
-from __future__ import annotations
-
 from unittest.mock import patch
 
 from tests import slow

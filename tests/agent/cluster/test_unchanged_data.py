@@ -1,7 +1,5 @@
 """An election, or loading a server's own snapshot, changes no replicated data."""
 
-from __future__ import annotations
-
 from io import BytesIO
 from random import Random
 

@@ -1,7 +1,5 @@
 """Each kind of proxy keeps its configuration while a secondary datacenter cannot check its token."""
 
-from __future__ import annotations
-
 from copy import deepcopy
 
 from tests import slow

@@ -1,7 +1,5 @@
 """A secondary datacenter that cannot check a token does not report that nothing is there."""
 
-from __future__ import annotations
-
 import json
 
 from twisted.internet.protocol import Factory, Protocol

@@ -1,7 +1,5 @@
 """A proxy shows the virtual address of its own service, also after that was released."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow

@@ -1,7 +1,5 @@
 """Gossip loses servers that respond in Raft, and servers that do not."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 from itertools import product
 

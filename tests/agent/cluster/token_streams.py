@@ -1,7 +1,5 @@
 """A cluster whose default token can be replaced, and streams of its HTTP API."""
 
-from __future__ import annotations
-
 import json
 import re
 

@@ -1,7 +1,5 @@
 """A secondary datacenter without token replication, whose servers restart while the primary is down."""
 
-from __future__ import annotations
-
 from tests.agent.cluster.federated import FederationTestCase
 from tests.agent.cluster.secured import ask
 from tests.agent.doctor.traffic import look_up

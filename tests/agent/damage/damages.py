@@ -4,8 +4,6 @@ Damages one file or folder of an agent, starts the cluster, and judges the resul
     python -m tests.agent.damage.damages [WORD]...    all damages whose names have these words
 """
 
-from __future__ import annotations
-
 import re
 import shutil
 import sys

@@ -1,7 +1,5 @@
 """Protected clusters with data, stopped, and stored in folders from which each test starts a copy."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from base64 import b64encode

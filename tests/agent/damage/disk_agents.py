@@ -1,7 +1,5 @@
 """Agents of an in-memory cluster whose data directories and start inputs are real files."""
 
-from __future__ import annotations
-
 import os
 from contextlib import ExitStack
 from pathlib import Path

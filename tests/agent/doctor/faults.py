@@ -1,7 +1,5 @@
 """A cluster with TLS and ACLs, the faults that the doctor must name, and what it says."""
 
-from __future__ import annotations
-
 import datetime
 from pathlib import Path
 

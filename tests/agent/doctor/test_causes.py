@@ -1,7 +1,5 @@
 """One fault gives one finding at each agent, which names its machine or link, and goes with the fault."""
 
-from __future__ import annotations
-
 import json
 from itertools import permutations
 

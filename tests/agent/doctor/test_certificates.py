@@ -1,7 +1,5 @@
 """Which authorities the doctor watches."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 
 from cryptography import x509

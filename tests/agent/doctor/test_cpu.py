@@ -1,7 +1,5 @@
 """The doctor and a server that lacks CPU time."""
 
-from __future__ import annotations
-
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 

@@ -1,7 +1,5 @@
 """Requests that keep failing at an entrance are a finding, and the mistakes of callers are none."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import jwt

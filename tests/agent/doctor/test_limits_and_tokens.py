@@ -1,7 +1,5 @@
 """With any limit at its minimum, or any of the cluster's own tokens deleted, failing requests are never healthy."""
 
-from __future__ import annotations
-
 from random import Random
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """Follows the recipes of the page on troubleshooting, with the commands that it prints, until nothing is wrong."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -1,7 +1,5 @@
 """The warnings of writes in a cluster, and the doctor's findings about the stored objects."""
 
-from __future__ import annotations
-
 import json
 
 from msgspec.structs import replace

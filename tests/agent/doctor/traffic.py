@@ -1,7 +1,5 @@
 """Sends the ordinary requests of users to agents in memory."""
 
-from __future__ import annotations
-
 from twisted.internet.defer import maybeDeferred
 
 from tests.api.dns.asking import question

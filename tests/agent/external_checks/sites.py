@@ -1,7 +1,5 @@
 """Clusters in memory whose agents run external checks, and the hosts that they check."""
 
-from __future__ import annotations
-
 from twisted.internet.protocol import Factory, Protocol
 
 from tests.agent.cluster.secured import ROOT, LoggingTestCase, ask

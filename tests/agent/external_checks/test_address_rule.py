@@ -1,7 +1,5 @@
 """Which addresses external checks reach. No test here uses a real network."""
 
-from __future__ import annotations
-
 import os
 from ipaddress import IPv4Address, IPv6Address
 

@@ -1,7 +1,5 @@
 """What happens to the checks of an external node when it is registered again in another way."""
 
-from __future__ import annotations
-
 from tests import slow
 from tests.agent.cluster.secured import acl, ask
 from tests.agent.external_checks.sites import EXTERNAL, ExternalTestCase

@@ -1,7 +1,5 @@
 """External checks with real sockets, on loopback."""
 
-from __future__ import annotations
-
 from twisted.internet import reactor
 from twisted.internet.protocol import Factory
 

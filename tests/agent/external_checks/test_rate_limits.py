@@ -1,7 +1,5 @@
 """External checks while a client exceeds the servers' limit of writes."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 from tests import slow

@@ -1,7 +1,5 @@
 """A reload of C{external_checks} applies no setting that needs a restart."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow

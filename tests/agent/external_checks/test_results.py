@@ -1,7 +1,5 @@
 """What the results of external checks change in the catalog."""
 
-from __future__ import annotations
-
 from twisted.internet.defer import fail
 
 from tests import slow

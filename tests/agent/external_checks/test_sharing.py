@@ -1,7 +1,5 @@
 """How agents share the checks of external nodes."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections import Counter

@@ -1,7 +1,5 @@
 """Call the gRPC services of a cluster in memory."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.protocol import Factory

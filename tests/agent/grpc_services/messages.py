@@ -1,7 +1,5 @@
 """What a client needs to call the public gRPC methods: their messages, bearer tokens, signing requests, DNS queries."""
 
-from __future__ import annotations
-
 import os
 import socket
 from typing import Any, NamedTuple

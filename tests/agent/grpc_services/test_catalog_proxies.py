@@ -1,7 +1,5 @@
 """Proxies without an agent: servers configure them from the catalog, and spread them among themselves."""
 
-from __future__ import annotations
-
 import gc
 from collections import Counter
 from typing import Any

@@ -1,7 +1,5 @@
 """A proxy's token decides whether it knows the health behind the mesh gateways of another datacenter."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests import slow

@@ -1,7 +1,5 @@
 """The public gRPC methods with one response, at leaders, followers and client agents."""
 
-from __future__ import annotations
-
 import json
 
 from cryptography import x509

@@ -1,7 +1,5 @@
 """The gRPC ports of a server with cluster peers."""
 
-from __future__ import annotations
-
 import json
 from base64 import b64decode
 from typing import Any

@@ -1,7 +1,5 @@
 """The public gRPC methods with a stream of responses."""
 
-from __future__ import annotations
-
 from tests import slow
 from tests.agent.grpc_services.calling import ROOT, UNKNOWN, GRPCTestCase, Responses
 from tests.agent.grpc_services.messages import WATCH_ROOTS, WATCH_SERVERS

@@ -1,7 +1,5 @@
 """Facts about the agent's machine."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from types import SimpleNamespace
 

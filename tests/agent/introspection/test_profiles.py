@@ -1,7 +1,5 @@
 """Profiles of the agent's own process, in the format of Google's pprof."""
 
-from __future__ import annotations
-
 import gzip
 import time
 from typing import Any

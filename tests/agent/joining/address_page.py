@@ -1,7 +1,5 @@
 """An HTTP page with addresses to join."""
 
-from __future__ import annotations
-
 from twisted.internet.protocol import Protocol
 
 

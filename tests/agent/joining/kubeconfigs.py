@@ -1,7 +1,5 @@
 """Kubeconfigs for tests."""
 
-from __future__ import annotations
-
 from typing import Any
 
 

@@ -1,7 +1,5 @@
 """Whole agents that join, on a simulated network."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase

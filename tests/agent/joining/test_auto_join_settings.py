@@ -1,7 +1,5 @@
 """The settings of cloud auto-join."""
 
-from __future__ import annotations
-
 import contextlib
 
 from hypothesis import given

@@ -1,7 +1,5 @@
 """The clouds' providers. The tests that use their libraries are in L{tests.interop.clouds}."""
 
-from __future__ import annotations
-
 import sys
 from typing import Any
 from unittest.mock import patch

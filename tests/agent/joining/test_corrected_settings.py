@@ -1,7 +1,5 @@
 """Whatever an agent has stored, it finds servers that have moved once its configuration names them."""
 
-from __future__ import annotations
-
 from twisted.internet.defer import succeed
 from zope.interface import implementer
 

@@ -1,7 +1,5 @@
 """Addresses from programs and plugins; the plugin is the example of docs/extending/addresses.md."""
 
-from __future__ import annotations
-
 import os
 import sys
 from typing import Any

@@ -1,7 +1,5 @@
 """An agent's start fetches the state of its pool as seldom as possible."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow

@@ -1,7 +1,5 @@
 """A kubeconfig is read by the rules of kubectl."""
 
-from __future__ import annotations
-
 import json
 import os
 from base64 import b64decode

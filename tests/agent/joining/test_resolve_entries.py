@@ -1,7 +1,5 @@
 """The lookup of servers' RPC addresses before gossip has found any."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 from weakref import ref

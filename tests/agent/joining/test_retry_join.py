@@ -1,7 +1,5 @@
 """Joining with retries, with a simulated clock."""
 
-from __future__ import annotations
-
 from twisted.internet.defer import Deferred, fail, succeed
 from twisted.internet.task import Clock
 from twisted.python.failure import Failure

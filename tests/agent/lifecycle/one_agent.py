@@ -1,7 +1,5 @@
 """An agent in a simulated network, with real files for its configuration and its data."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The configuration is read again when one of its files changes."""
 
-from __future__ import annotations
-
 import os
 
 from twisted.internet.task import Clock

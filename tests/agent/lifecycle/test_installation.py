@@ -1,7 +1,5 @@
 """An installation that changes under a running agent."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Which calls to servers use the transport of the link C{wan}."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 from twisted.trial.unittest import SynchronousTestCase

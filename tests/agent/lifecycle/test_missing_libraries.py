@@ -1,7 +1,5 @@
 """C{txconsul validate} names the libraries and address providers that a configuration needs and lacks."""
 
-from __future__ import annotations
-
 import re
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The tokens of an agent and of its proxies get to each part that uses them."""
 
-from __future__ import annotations
-
 from tests.agent.cluster.envoys import SECRET
 from tests.agent.cluster.memory_mesh import ACL, MeshTestCase
 from tests.agent.cluster.secured import ROOT, acl, ask

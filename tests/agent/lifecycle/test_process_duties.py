@@ -1,7 +1,5 @@
 """What an agent does for whoever runs it: its files, its signals, and its messages to systemd."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

@@ -1,7 +1,5 @@
 """The effect of a reload on each part of an agent."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

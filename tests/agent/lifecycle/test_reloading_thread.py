@@ -1,7 +1,5 @@
 """A reload reads its files in a worker."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from twisted.internet.defer import succeed

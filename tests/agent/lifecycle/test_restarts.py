@@ -5,8 +5,6 @@ The leader applies the records of requests. A restart reads them from the log, o
 exactly the same result.
 """
 
-from __future__ import annotations
-
 import contextlib
 import gc
 import io

@@ -1,7 +1,5 @@
 """The credentials of a secured agent get to its other parts, and to its files."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from tempfile import TemporaryDirectory

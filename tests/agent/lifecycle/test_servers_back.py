@@ -1,7 +1,5 @@
 """What a client agent does at once when its servers change, and would otherwise do only after a long pause."""
 
-from __future__ import annotations
-
 from tests import slow
 from tests.agent.cluster.secured import LoggingTestCase, ask
 from txconsul.agent.cache.streaming.health_streams import HealthStreams

@@ -1,7 +1,5 @@
 """The stores that an agent's configuration asks for."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Any

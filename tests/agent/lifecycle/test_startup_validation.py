@@ -1,7 +1,5 @@
 """Errors that would stop an agent are found before its start, and by C{txconsul validate}."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from twisted.internet.task import Clock

@@ -1,7 +1,5 @@
 """An agent that stops responds to its clients, finishes its files, and leaves nothing running."""
 
-from __future__ import annotations
-
 from twisted.internet.defer import Deferred, DeferredList
 from twisted.internet.error import ConnectionRefusedError
 

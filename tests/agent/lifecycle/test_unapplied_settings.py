@@ -1,7 +1,5 @@
 """A reload names the changed settings that need a restart."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

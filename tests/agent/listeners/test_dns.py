@@ -1,7 +1,5 @@
 """The DNS settings of an agent."""
 
-from __future__ import annotations
-
 from tests.agent.configuring import ConfigurationTestCase
 from txconsul.agent.listeners.dns import dns_settings, recursor_address
 from txconsul.api.dns.message import make_name

@@ -1,7 +1,5 @@
 """HTTP ports that are open before the agent is loaded."""
 
-from __future__ import annotations
-
 import socket
 
 from tests.agent.configuring import ConfigurationTestCase

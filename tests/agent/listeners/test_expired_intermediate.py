@@ -1,7 +1,5 @@
 """Each TLS port ignores an intermediate certificate in C{ca_file} that expires while the agent runs."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 from pathlib import Path

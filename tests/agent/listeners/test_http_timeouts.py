@@ -1,7 +1,5 @@
 """The times that C{http_config} gives HTTP clients."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.protocol import Factory

@@ -1,7 +1,5 @@
 """Connection limits around a transport."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

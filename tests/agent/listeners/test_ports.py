@@ -1,7 +1,5 @@
 """The permissions of the agent's Unix sockets."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import tempfile

@@ -1,7 +1,5 @@
 """Listeners behind a load balancer that sends PROXY headers."""
 
-from __future__ import annotations
-
 import json
 from ipaddress import ip_address
 from random import Random

@@ -1,7 +1,5 @@
 """What an agent sends to the metrics server of the web UI."""
 
-from __future__ import annotations
-
 from twisted.internet.protocol import Factory
 from twisted.protocols.basic import LineOnlyReceiver
 from twisted.trial.unittest import SynchronousTestCase

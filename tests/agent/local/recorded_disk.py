@@ -1,7 +1,5 @@
 """Record the file operations in a real directory, and list all that a crash or a power cut could leave of it."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterator
 from itertools import product

@@ -1,7 +1,5 @@
 """An alias of another node, while the servers have no leader."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow

@@ -1,7 +1,5 @@
 """Aliases of a local service follow every change of its checks."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.agent.local_agent import LocalAgent

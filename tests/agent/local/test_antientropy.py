@@ -1,7 +1,5 @@
 """Anti-entropy: the catalog gets the agent's services and checks."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

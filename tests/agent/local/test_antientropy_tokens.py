@@ -1,7 +1,5 @@
 """Anti-entropy with the usual tokens: a node identity for the agent, and a service identity for each service."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

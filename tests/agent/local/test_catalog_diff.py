@@ -1,7 +1,5 @@
 """The order of the requests that bring the catalog up to date."""
 
-from __future__ import annotations
-
 from random import Random
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """The settings for checks, from the configuration."""
 
-from __future__ import annotations
-
 import os
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Configuration entries for an agent's own proxies."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """A service keeps all its old or all its new checks, whenever its agent crashes, loses power or meets a disk error."""
 
-from __future__ import annotations
-
 import errno
 import shutil
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """What was registered without a token follows the agent's default token, or else uses the stored one."""
 
-from __future__ import annotations
-
 from tests import slow
 from tests.agent.cluster.secured import LoggingTestCase, acl, ask
 

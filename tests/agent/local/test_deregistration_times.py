@@ -1,7 +1,5 @@
 """A healthy service is never deregistered, and a dead one always is: for each kind of check, with times up to hours."""
 
-from __future__ import annotations
-
 from itertools import permutations, product
 from random import Random
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """The indexes of an agent's services and checks."""
 
-from __future__ import annotations
-
 from math import inf
 from random import Random
 

@@ -1,7 +1,5 @@
 """Checks through a proxy's listener."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase

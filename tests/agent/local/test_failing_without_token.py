@@ -1,7 +1,5 @@
 """An instance that fails is not returned as healthy, whatever has happened to the token that registered it."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 
 from twisted.internet.defer import fail

@@ -1,7 +1,5 @@
 """Registrations that a Consul agent has stored."""
 
-from __future__ import annotations
-
 import json
 from hashlib import md5, sha256
 from pathlib import Path

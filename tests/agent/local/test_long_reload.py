@@ -1,7 +1,5 @@
 """A reload of many services runs in steps, with requests in between."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.agent.local_agent import LocalAgent

@@ -1,7 +1,5 @@
 """A request to an agent needs permission for all services and checks that it changes."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """The files of registrations."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from unittest.mock import Mock
 

@@ -1,7 +1,5 @@
 """Listeners of one sidecar that have the same port."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.logger import formatEvent, globalLogPublisher

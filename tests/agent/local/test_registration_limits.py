@@ -1,7 +1,5 @@
 """What an agent accepts reaches the catalog, and can be deregistered."""
 
-from __future__ import annotations
-
 from urllib.parse import quote
 
 from twisted.logger import capturedLogs, formatEvent

@@ -1,7 +1,5 @@
 """Registrations: validation, running, storage and restoring."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

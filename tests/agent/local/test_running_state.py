@@ -1,7 +1,5 @@
 """A reload or a repeated registration keeps the state of an unchanged check. Only a reload keeps its times."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from typing import Any
 

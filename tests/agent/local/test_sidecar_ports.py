@@ -1,7 +1,5 @@
 """Automatic ports of sidecars, across reloads and restarts."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

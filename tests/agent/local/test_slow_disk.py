@@ -1,7 +1,5 @@
 """Registrations on a disk that hangs or fails."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """With C{enable_tag_override}, edited tags of a configuration file replace the catalog's, and unchanged ones do not."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

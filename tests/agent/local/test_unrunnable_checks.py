@@ -1,7 +1,5 @@
 """A stored check that a restarted agent cannot run stays critical, and stays stored."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.logger import capturedLogs, formatEvent

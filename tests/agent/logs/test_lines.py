@@ -1,7 +1,5 @@
 """The log tells an operator what happens."""
 
-from __future__ import annotations
-
 from tests import slow
 from tests.agent.cluster.secured import LoggingTestCase, ask
 from txconsul.agent.logs.formatting import text_message

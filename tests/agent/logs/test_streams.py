@@ -1,7 +1,5 @@
 """Streaming the log to clients."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

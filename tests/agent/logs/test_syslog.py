@@ -1,7 +1,5 @@
 """The log in syslog."""
 
-from __future__ import annotations
-
 import json
 import socket
 import tempfile

@@ -1,7 +1,5 @@
 """Log lines are written in a thread."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from threading import Event
 

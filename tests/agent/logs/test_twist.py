@@ -1,7 +1,5 @@
 """The log under C{twistd}."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 from twisted.application.service import Application

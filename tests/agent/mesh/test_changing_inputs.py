@@ -4,8 +4,6 @@ Each input of each kind of proxy changes under a running stream.
 A client agent decodes a new result for each change. A server hands out the objects of its own state.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """A name that Envoy or the CA would refuse, or that is not yet signed, does not harm a gateway's other services."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock, patch
 
 from cryptography import x509

@@ -1,7 +1,5 @@
 """Which certificate a gateway presents for its hosts."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """A JWT provider without C{TrustedCA} gets the authorities of the agent's system."""
 
-from __future__ import annotations
-
 from tests import slow
 from tests.agent.cluster.memory_mesh import MeshTestCase
 from tests.connect.envoy.snapshots import found

@@ -1,7 +1,5 @@
 """The leaf certificates of an agent."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 from unittest.mock import patch

@@ -1,7 +1,5 @@
 """Which names of the catalog a mesh gateway reads, and for which it has a route."""
 
-from __future__ import annotations
-
 from tests.agent.cluster.memory_mesh import MeshTestCase
 from txconsul.agent.mesh.queries import SharedWatches
 from txconsul.connect.envoy.envoy_protobuf import ENDPOINT

@@ -1,7 +1,5 @@
 """What an agent sends, and when, for the connections that outlive a change. L{tests.mesh} has real traffic."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

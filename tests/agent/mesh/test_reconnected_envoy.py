@@ -1,7 +1,5 @@
 """An Envoy that comes with a configuration keeps it while the agent loads the proxy's data."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

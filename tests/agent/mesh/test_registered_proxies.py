@@ -1,7 +1,5 @@
 """A client agent has all data of its registered proxies, and configures them without servers or an authority."""
 
-from __future__ import annotations
-
 import json
 import re
 from typing import Any

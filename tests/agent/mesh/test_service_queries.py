@@ -1,7 +1,5 @@
 """The subsets of a service behind a terminating gateway, which has neither the tags nor the metadata of any."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests import slow

@@ -1,7 +1,5 @@
 """Proxies share their queries, an update repeats only what a change touches, and a stream leaves nothing behind."""
 
-from __future__ import annotations
-
 import gc
 from typing import Any
 from weakref import ref

@@ -1,7 +1,5 @@
 """Whether a leaf certificate was issued under a trusted root."""
 
-from __future__ import annotations
-
 from cryptography import x509
 from twisted.trial.unittest import SynchronousTestCase
 

@@ -1,7 +1,5 @@
 """Whose turn it is."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from twisted.internet.task import Clock

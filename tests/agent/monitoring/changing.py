@@ -1,7 +1,5 @@
 """Tests that cause an event in running agents, and see that metrics change."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import wraps
 from math import isnan

@@ -1,7 +1,5 @@
 """Where audit events go."""
 
-from __future__ import annotations
-
 import errno
 import os
 import socket

@@ -1,7 +1,5 @@
 """An agent's information about itself, without secrets."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

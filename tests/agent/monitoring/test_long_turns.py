@@ -1,7 +1,5 @@
 """Tests for L{txconsul.agent.monitoring.long_turns}."""
 
-from __future__ import annotations
-
 import importlib
 import itertools
 import sys

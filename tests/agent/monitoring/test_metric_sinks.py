@@ -1,7 +1,5 @@
 """statsd, DogStatsD and statsite get the metrics of an agent."""
 
-from __future__ import annotations
-
 import socket
 import tempfile
 from math import nan

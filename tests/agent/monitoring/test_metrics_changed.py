@@ -1,7 +1,5 @@
 """For every metric, some test causes its event."""
 
-from __future__ import annotations
-
 from fnmatch import fnmatchcase
 
 from twisted.python.reflect import namedAny

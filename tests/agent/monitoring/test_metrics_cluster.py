@@ -1,7 +1,5 @@
 """Metrics of running agents: each test causes an event, and sees the value change."""
 
-from __future__ import annotations
-
 from math import isnan
 from typing import Any
 

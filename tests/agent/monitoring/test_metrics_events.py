@@ -1,7 +1,5 @@
 """Every other metric of the table: something happens in running agents, and the value changes."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import jwt

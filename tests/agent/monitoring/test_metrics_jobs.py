@@ -1,7 +1,5 @@
 """The metrics of background jobs and of the disk."""
 
-from __future__ import annotations
-
 from twisted.internet.task import Clock
 
 from tests.agent.monitoring.changing import MetricsTestCase, changes

@@ -1,7 +1,5 @@
 """The metrics of an agent: intervals and streams."""
 
-from __future__ import annotations
-
 import gc
 import json
 from typing import Any

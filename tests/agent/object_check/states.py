@@ -1,7 +1,5 @@
 """Snapshots with objects that only Consul would have stored. They are put into the tables without validation."""
 
-from __future__ import annotations
-
 from functools import cache
 from io import BytesIO
 

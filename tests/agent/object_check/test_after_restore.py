@@ -1,7 +1,5 @@
 """After a restore, the command, the log and the doctor name the objects that do not work."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from twisted.logger import formatEvent, globalLogPublisher

@@ -1,7 +1,5 @@
 """C{migrate check} names what fails or differs, and nothing else."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """An agent sends its network coordinates."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

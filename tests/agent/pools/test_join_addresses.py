@@ -1,7 +1,5 @@
 """Resolving addresses and joining: by a resolver, and by a DNS server over TCP."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.defer import CancelledError, Deferred, fail, succeed

@@ -1,7 +1,5 @@
 """Two WAN pools that are joined at one server of each."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow

@@ -1,7 +1,5 @@
 """Members whose tags no agent would announce."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow

@@ -1,7 +1,5 @@
 """An agent's work for one member does not grow with its pool."""
 
-from __future__ import annotations
-
 from collections import Counter
 from functools import partial
 from uuid import UUID

@@ -1,7 +1,5 @@
 """The gossip pools of several agents, with real sockets on separate loopback addresses."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

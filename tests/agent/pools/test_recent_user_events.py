@@ -1,7 +1,5 @@
 """The stored user events of an agent: which are for it, and which are invalid."""
 
-from __future__ import annotations
-
 import contextlib
 from typing import Any
 

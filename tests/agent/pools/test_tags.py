@@ -1,7 +1,5 @@
 """Consul's tags: those of an agent, the data of a server, and the rules for members."""
 
-from __future__ import annotations
-
 import json
 from ipaddress import ip_address
 from typing import Any

@@ -1,7 +1,5 @@
 """A changed C{encrypt} counts only if the agent has made its keyrings itself, and has never used them."""
 
-from __future__ import annotations
-
 import json
 from base64 import b64encode
 from pathlib import Path

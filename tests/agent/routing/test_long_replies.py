@@ -1,7 +1,5 @@
 """Long responses at an agent that forwards them."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.task import Clock

@@ -1,7 +1,5 @@
 """An agent's way to servers, over a network without sockets."""
 
-from __future__ import annotations
-
 from random import Random
 from types import SimpleNamespace
 from typing import Any

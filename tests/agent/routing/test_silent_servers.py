@@ -1,7 +1,5 @@
 """Requests while servers are silent, restart or move, in clusters in memory."""
 
-from __future__ import annotations
-
 from twisted.internet.defer import Deferred
 
 from tests import slow

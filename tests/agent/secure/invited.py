@@ -1,7 +1,5 @@
 """A small secured cluster, with the log of its agents."""
 
-from __future__ import annotations
-
 from tests.agent.cluster.secured import LoggingTestCase, ask
 from txconsul.testing import MemoryCluster
 

@@ -1,7 +1,5 @@
 """The certificates of secured agents over time."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """The first start and the restarts of secured agents."""
 
-from __future__ import annotations
-
 import json
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """The check of other agents' certificates, in real handshakes."""
 
-from __future__ import annotations
-
 import contextlib
 from random import Random
 from types import SimpleNamespace

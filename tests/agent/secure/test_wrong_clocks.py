@@ -1,7 +1,5 @@
 """The leader's clean-ups with wrong clocks and a restart."""
 
-from __future__ import annotations
-
 from tests import slow
 from tests.agent.secure.operated import DAY, OperatedTestCase
 from txconsul.leader import waits

@@ -1,7 +1,5 @@
 """A Raft backend for tests."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 
 from twisted.internet.defer import Deferred, succeed

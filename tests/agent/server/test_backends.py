@@ -1,7 +1,5 @@
 """Backends of Raft's stores: how they are chosen, and that a server never starts with empty stores by mistake."""
 
-from __future__ import annotations
-
 import shutil
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The first start of a group of servers with C{bootstrap_expect}."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """What autopilot learns from the gossip pool."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """When a server of a secondary datacenter without token replication looks for tokens in its own state."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from unittest.mock import Mock
 

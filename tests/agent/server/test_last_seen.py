@@ -1,7 +1,5 @@
 """A server that was away for long."""
 
-from __future__ import annotations
-
 import json
 import os
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The file by which an operator sets the members of a group that has lost its quorum."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

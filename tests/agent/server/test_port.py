@@ -1,7 +1,5 @@
 """The port at which servers meet, and a group of whole agents over it, on a network in memory."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from twisted.internet.defer import Deferred

@@ -2,8 +2,6 @@
 A whole server in one deterministic test, with a disk in memory, a clock that the test advances, and a random seed.
 """
 
-from __future__ import annotations
-
 import io
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """A server that leaves its group."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.defer import Deferred, fail, succeed

@@ -1,7 +1,5 @@
 """The metrics of the state machine."""
 
-from __future__ import annotations
-
 from io import BytesIO
 from itertools import count
 

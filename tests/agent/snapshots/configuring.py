@@ -1,7 +1,5 @@
 """Settings of the snapshot agent."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from txconsul.configuration import agent_flags, load

@@ -1,7 +1,5 @@
 """Proving an archive by restoring it."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Scheduled snapshots of a simulated datacenter. Its servers share a real directory."""
 
-from __future__ import annotations
-
 import math
 import os
 from collections.abc import Iterable

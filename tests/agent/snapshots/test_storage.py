@@ -1,7 +1,5 @@
 """Where archives are stored: a directory, and what is refused."""
 
-from __future__ import annotations
-
 import errno
 import os
 import sys

@@ -1,7 +1,5 @@
 """A client agent with a disk for its cache, in a cluster with ACLs."""
 
-from __future__ import annotations
-
 from twisted.internet.protocol import DatagramProtocol
 from twisted.names import dns
 

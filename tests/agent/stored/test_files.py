@@ -1,7 +1,5 @@
 """Files of the stored cache whose checksum is right, and whose content is not."""
 
-from __future__ import annotations
-
 import zlib
 from hashlib import sha256
 

@@ -1,7 +1,5 @@
 """The stored items of a client agent, on a simulated disk."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from random import Random

@@ -1,7 +1,5 @@
 """When an agent tells systemd that it is ready."""
 
-from __future__ import annotations
-
 from tests.agent.stored.restarting import RestartingTestCase
 from txconsul.agent.environment import Environment
 from txconsul.testing import MemoryCluster, memory_agent

@@ -1,7 +1,5 @@
 """The responses of the agent cache outlast a restart."""
 
-from __future__ import annotations
-
 from random import Random
 
 from msgspec.structs import replace

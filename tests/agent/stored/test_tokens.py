@@ -1,7 +1,5 @@
 """How long a client agent keeps the tokens of its services, and the certificates for them."""
 
-from __future__ import annotations
-
 from tests.agent.cluster.secured import ROOT, ask
 from tests.agent.stored.restarting import WEB, RestartingTestCase
 from txconsul.agent.stored.items import secret_hash

@@ -1,7 +1,5 @@
 """The last changes of checks, and flapping."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.agent.cluster.secured import ROOT, acl, ask

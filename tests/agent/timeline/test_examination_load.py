@@ -1,7 +1,5 @@
 """The examinations that no user has asked for are a bounded load."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from unittest.mock import Mock
 

@@ -1,7 +1,5 @@
 """C{/v1/txconsul/timeline}."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from tests import slow

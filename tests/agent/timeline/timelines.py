@@ -1,7 +1,5 @@
 """What the tests of the timeline share."""
 
-from __future__ import annotations
-
 from datetime import datetime
 
 from tests.agent.cluster.secured import ROOT, LoggingTestCase, ask

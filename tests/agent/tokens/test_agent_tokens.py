@@ -1,7 +1,5 @@
 """The agent's tokens for its requests."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The renewal of a token that a rate limit refuses."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow

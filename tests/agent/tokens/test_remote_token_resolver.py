@@ -1,7 +1,5 @@
 """Tokens that the servers resolve: they are cached, and C{acl.down_policy} applies while no server answers."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Agents that request a token from the primary datacenter decide as its servers do."""
 
-from __future__ import annotations
-
 from tests import slow
 from tests.agent.cache.streaming.watching import ACL, ROOT, StreamsTestCase
 from txconsul.api.methods.acl import queries

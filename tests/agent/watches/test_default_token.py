@@ -1,7 +1,5 @@
 """The watches of an agent in memory that gets its default token after its start."""
 
-from __future__ import annotations
-
 import json
 
 from twisted.internet.defer import succeed

@@ -1,7 +1,5 @@
 """The watches of a configuration."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase

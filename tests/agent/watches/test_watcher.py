@@ -1,7 +1,5 @@
 """An agent's watches, with a simulated clock and API."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Awaitable
 from pathlib import Path

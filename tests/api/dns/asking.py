@@ -1,7 +1,5 @@
 """A DNS server with a catalog, queried without sockets."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

@@ -3,8 +3,6 @@ Questions with mistakes in them, put to a whole DNS edge: a durable server, its 
 is not there, all in memory.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import nullcontext
 from random import Random

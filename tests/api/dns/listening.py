@@ -1,7 +1,5 @@
 """A DNS server on sockets."""
 
-from __future__ import annotations
-
 from twisted.internet import reactor
 from twisted.internet.error import CannotListenError
 from twisted.names.client import Resolver

@@ -1,7 +1,5 @@
 """The answer to each kind of question."""
 
-from __future__ import annotations
-
 from itertools import product
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """The cache of questions: what is shared, what is dropped, and that responses are the same as without it."""
 
-from __future__ import annotations
-
 from collections import Counter
 from itertools import product
 from random import Random

@@ -1,7 +1,5 @@
 """C{dns_config.use_cache}: names answered from what the agent keeps."""
 
-from __future__ import annotations
-
 from random import Random
 from socket import inet_ntoa
 

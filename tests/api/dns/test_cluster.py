@@ -1,7 +1,5 @@
 """DNS at a client agent and at a server, with ACLs. The lookups that Consul does not have cross the network here."""
 
-from __future__ import annotations
-
 import json
 from ipaddress import ip_address
 from typing import Any

@@ -1,7 +1,5 @@
 """Nodes and services whose address is a host name."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 from typing import Any
 

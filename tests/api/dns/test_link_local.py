@@ -1,7 +1,5 @@
 """A recursor with a link-local address, behind a fake socket."""
 
-from __future__ import annotations
-
 import socket
 from random import Random
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Bytes to messages and back."""
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 from random import Random
 

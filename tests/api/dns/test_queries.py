@@ -1,7 +1,5 @@
 """Prepared queries by DNS: responses, their TTL and their caching."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The meaning of names."""
 
-from __future__ import annotations
-
 from ipaddress import ip_address
 
 from hypothesis import given

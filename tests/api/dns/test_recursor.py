@@ -1,7 +1,5 @@
 """Recursors that are down, slow or silent for some queries, and the bounds of waiting queries."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

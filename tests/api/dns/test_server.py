@@ -1,7 +1,5 @@
 """Whole messages: cached, shortened, refused and forwarded ones."""
 
-from __future__ import annotations
-
 from collections import Counter
 from random import Random
 from typing import Any

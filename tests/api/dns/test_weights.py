@@ -1,7 +1,5 @@
 """C{dns_config.use_weights}: the addresses of a service are drawn by the weights of its instances."""
 
-from __future__ import annotations
-
 from collections import Counter
 from itertools import permutations, product
 from random import Random

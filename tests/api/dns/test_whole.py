@@ -1,7 +1,5 @@
 """DNS of a whole server, in memory, and with foreign clients on sockets."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

@@ -1,7 +1,5 @@
 """An HTTP API with a door behind it, called without sockets."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

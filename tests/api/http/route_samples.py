@@ -1,7 +1,5 @@
 """A sample request for every method of every route, and the data that they refer to."""
 
-from __future__ import annotations
-
 import base64
 import json
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """A server in memory that runs the samples of the routes, for the HTTP reference and its tests."""
 
-from __future__ import annotations
-
 import json
 
 from tests.api.http.route_samples import AGENT_DATA, DATA, Request, Sample, path, signing_variables

@@ -1,7 +1,5 @@
 """A long response names what it keeps in memory, so that HTTP/2 can count it."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """C{?cached} over HTTP: the paths that support it, its effect, and its headers."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Durations in bodies, as people and as Consul's clients write them."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Long answers are sent in pieces, and are complete."""
 
-from __future__ import annotations
-
 import gzip
 import json
 import tracemalloc

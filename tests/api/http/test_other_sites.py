@@ -1,7 +1,5 @@
 """A page of another site cannot use an agent through a browser."""
 
-from __future__ import annotations
-
 from twisted.internet.address import IPv4Address
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import INegotiated

@@ -1,7 +1,5 @@
 """Consul's answers to rare headers."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.api.http.asking import Asking

@@ -1,7 +1,5 @@
 """Consul's redirects of rare paths."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.api.http.asking import Asking

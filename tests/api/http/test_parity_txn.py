@@ -1,7 +1,5 @@
 """Consul's answers to rare transactions."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

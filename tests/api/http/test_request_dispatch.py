@@ -1,7 +1,5 @@
 """The HTTP API over a real door: routing, checks that every path shares, answers and errors."""
 
-from __future__ import annotations
-
 import gzip
 import json
 from base64 import b64encode

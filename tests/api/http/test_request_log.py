@@ -1,7 +1,5 @@
 """The log line of each HTTP request."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.defer import Deferred

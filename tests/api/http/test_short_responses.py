@@ -1,7 +1,5 @@
 """Short answers: the last body is cached for the next equal request."""
 
-from __future__ import annotations
-
 import json
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """A switch of a write that is set to false does no more than a missing one."""
 
-from __future__ import annotations
-
 from itertools import product
 from unittest.mock import Mock
 

@@ -1,7 +1,5 @@
 """The endpoints of the web UI over HTTP."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from typing import Any

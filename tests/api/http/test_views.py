@@ -1,7 +1,5 @@
 """Equal blocking queries share one rendering."""
 
-from __future__ import annotations
-
 import gzip
 import json
 from typing import Any

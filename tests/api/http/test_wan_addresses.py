@@ -1,7 +1,5 @@
 """Rows of another datacenter, with the addresses at which they are reached from here."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

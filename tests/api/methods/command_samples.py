@@ -1,7 +1,5 @@
 """Random commands of all kinds for the state machine. Names are few, so that commands often affect each other."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

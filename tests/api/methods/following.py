@@ -1,7 +1,5 @@
 """Clients that follow the responses of one server while its state changes, and report what they would miss."""
 
-from __future__ import annotations
-
 from collections.abc import Generator, Iterable, Iterator
 from copy import deepcopy
 from dataclasses import replace

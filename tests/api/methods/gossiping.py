@@ -1,7 +1,5 @@
 """Doors of several servers in one gossip pool, on the network without sockets."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

@@ -2,8 +2,6 @@
 Known mistakes, planted into store and door from outside: what the model must find. One at least for each of its claims.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import replace

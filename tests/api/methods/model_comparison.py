@@ -1,7 +1,5 @@
 """Compare a door's responses and blocking queries with the model of the state."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Requests for each method that is declared with C{@read}, about the names that C{command_samples} writes."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.api.methods.command_samples import (

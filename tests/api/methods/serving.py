@@ -1,7 +1,5 @@
 """A door with a store behind it, and a consensus that commits at once or when the test says so."""
 
-from __future__ import annotations
-
 from collections.abc import Generator, Iterator
 from random import Random
 from typing import Any

@@ -5,8 +5,6 @@ A response always equals that of a server without caches. When it changes, its w
 a blocking query returns. A returned response never changes, since watches at a server compare the next with it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import islice
 from random import Random

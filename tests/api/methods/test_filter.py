@@ -1,7 +1,5 @@
 """C{?filter=} on the catalog and on health: the results, their index, and errors."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

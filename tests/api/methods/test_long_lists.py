@@ -1,7 +1,5 @@
 """Long lists are made in steps, and show the state of their first step."""
 
-from __future__ import annotations
-
 from random import Random
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """Each planted mistake is found by the comparison with the model."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from hypothesis import HealthCheck, Phase, given, settings

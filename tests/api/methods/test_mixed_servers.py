@@ -1,7 +1,5 @@
 """Writes that a server of Consul would apply differently."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 from msgspec.structs import replace

@@ -5,8 +5,6 @@ Each query is sent after each command, and a blocking one is always pending. It 
 command that changed its answer, and by no unrelated change, with the result of a new read. Its index never decreases.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from hypothesis import example, given, settings

@@ -1,7 +1,5 @@
 """The number of registered objects, in one datacenter and in all."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.defer import Deferred, fail, succeed

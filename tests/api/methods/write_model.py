@@ -2,8 +2,6 @@
 A model of write permissions. It looks only at the rows before and after a request, and shares no code with the product.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 

@@ -1,7 +1,5 @@
 """Random write requests. Names and IDs are few, and differ in letter case, so that requests often collide."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from random import Random
 from typing import Any

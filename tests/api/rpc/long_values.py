@@ -1,7 +1,5 @@
 """Long results of read methods."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from txconsul.records.catalog.nodes import CheckServiceNode, Node

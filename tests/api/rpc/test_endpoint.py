@@ -1,7 +1,5 @@
 """RPC requests of other agents."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.defer import CancelledError, Deferred

@@ -1,7 +1,5 @@
 """Forwarded requests."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

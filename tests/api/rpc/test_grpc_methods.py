@@ -1,7 +1,5 @@
 """The gRPC methods for Consul's agents give the same results as RPC."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

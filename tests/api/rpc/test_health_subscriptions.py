@@ -1,7 +1,5 @@
 """Subscriptions to the health of services: all subscribers get all changes, with one shared watch."""
 
-from __future__ import annotations
-
 import contextlib
 from types import SimpleNamespace
 from typing import Any

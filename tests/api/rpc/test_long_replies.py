@@ -1,7 +1,5 @@
 """Long replies are encoded and decoded in steps, and have the same value afterwards."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from types import SimpleNamespace
 from typing import Any

@@ -1,7 +1,5 @@
 """Requests and replies of RPC: recorded ones, and those of every method."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 from typing import Any

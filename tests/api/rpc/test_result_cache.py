@@ -1,7 +1,5 @@
 """Servers send only the rows that an agent does not have, and the agent gets exactly the server's result."""
 
-from __future__ import annotations
-
 import json
 from random import Random
 from typing import Any

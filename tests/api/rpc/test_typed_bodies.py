@@ -1,7 +1,5 @@
 """Typed bodies mean the same as those in Consul's format, and only txconsul's servers get them."""
 
-from __future__ import annotations
-
 import contextlib
 from itertools import product
 from types import MappingProxyType

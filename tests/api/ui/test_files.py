@@ -1,7 +1,5 @@
 """The web UI's files."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """The lists of services and nodes have those that peers export."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """The way from the web UI to the server that has the metrics."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from twisted.internet.defer import Deferred, succeed

@@ -1,7 +1,5 @@
 """The core of the agent's cache: storing, fetching, returning and removing entries."""
 
-from __future__ import annotations
-
 import math
 from random import Random
 from typing import Any

@@ -1,7 +1,5 @@
 """Sharing one call among identical blocking queries."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The files of a secured agent, and shells that read the output of C{txconsul env}."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

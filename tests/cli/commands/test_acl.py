@@ -1,7 +1,5 @@
 """The C{acl} commands, C{login} and C{logout}, against the API itself."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """C{txconsul connect}."""
 
-from __future__ import annotations
-
 import json
 import os
 

@@ -1,7 +1,5 @@
 """C{txconsul connect envoy}, without running Envoy. tests/mesh/test_bootstrap.py runs it."""
 
-from __future__ import annotations
-
 import json
 import os
 import threading

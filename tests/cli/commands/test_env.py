@@ -1,7 +1,5 @@
 """C{txconsul env}."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tests.cli.commands.env_case import EnvTestCase

@@ -1,7 +1,5 @@
 """C{txconsul event} and C{txconsul keyring}."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """C{txconsul exec}."""
 
-from __future__ import annotations
-
 import json
 import threading
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Flags that have no effect beside a file are refused."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.cli.invoking import invoke

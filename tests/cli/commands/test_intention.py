@@ -1,7 +1,5 @@
 """txconsul intention."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

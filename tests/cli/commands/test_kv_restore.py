@@ -1,7 +1,5 @@
 """C{txconsul kv restore}."""
 
-from __future__ import annotations
-
 from base64 import b64decode
 from io import BytesIO
 from pathlib import Path

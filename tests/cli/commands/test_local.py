@@ -1,7 +1,5 @@
 """Commands without an agent, and info and reload."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase

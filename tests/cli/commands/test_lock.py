@@ -1,7 +1,5 @@
 """txconsul lock: where it differs from the Python client, whose locks are tested in C{tests.client}."""
 
-from __future__ import annotations
-
 import json
 from base64 import b64encode
 from functools import partial

@@ -1,7 +1,5 @@
 """C{txconsul login}."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase

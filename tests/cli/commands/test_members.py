@@ -1,7 +1,5 @@
 """txconsul members."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

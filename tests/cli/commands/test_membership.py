@@ -1,7 +1,5 @@
 """txconsul join, leave and force-leave."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.cli.invoking import FakeAgent, answer, invoke

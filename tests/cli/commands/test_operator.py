@@ -1,7 +1,5 @@
 """C{txconsul operator}."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

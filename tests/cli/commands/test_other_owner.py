@@ -1,7 +1,5 @@
 """Directories of another user: what root's commands write there, and what an agent says about root's files."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """txconsul peering."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """C{txconsul plugins}."""
 
-from __future__ import annotations
-
 import json
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """txconsul operator raft recover, on data directories."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

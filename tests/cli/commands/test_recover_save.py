@@ -1,7 +1,5 @@
 """txconsul operator raft recover -save, on data directories."""
 
-from __future__ import annotations
-
 from io import BytesIO
 from pathlib import Path
 from unittest.mock import Mock

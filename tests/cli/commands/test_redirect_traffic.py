@@ -3,8 +3,6 @@ C{connect redirect-traffic} without a firewall: its PATH has none, or scripts in
 L{tests.real.namespaces.test_redirection}.
 """
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """txconsul services, maint and keygen."""
 
-from __future__ import annotations
-
 import json
 from base64 import b64decode
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The snapshot commands."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import gzip

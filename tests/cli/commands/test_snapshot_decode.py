@@ -1,7 +1,5 @@
 """C{txconsul snapshot decode} shows objects as the HTTP API does, and loses none of their bytes."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """C{txconsul snapshot restore} refuses the empty archive of a cluster that has replaced a lost one."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """txconsul tls: an authority, and the certificates that it signs."""
 
-from __future__ import annotations
-
 import os
 import stat
 from datetime import timedelta

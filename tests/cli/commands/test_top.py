@@ -1,7 +1,5 @@
 """C{txconsul top}, and how C{txconsul operator doctor} reports errors."""
 
-from __future__ import annotations
-
 import json
 
 from twisted.trial.unittest import SynchronousTestCase

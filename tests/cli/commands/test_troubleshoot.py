@@ -1,7 +1,5 @@
 """C{txconsul troubleshoot}, with a mock of Envoy's admin interface. tests/mesh has tests with real Envoys."""
 
-from __future__ import annotations
-
 import json
 import socket
 from collections.abc import Mapping

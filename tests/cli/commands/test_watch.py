@@ -1,7 +1,5 @@
 """txconsul watch."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """Built-in proxies at a client agent, while no server runs."""
 
-from __future__ import annotations
-
 from random import Random
 
 from twisted.internet.protocol import Factory, Protocol

@@ -1,7 +1,5 @@
 """Two programs without mesh support and their proxies, on a simulated network."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

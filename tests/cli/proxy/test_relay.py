@@ -1,7 +1,5 @@
 """A caller sends its data and closes before the proxy has connected to the program."""
 
-from __future__ import annotations
-
 from functools import partial
 from unittest import mock
 

@@ -1,7 +1,5 @@
 """The settings of a proxy, from its flags and its registration."""
 
-from __future__ import annotations
-
 import contextlib
 from typing import Any
 

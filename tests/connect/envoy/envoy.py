@@ -1,7 +1,5 @@
 """Envoy's side of the xDS protocol, as observed with a real Envoy."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any
 

@@ -2,8 +2,6 @@
 The data of L{tests.connect.envoy.test_entry_fields}: a small mesh, and entries in which each field can have an effect.
 """
 
-from __future__ import annotations
-
 import json
 from base64 import b64encode
 from typing import Any

@@ -1,7 +1,5 @@
 """Entries of JWT providers."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from txconsul.records.config_entry import jwt_provider as records

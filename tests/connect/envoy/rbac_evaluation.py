@@ -1,7 +1,5 @@
 """How Envoy evaluates RBAC rules, by its documentation."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Decode messages as Envoy does, to the shape of its JSON. Fields that no table declares keep their numbers."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 from collections.abc import Iterator
 from struct import unpack

@@ -1,7 +1,5 @@
 """The fields of records at any depth, and their places in JSON."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any, NamedTuple, get_args, get_origin
 

@@ -1,7 +1,5 @@
 """The validation rules of Envoy's API, which are in its protobuf files."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from functools import cache

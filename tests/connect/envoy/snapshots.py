@@ -1,7 +1,5 @@
 """Snapshots of proxies for pure tests, and the resources that Envoy gets for them."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 from weakref import WeakValueDictionary

@@ -1,7 +1,5 @@
 """Access logs in Envoy's resources, and listeners whose logs Envoy rejects."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Which addresses are left out because they may lead to Envoy's admin interface. No test here connects to any."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

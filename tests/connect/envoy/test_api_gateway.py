@@ -1,7 +1,5 @@
 """Envoy's configuration for API gateways."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from typing import Any

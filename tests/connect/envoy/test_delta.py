@@ -1,7 +1,5 @@
 """The resources that Envoy gets, and their order, with a simulated Envoy."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from hypothesis import given

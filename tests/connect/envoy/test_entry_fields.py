@@ -7,8 +7,6 @@ names it, or if it is refused as a feature of Consul Enterprise. A refusal for a
 can be validated and still be ignored. The tests of each feature show that the effect is the right one.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterable, Iterator

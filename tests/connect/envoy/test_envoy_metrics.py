@@ -1,7 +1,5 @@
 """The labels of Envoy's metrics."""
 
-from __future__ import annotations
-
 import re
 
 from twisted.trial.unittest import SynchronousTestCase

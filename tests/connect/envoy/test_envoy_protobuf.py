@@ -1,7 +1,5 @@
 """The tables of messages agree with Envoy's own definitions, and the encoder with Google's library."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from copy import deepcopy
 from importlib import import_module

@@ -1,7 +1,5 @@
 """A user's invalid value is reported as such, and never as a fault of the program."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from weakref import WeakValueDictionary

@@ -5,8 +5,6 @@ A token that may write all services and intentions puts a marker into each text 
 registration. The write is refused, or the marker arrives only at places that Envoy takes literally.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """The resources with extensions and with the user's JSON."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Envoy's configuration for gateways."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """TLS at ingress gateways."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase

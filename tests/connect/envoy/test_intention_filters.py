@@ -1,7 +1,5 @@
 """The rules that each HTTP filter chain gets, including the chains that Envoy still drains."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 from weakref import WeakValueDictionary

@@ -1,7 +1,5 @@
 """Envoy's resources for C{jwt-provider} entries. L{tests.connect.envoy.test_rbac} has the decisions."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 

@@ -1,7 +1,5 @@
 """Parts are built once, shared, and fail alone."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 from weakref import WeakValueDictionary

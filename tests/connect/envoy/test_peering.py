@@ -1,7 +1,5 @@
 """Mesh gateways and intentions for cluster peers."""
 
-from __future__ import annotations
-
 import json
 import re
 from itertools import product

@@ -1,7 +1,5 @@
 """Envoy's rules allow exactly the requests that the intentions allow."""
 
-from __future__ import annotations
-
 import re
 from itertools import product
 from unittest.mock import patch

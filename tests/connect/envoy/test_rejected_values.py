@@ -1,7 +1,5 @@
 """The search for the values that Envoy rejects. L{tests.mesh.test_neighbours} has a real Envoy."""
 
-from __future__ import annotations
-
 from itertools import product
 from typing import Any
 

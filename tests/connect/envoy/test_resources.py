@@ -1,7 +1,5 @@
 """Envoy's configuration for a sidecar proxy."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from hypothesis import given

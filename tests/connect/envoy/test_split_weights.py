@@ -1,7 +1,5 @@
 """The weights of a splitter fit into Envoy's numbers."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.connect.chains import HTTP, compiled

@@ -1,7 +1,5 @@
 """Each timeout of a proxy reaches Envoy, or is named in the log."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Envoy's configuration for a transparent proxy, and for destinations at a terminating gateway."""
 
-from __future__ import annotations
-
 from typing import Any
 from weakref import WeakValueDictionary
 

@@ -1,7 +1,5 @@
 """Any configured values: the messages are valid for Envoy's API, and an invalid value costs only itself."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from hypothesis import given

@@ -1,7 +1,5 @@
 """The routes of a mesh gateway that exposes the servers."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

@@ -3,8 +3,6 @@ Archives in S3, against moto's server. L{tests.interop.clouds.test_bucket} runs 
 Elsewhere, the tests are skipped.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

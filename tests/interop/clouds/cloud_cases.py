@@ -3,8 +3,6 @@ The clouds' providers against mocks. L{tests.interop.clouds.test_joining} runs t
 Elsewhere, the tests are skipped.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import ssl

@@ -3,8 +3,6 @@ Where the libraries for AWS and Kubernetes must differ from their defaults: auth
 servers, and credentials in errors. L{tests.interop.clouds.test_joining} runs this module by L{tests.real.isolation}.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import os

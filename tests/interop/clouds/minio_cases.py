@@ -3,8 +3,6 @@ Archives in MinIO. L{tests.interop.clouds.test_bucket} runs this module by L{tes
 Elsewhere, the tests are skipped.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 from urllib.error import URLError

@@ -1,7 +1,5 @@
 """Archives in S3: the tests of C{bucket_cases} and C{minio_cases}."""
 
-from __future__ import annotations
-
 import shutil
 
 from twisted.trial.unittest import SkipTest, SynchronousTestCase

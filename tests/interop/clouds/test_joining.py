@@ -1,7 +1,5 @@
 """The providers that find other agents in a cloud."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.real.isolation import run_isolated

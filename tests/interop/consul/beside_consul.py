@@ -1,7 +1,5 @@
 """The real Consul's program, and an agent of it beside a server of ours."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import os

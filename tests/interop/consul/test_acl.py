@@ -4,8 +4,6 @@ Access control beside a real Consul server: what it writes while it leads server
 C{TXCONSUL_TEST_CONSUL} is the path of a consul 1.21 program; without it this is skipped.
 """
 
-from __future__ import annotations
-
 import json
 from itertools import count
 from typing import Any

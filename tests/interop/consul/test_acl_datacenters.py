@@ -4,8 +4,6 @@ Access control in two datacenters, of which a real Consul server leads one: as t
 C{TXCONSUL_TEST_CONSUL} is the path of a consul 1.21 program; without it this is skipped.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from typing import Any

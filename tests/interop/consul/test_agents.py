@@ -4,8 +4,6 @@ Consul's agents and ours in one datacenter.
 C{TXCONSUL_TEST_CONSUL} is the path of a consul 1.21 program; without it this is skipped.
 """
 
-from __future__ import annotations
-
 import http.client
 import json
 import os

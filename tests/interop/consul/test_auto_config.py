@@ -4,8 +4,6 @@ C{auto_config} with Consul on the other side: as client, as server, and as the a
 C{TXCONSUL_TEST_CONSUL} is the path of a consul 1.21 program; without it, these tests are skipped.
 """
 
-from __future__ import annotations
-
 import json
 import shutil
 

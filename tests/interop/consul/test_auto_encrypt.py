@@ -5,8 +5,6 @@ servers, and ours from Consul's.
 C{TXCONSUL_TEST_CONSUL} is the path of a consul 1.21 program; without it, what needs that is skipped.
 """
 
-from __future__ import annotations
-
 import http.client
 import json
 import shutil

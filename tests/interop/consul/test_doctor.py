@@ -4,8 +4,6 @@ C{txconsul operator doctor} with Consul's own servers.
 C{TXCONSUL_TEST_CONSUL} is the path of a consul program; without it this is skipped.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

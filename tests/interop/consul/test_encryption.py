@@ -4,8 +4,6 @@ Consul's agents and ours in one datacenter where everything is encrypted and eve
 C{TXCONSUL_TEST_CONSUL} is the path of a consul 1.21 program; without it this is skipped.
 """
 
-from __future__ import annotations
-
 import json
 
 from tests.interop.consul.beside_consul import consul

@@ -5,8 +5,6 @@ This is necessary for servers of one group. C{TXCONSUL_TEST_CONSUL} is the path 
 this is skipped. C{TXCONSUL_SEED} is the seed of the changes.
 """
 
-from __future__ import annotations
-
 import json
 import os
 from random import Random

@@ -2,8 +2,6 @@
 Gateways in a group of servers that a real one leads: ours hold what it holds.
 """
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -5,8 +5,6 @@ keys and commands go through both.
 C{TXCONSUL_TEST_CONSUL} is the path of a consul 1.21 program; without it this is skipped.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import sys

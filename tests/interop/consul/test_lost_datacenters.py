@@ -4,8 +4,6 @@ A datacenter of ours whose primary is a real Consul server, which stops respondi
 C{TXCONSUL_TEST_CONSUL} is the path of a consul 1.21 program; without it this is skipped.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -4,8 +4,6 @@ Our agent in the pools of a real Consul's agents, seen and changed by both comma
 C{TXCONSUL_TEST_CONSUL} is the path of a consul 1.21 program; without it this is skipped.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -4,8 +4,6 @@ The last steps of C{docs/migrating.md}, after one server has applied Consul's lo
 C{TXCONSUL_TEST_CONSUL} is the path of a consul 1.21 program; without it this is skipped.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.interop.consul.beside_consul import consul

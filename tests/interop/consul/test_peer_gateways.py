@@ -4,8 +4,6 @@ A real Consul cluster as the peer, with Envoys on both sides. Servers and servic
 C{TXCONSUL_TEST_CONSUL} is the path of a consul 1.21 program; without it this is skipped.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from unittest import SkipTest

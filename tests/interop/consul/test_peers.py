@@ -4,8 +4,6 @@ A real Consul server whose cluster is the peer of ours, whichever of the two mad
 C{TXCONSUL_TEST_CONSUL} is the path of a consul 1.21 program; without it this is skipped.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """Consul's built-in proxy and ours at an agent of ours: each accepts the other, if the intentions allow it."""
 
-from __future__ import annotations
-
 import json
 
 from tests.interop.consul.beside_consul import consul

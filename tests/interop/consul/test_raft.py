@@ -4,8 +4,6 @@ Raft with a real Consul server: it follows ours, votes for ours, leads ours.
 C{TXCONSUL_TEST_CONSUL} is the path of a consul 1.21 program; without it this is skipped.
 """
 
-from __future__ import annotations
-
 import json
 from typing import Any
 from urllib.error import HTTPError

@@ -4,8 +4,6 @@ Keys that a datacenter of ours copies from one of a real Consul server.
 C{TXCONSUL_TEST_CONSUL} is the path of a consul 1.21 program; without it this is skipped.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.interop.consul.beside_consul import BesideConsul

@@ -4,8 +4,6 @@ Our connection pool at the server port of a real Consul.
 C{TXCONSUL_TEST_CONSUL} is the path of a consul 1.21 program; without it this is skipped.
 """
 
-from __future__ import annotations
-
 import os
 from io import BytesIO
 from typing import Any

@@ -1,7 +1,5 @@
 """A real Consul server restores a snapshot that has keys with a time of expiry."""
 
-from __future__ import annotations
-
 import json
 
 from twisted.internet.defer import Deferred

@@ -1,7 +1,5 @@
 """Consul's column of the table in L{tests.agent.checks.verdicts}. It needs C{TXCONSUL_TEST_CONSUL}."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

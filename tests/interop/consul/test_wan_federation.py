@@ -1,7 +1,5 @@
 """WAN federation through mesh gateways with a datacenter of Consul. Each side configures its own Envoys."""
 
-from __future__ import annotations
-
 from tests.interop.consul.beside_consul import consul
 from tests.mesh.federation import FederationTestCase
 

@@ -1,7 +1,5 @@
 """Base64 with Go's rules."""
 
-from __future__ import annotations
-
 import base64
 
 from hypothesis import given

@@ -1,7 +1,5 @@
 """Flags with the rules of Go's package flag."""
 
-from __future__ import annotations
-
 import math
 
 from hypothesis import given

@@ -1,7 +1,5 @@
 """Numbers as Go reads them."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.language.go.strconv import parse_decimal_uint

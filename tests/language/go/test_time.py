@@ -1,7 +1,5 @@
 """Go's times in 15 bytes."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.language.go.time import BadTime, format_time, parse_time

@@ -1,7 +1,5 @@
 """HCL 1, the language of Consul's configuration and rules."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from hypothesis import given, settings

@@ -1,7 +1,5 @@
 """The groups of Go's regular expressions."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 

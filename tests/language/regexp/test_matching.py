@@ -1,7 +1,5 @@
 """Go's regular expressions: matches, errors, and the time of any pattern."""
 
-from __future__ import annotations
-
 import re
 from random import Random
 from unicodedata import category

@@ -1,7 +1,5 @@
 """Go's text templates. The expected results are those of Go's own package."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from hypothesis import given, settings

@@ -1,7 +1,5 @@
 """The leader's tasks for ACLs: initialization, expired tokens, and replication from the primary datacenter."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

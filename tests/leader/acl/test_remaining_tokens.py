@@ -1,7 +1,5 @@
 """Which global tokens a former primary without token replication changes, deletes and keeps."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """Writing coordinate updates to the log: batches, limits, and the end of leadership."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.defer import Deferred, fail, succeed

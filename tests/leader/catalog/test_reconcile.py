@@ -1,7 +1,5 @@
 """The leader updates the catalog and the Raft group from the gossip pool."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from uuid import NAMESPACE_DNS, uuid5
 

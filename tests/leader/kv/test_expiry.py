@@ -1,7 +1,5 @@
 """The leader deletes expired keys."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

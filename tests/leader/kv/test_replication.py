@@ -1,7 +1,5 @@
 """Replication of keys from another datacenter."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The leader updates the computed entries of API gateways."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.defer import fail

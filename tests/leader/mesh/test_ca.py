@@ -1,7 +1,5 @@
 """The leader as the certificate authority (CA) of the service mesh."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

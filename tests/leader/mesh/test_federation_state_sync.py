@@ -1,7 +1,5 @@
 """The leader publishes the mesh gateways of its datacenter."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.api.methods.serving import Served

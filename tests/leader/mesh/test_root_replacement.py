@@ -1,7 +1,5 @@
 """The leader replaces a root that the built-in certificate authority has generated, before it ends."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any
 

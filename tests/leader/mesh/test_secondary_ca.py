@@ -1,7 +1,5 @@
 """The CA in a secondary datacenter, with an intermediate certificate from the primary one."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from cryptography import x509

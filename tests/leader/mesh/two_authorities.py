@@ -1,7 +1,5 @@
 """The certificate authorities of a primary and a secondary datacenter, without agents."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

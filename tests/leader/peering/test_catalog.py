@@ -1,7 +1,5 @@
 """A cluster exports services to its peer, which gets exactly these services."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase

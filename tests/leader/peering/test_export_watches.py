@@ -1,7 +1,5 @@
 """The watch keys of what a leader sends to its peers."""
 
-from __future__ import annotations
-
 import contextlib
 from random import Random
 

@@ -1,7 +1,5 @@
 """What a peer learns of an exported discovery chain, and what proxies here learn of the peers that can reach them."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase

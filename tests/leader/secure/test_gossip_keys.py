@@ -1,7 +1,5 @@
 """The gossip keys of a secured cluster: their rotation, and Consul's keyring commands."""
 
-from __future__ import annotations
-
 from base64 import b64decode, b64encode
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """An ASGI and a WSGI application that know nothing of the mesh. Both have Django's admin at C{/admin/}."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from functools import cache

@@ -1,7 +1,5 @@
 """The ways to call a compared server. A caller is for one server, and keeps its cookies and connections."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterable, Mapping
 from contextlib import ExitStack

@@ -1,7 +1,5 @@
 """What is compared of requests and responses: all but the differences that the manual lists."""
 
-from __future__ import annotations
-
 import json
 from fnmatch import fnmatch
 from typing import Any

@@ -1,7 +1,5 @@
 """The compared servers and the proxies of their callers."""
 
-from __future__ import annotations
-
 import sys
 from typing import NamedTuple
 

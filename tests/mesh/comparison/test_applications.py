@@ -1,7 +1,5 @@
 """An application and its callers see the same natively as behind Envoy, except for what the manual lists."""
 
-from __future__ import annotations
-
 import re
 import signal
 from itertools import product

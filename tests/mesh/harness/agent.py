@@ -1,7 +1,5 @@
 """Agents as processes, with certificates of one authority. No process outlives the process of the tests."""
 
-from __future__ import annotations
-
 import atexit
 import json
 import shutil

@@ -1,7 +1,5 @@
 """An application in threads of the test, which keeps what it receives."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import json

@@ -1,7 +1,5 @@
 """The base class of tests with real Envoys."""
 
-from __future__ import annotations
-
 import atexit
 import re
 from collections.abc import Callable

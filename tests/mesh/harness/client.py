@@ -1,7 +1,5 @@
 """Clients for TCP, HTTP/1.1, HTTP/2 and gRPC. Each request has a new connection, and so meets the newest listener."""
 
-from __future__ import annotations
-
 import http.client
 import socket
 import ssl

@@ -1,7 +1,5 @@
 """A datacenter with a server and a client agent, and the services, gateways and Envoys that a test puts into it."""
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Requests and responses of HTTP/1.1, HTTP/2 and gRPC. The names of headers are in lower case."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """The examples in the pages of docs/mesh, for tests that run them."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Applications under C{txconsul connect uvicorn}, and a caller that sends any bytes with a service's certificate."""
 
-from __future__ import annotations
-
 import http.client
 import ssl
 from collections.abc import Iterable

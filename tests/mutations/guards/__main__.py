@@ -2,8 +2,6 @@
 Change each condition that grants, refuses or filters, and print the changes for which no test fails.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import socket

@@ -5,8 +5,6 @@ A probe is a call C{__probe__(place, value)}. It returns the value, or another o
 code is compiled once for all mutants.
 """
 
-from __future__ import annotations
-
 import ast
 import re
 from collections import Counter

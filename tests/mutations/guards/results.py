@@ -1,7 +1,5 @@
 """Stores what each run of a test has shown, so that the check can resume, and reports the mutants that survive."""
 
-from __future__ import annotations
-
 import json
 from collections import Counter, defaultdict
 from collections.abc import Collection, Sequence

@@ -1,7 +1,5 @@
 """Imports the product with probes, and runs one test at a time in a forked process, with or without a mutant."""
 
-from __future__ import annotations
-
 import ast
 import builtins
 import gc

@@ -1,7 +1,5 @@
 """Declares the code that decides who may do what, and finds the mutants of a run."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Looks for a test that fails for each mutant, among the nearest and cheapest tests first."""
 
-from __future__ import annotations
-
 import sys
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Sequence

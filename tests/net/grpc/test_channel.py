@@ -1,7 +1,5 @@
 """The gRPC client for many calls, and the frames of HTTP/2, with the h2 library as the server."""
 
-from __future__ import annotations
-
 from h2.config import H2Configuration
 from h2.connection import H2Connection
 from h2.events import DataReceived, Event, PingReceived, RequestReceived, StreamReset

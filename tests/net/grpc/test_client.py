@@ -1,7 +1,5 @@
 """Calls with streams in both directions: the client and the server of this program, and invalid data."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from h2.connection import H2Connection

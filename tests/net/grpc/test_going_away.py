@@ -1,7 +1,5 @@
 """HTTP/2 clients and servers that shut down gracefully."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from h2.config import H2Configuration

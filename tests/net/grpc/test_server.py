@@ -1,7 +1,5 @@
 """The gRPC server: flow control, and a status for every call."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from hyperframe.frame import GoAwayFrame

@@ -1,7 +1,5 @@
 """A small HTTP proxy."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.protocol import Factory, Protocol

@@ -1,7 +1,5 @@
 """HTTP checks by a proxy: which, and how."""
 
-from __future__ import annotations
-
 from typing import Any
 from urllib.parse import urlsplit
 

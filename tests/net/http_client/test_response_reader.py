@@ -1,7 +1,5 @@
 """Responses as bytes: where they end, and that one that is cut off never looks complete."""
 
-from __future__ import annotations
-
 from twisted.internet.error import ConnectionDone
 from twisted.internet.testing import StringTransport
 from twisted.trial.unittest import SynchronousTestCase

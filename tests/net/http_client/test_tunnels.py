@@ -1,7 +1,5 @@
 """Tunnels through HTTP and SOCKS5 proxies, byte by byte: the test plays the proxy."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from random import Random
 

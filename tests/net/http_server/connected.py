@@ -2,8 +2,6 @@
 An HTTP connection over a transport in memory, for the tests of both.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.address import IPv4Address

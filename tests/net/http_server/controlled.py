@@ -1,7 +1,5 @@
 """An API with access control and its initial state."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Frames of HTTP/2, also those that no library would send."""
 
-from __future__ import annotations
-
 import struct
 
 from txconsul.net.http2.header_compression import encode_headers

@@ -1,7 +1,5 @@
 """Valid and invalid HTTP requests, and what a reader returns for them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

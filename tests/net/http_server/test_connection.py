@@ -1,7 +1,5 @@
 """One connection: answers and their order, turns, refusals, and bodies."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.defer import Deferred, succeed

@@ -1,7 +1,5 @@
 """Timeouts of one length for many."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.net.http_server.deadlines import Deadlines

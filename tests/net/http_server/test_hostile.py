@@ -1,7 +1,5 @@
 """Hostile clients by the hundred on real sockets, and one honest client among them."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 from random import Random

@@ -1,7 +1,5 @@
 """The HTTP server with HTTP/2. The client is the library h2, except for frames that it would not send."""
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from typing import Any

@@ -1,7 +1,5 @@
 """The streams of one connection share a thin link and a limit of memory, whatever their clients read."""
 
-from __future__ import annotations
-
 import struct
 from random import Random
 from weakref import WeakSet

@@ -1,7 +1,5 @@
 """What the HTTP server and the gRPC server do with frames that break a rule of RFC 9113, and with harmless ones."""
 
-from __future__ import annotations
-
 from twisted.internet.address import IPv4Address
 from twisted.internet.defer import Deferred
 

@@ -2,8 +2,6 @@
 The factory of connections, and connections fed with anything.
 """
 
-from __future__ import annotations
-
 from itertools import pairwise
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The kernel holds little of a response, so that the progress of a slow reader shows."""
 
-from __future__ import annotations
-
 import socket
 from typing import Any
 from unittest import skipUnless

@@ -1,7 +1,5 @@
 """Valid and invalid HTTP requests."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 from typing import Any
 

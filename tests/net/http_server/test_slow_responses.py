@@ -1,7 +1,5 @@
 """The time limits for the arrival of a request never cut its response."""
 
-from __future__ import annotations
-
 from itertools import product
 
 from twisted.internet.address import IPv4Address

@@ -1,7 +1,5 @@
 """A stop waits for TLS clients that still receive, and not for idle ones."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import ssl

@@ -2,8 +2,6 @@
 Bodies sent in pieces, and how connections end.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

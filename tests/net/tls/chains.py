@@ -1,7 +1,5 @@
 """Certificates that an intermediate authority has signed."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from cryptography import x509

@@ -1,7 +1,5 @@
 """Certificates for tests, and their files."""
 
-from __future__ import annotations
-
 import datetime
 import os
 import ssl

@@ -1,7 +1,5 @@
 """Which trusted certificates OpenSSL gets, and when they must be chosen again."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 from OpenSSL import crypto

@@ -1,7 +1,5 @@
 """TLS for listeners: its files, its errors, and a conversation."""
 
-from __future__ import annotations
-
 import os
 import warnings
 from typing import Any

@@ -1,7 +1,5 @@
 """An error that stays in OpenSSL's queue would fail the next connection that waits for the rest of a record."""
 
-from __future__ import annotations
-
 from cryptography.hazmat.primitives.serialization import Encoding
 from OpenSSL import crypto
 from OpenSSL._util import lib

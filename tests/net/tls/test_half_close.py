@@ -1,7 +1,5 @@
 """TLS connections that end one half after the other."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

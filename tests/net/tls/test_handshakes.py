@@ -1,7 +1,5 @@
 """Which protocol two sides of TLS agree on, and which certificates they believe."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """Which TLS sessions are resumed, and that resuming one skips no verification."""
 
-from __future__ import annotations
-
 from random import Random
 from types import SimpleNamespace
 from typing import Any

@@ -1,7 +1,5 @@
 """TLS on the sockets of the default network, with the standard library's TLS on the other side."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import ssl

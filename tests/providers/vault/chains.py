@@ -1,7 +1,5 @@
 """Verifies certificates as OpenSSL does."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 
 from OpenSSL import crypto

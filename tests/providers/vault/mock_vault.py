@@ -1,7 +1,5 @@
 """A small Vault for simulated networks: tokens, logins, and what the provider uses of the PKI secrets engine."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from dataclasses import dataclass, field

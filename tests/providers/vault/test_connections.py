@@ -1,7 +1,5 @@
 """Which connections to Vault are used again."""
 
-from __future__ import annotations
-
 from typing import Any
 from unittest.mock import Mock
 from urllib.parse import urlsplit

@@ -1,7 +1,5 @@
 """Who may choose which file a server sends to Vault, and where to."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tests.providers.vault.vault_case import CONFIGURATION, VaultCase, settings

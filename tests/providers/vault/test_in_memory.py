@@ -1,7 +1,5 @@
 """Whole clusters with a mock of Vault."""
 
-from __future__ import annotations
-
 import json
 from datetime import timedelta
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The settings of the provider C{vault}."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """Which role of Vault signs a leaf certificate, and which refusals lead to a second attempt."""
 
-from __future__ import annotations
-
 import json
 from unittest.mock import Mock
 

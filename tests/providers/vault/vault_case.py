@@ -1,7 +1,5 @@
 """A cluster in memory with a mock of Vault."""
 
-from __future__ import annotations
-
 import json
 from itertools import count
 from typing import Any

@@ -1,7 +1,5 @@
 """A Raft server for tests: with an in-memory disk, a state machine, and an observer."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from random import Random
 from typing import BinaryIO

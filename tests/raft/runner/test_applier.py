@@ -1,7 +1,5 @@
 """The applier keeps to its time budget, and names the entry that has failed."""
 
-from __future__ import annotations
-
 from typing import Any
 from unittest.mock import Mock
 

@@ -1,7 +1,5 @@
 """The waits of committed entries at a follower."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.raft.messages import AppendEntries

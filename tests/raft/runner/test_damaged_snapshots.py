@@ -1,7 +1,5 @@
 """A server whose newest snapshot is damaged while it runs writes a new one."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Callable, Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Servers whose disk becomes full at a critical moment."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Snapshots that a follower refuses, or that stop arriving."""
 
-from __future__ import annotations
-
 from random import Random
 
 from twisted.internet.defer import Deferred

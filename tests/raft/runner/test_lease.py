@@ -1,7 +1,5 @@
 """When a server may renew sessions without asking the others."""
 
-from __future__ import annotations
-
 from itertools import product
 from unittest.mock import Mock
 

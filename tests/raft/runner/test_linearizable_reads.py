@@ -1,7 +1,5 @@
 """Tests for L{txconsul.raft.runner.linearizable_reads}."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Consensus: a group with one server, in virtual time and with an in-memory disk."""
 
-from __future__ import annotations
-
 import re
 from io import BytesIO
 from random import Random

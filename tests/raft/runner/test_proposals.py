@@ -1,7 +1,5 @@
 """Commands that arrive during a sync wait for its end, and are then appended together."""
 
-from __future__ import annotations
-
 from random import Random
 
 from twisted.trial.unittest import SynchronousTestCase

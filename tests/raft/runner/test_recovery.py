@@ -1,7 +1,5 @@
 """Recovery of a group that has lost most of its servers, by an operator's configuration."""
 
-from __future__ import annotations
-
 from random import Random
 
 from twisted.internet.defer import Deferred

@@ -1,7 +1,5 @@
 """A leader hands over if its disk is full or clearly slower than the others, and stays if all are alike."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from random import Random
 

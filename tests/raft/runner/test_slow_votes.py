@@ -1,7 +1,5 @@
 """Servers whose disk hangs while they write term and vote."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Servers with other data than their group's get the group's data, unless they belong to another cluster."""
 
-from __future__ import annotations
-
 from io import BytesIO
 from random import Random
 

@@ -1,7 +1,5 @@
 """Consensus: a group with three servers, in virtual time and with in-memory disks."""
 
-from __future__ import annotations
-
 from io import BytesIO
 from random import Random
 

@@ -1,7 +1,5 @@
 """Servers with an older release in a group that writes new commands."""
 
-from __future__ import annotations
-
 from random import Random
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """Programs that use the client with an agent that is a process."""
 
-from __future__ import annotations
-
 import os
 from unittest import SkipTest
 

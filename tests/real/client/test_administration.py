@@ -1,7 +1,5 @@
 """The blocking client's methods for ACLs, config entries, intentions and snapshots, with Consul."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.client.administration import ACL, AdministrationMixin

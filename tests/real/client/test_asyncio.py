@@ -1,7 +1,5 @@
 """The client in programs of asyncio, with a real agent and without Twisted's reactor."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from importlib.util import find_spec

@@ -1,7 +1,5 @@
 """The blocking client and the thread behind both clients, with a real agent."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import threading

@@ -1,7 +1,5 @@
 """The programs on the page of the client are run here as a user runs them, with the output that the page shows."""
 
-from __future__ import annotations
-
 import re
 import signal
 import sys

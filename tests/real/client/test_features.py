@@ -1,7 +1,5 @@
 """The client's recipes with an agent and the command C{lock} as processes."""
 
-from __future__ import annotations
-
 import os
 import re
 import signal

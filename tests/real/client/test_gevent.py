@@ -1,7 +1,5 @@
 """The client in a process that gevent patches after the import of the application, as gunicorn's workers are."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from importlib.util import find_spec

@@ -1,7 +1,5 @@
 """One table of a transport's duties, for both ends of tcp:, ssl: and mesh:."""
 
-from __future__ import annotations
-
 import json
 import sys
 

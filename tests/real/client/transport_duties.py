@@ -4,8 +4,6 @@ A program that runs the duties of a transport at both ends of tcp:, ssl: and mes
 It is a process of its own, since the endpoints of the mesh take their agent from the environment.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 from io import BytesIO

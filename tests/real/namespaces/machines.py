@@ -5,8 +5,6 @@ Each is a network namespace at one bridge, with a host name and a directory of i
 L{tests.real.pages}. A file from C{> NAME} or C{-output NAME} is copied to each machine whose command names it.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 import subprocess

@@ -1,7 +1,5 @@
 """A service mesh in network namespaces: one node with the agents and a bridge, and a pod for each service."""
 
-from __future__ import annotations
-
 import json
 import os
 import socket

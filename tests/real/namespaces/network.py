@@ -5,8 +5,6 @@ A namespace has no name: it lasts as long as its processes, and these are killed
 None has a link to the machine's network, or a default route.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Sockets of this process inside a network namespace, so that clients and servers there need no processes."""
 
-from __future__ import annotations
-
 import ctypes
 import os
 import socket

@@ -1,7 +1,5 @@
 """Sockets on C{0.0.0.0}. They listen on all addresses, so the tests run in a network namespace with only loopback."""
 
-from __future__ import annotations
-
 import errno
 import socket
 from select import select

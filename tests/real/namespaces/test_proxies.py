@@ -1,7 +1,5 @@
 """Two datacenters that have no route to each other, only to a real proxy between them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from twisted.trial.unittest import SkipTest, SynchronousTestCase

@@ -1,7 +1,5 @@
 """The rules of C{connect redirect-traffic} in the kernel, with plain listeners in the place of a proxy."""
 
-from __future__ import annotations
-
 import os
 import select
 import socket

@@ -1,7 +1,5 @@
 """The commands of docs/secure.md, and the secured clusters of the first pages, on machines of their own."""
 
-from __future__ import annotations
-
 import shutil
 
 from twisted.trial.unittest import SkipTest, SynchronousTestCase

@@ -1,7 +1,5 @@
 """Transparent proxies with real Envoys, firewall rules and traffic. These tests run docs/mesh/transparent-proxy.md."""
 
-from __future__ import annotations
-
 import json
 import ssl
 from collections.abc import Callable

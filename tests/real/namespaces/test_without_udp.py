@@ -1,7 +1,5 @@
 """Gossip over TLS where a firewall drops all UDP."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SkipTest, SynchronousTestCase
 
 from tests.real.namespaces.network import Site, skip_reason

@@ -5,8 +5,6 @@ is killed. As root::
     python -m tests.real.namespaces.without_udp --seconds 600
 """
 
-from __future__ import annotations
-
 import argparse
 import re
 import sys

@@ -2,8 +2,6 @@
 Tests for pytest, run by C{test_pytest_plugin}: each finds a new server, and leaves it changed or broken.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """Applications under uvicorn in a L{ProcessCluster}. The example of docs/testing.md is in C{test_pytest_plugin}."""
 
-from __future__ import annotations
-
 import requests
 
 from tests.real.process import ProcessTestCase

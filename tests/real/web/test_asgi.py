@@ -1,7 +1,5 @@
 """The wrapper for ASGI, with a server that the test plays and a real agent."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import signal

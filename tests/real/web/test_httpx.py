@@ -1,7 +1,5 @@
 """The transports for httpx, with a real agent and instances in threads."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """What holds for requests and for both transports of httpx in the mesh, also if other libraries patch C{ssl}."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """The adapter for requests outside the mesh, with instances in threads. Its lists are those of the transports."""
 
-from __future__ import annotations
-
 import io
 import os
 import socket

@@ -1,7 +1,5 @@
 """The application and the callers of the page on web applications, with a real uvicorn and a real agent."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

@@ -6,8 +6,6 @@ C{python imitation.py CODE ARGUMENTS...} runs Python code so. With the variable 
 Ctrl-Break cannot be sent. The file that C{GUARD_FILE} names is created once a job would be killed with this process.
 """
 
-from __future__ import annotations
-
 import builtins
 import ctypes
 import errno

@@ -1,7 +1,5 @@
 """Commands on an imitation of Windows, against a real agent."""
 
-from __future__ import annotations
-
 import errno
 import json
 import os

@@ -1,7 +1,5 @@
 """Configuration entries, and their hashes in Consul."""
 
-from __future__ import annotations
-
 from typing import Any
 
 #: Entries, and their hashes in Consul.

@@ -1,7 +1,5 @@
 """Hypothesis strategies for the rows of long responses."""
 
-from __future__ import annotations
-
 from hypothesis import strategies as st
 
 from txconsul.records.catalog.nodes import CheckServiceNode, Node

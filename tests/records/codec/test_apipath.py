@@ -1,7 +1,5 @@
 """Paths that contain names."""
 
-from __future__ import annotations
-
 import doctest
 from urllib.parse import unquote_to_bytes
 

@@ -1,7 +1,5 @@
 """Configuration entries of every kind: Consul's bytes, users' formats, and invalid data."""
 
-from __future__ import annotations
-
 import contextlib
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Harmful data in HashiCorp's msgpack. Valid data is tested in tests/records."""
 
-from __future__ import annotations
-
 import io
 import tracemalloc
 from typing import Any

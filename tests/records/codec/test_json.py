@@ -1,7 +1,5 @@
 """JSON with Go's rules."""
 
-from __future__ import annotations
-
 import contextlib
 import json as stdlib_json
 from typing import Annotated, Any

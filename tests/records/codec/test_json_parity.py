@@ -1,7 +1,5 @@
 """Go's handling of invalid JSON."""
 
-from __future__ import annotations
-
 import contextlib
 
 from hypothesis import given

@@ -1,7 +1,5 @@
 """JSON in pieces is the same as in one."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The effects of a field's marks on its JSON."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from twisted.trial.unittest import SynchronousTestCase

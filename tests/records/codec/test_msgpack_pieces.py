@@ -1,7 +1,5 @@
 """Msgpack in pieces is the same as in one."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """Splitting a stream into messages."""
 
-from __future__ import annotations
-
 import tracemalloc
 from typing import Any
 

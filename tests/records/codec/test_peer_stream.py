@@ -1,7 +1,5 @@
 """The encoding of messages between cluster peers."""
 
-from __future__ import annotations
-
 import contextlib
 
 from hypothesis import given

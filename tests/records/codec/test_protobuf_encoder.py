@@ -1,7 +1,5 @@
 """Tests for L{txconsul.records.codec.protobuf_encoder}, and the messages that are joined with it."""
 
-from __future__ import annotations
-
 from itertools import product
 
 from hypothesis import given

@@ -1,7 +1,5 @@
 """Helpers for tests of configuration entries."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from txconsul.errors import InvalidRequest

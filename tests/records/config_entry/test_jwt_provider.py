@@ -1,7 +1,5 @@
 """JWT providers: valid and refused entries. The texts are Consul's."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """Long names and values in config entries. Entries are decoded and validated before their tokens are checked."""
 
-from __future__ import annotations
-
 from sys import getrefcount
 
 from twisted.trial.unittest import SynchronousTestCase

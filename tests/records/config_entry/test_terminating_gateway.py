@@ -1,7 +1,5 @@
 """Terminating gateways: refused entries. The texts are Consul's."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.records.config_entry.judging import problem

@@ -1,7 +1,5 @@
 """Detecting changes in the responses of an agent."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

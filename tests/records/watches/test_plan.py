@@ -1,7 +1,5 @@
 """The parameters of watches."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from hypothesis import given

@@ -1,7 +1,5 @@
 """The encoding of Raft messages between servers."""
 
-from __future__ import annotations
-
 import gc
 import weakref
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """Three Raft servers with real connections on loopback."""
 
-from __future__ import annotations
-
 from twisted.internet import reactor
 from twisted.internet.defer import gatherResults
 from twisted.trial.unittest import TestCase

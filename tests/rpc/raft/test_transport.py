@@ -1,7 +1,5 @@
 """The Raft transport: matching responses to requests, and failures."""
 
-from __future__ import annotations
-
 from io import BytesIO
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A door that saves and restores snapshots without a state."""
 
-from __future__ import annotations
-
 import gzip
 from collections.abc import Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """Snapshots between two hosts on a simulated network."""
 
-from __future__ import annotations
-
 import gzip
 from io import BytesIO
 from typing import Any

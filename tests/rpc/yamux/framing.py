@@ -1,7 +1,5 @@
 """Encode and decode the frames of yamux."""
 
-from __future__ import annotations
-
 import struct
 
 DATA, WINDOW, PING, AWAY = range(4)

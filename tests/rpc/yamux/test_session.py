@@ -1,7 +1,5 @@
 """The yamux core, without I/O."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable
 from random import Random

@@ -9,8 +9,6 @@ restored from a snapshot. The rules:
   - after everything was deleted, only the rows of the server itself are left.
 """
 
-from __future__ import annotations
-
 import io
 import json
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """ACL tokens, policies, roles and auth methods in the replicated state."""
 
-from __future__ import annotations
-
 from io import BytesIO
 from typing import Any
 

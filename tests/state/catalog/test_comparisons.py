@@ -1,7 +1,5 @@
 """Which writes to the catalog change nothing, and which weights are stored."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.state.driving import Driven

@@ -1,7 +1,5 @@
 """Lists of services and nodes, which are updated row by row."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from hypothesis import given, settings

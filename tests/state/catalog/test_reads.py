@@ -1,7 +1,5 @@
 """The catalog: registration, deregistration, and indexes."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

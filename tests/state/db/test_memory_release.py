@@ -1,7 +1,5 @@
 """The memory of a replaced state is freed in steps."""
 
-from __future__ import annotations
-
 import gc
 from io import BytesIO
 from typing import Any

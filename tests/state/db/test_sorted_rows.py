@@ -1,7 +1,5 @@
 """Rows in the order of their keys, compared with sorted()."""
 
-from __future__ import annotations
-
 from random import Random
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """Exact watches."""
 
-from __future__ import annotations
-
 import tracemalloc
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """Watches on a prefix without keys, compared with a radix tree."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from hypothesis import example, given, settings

@@ -1,7 +1,5 @@
 """Commands for the key-value store."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.state.driving import Driven

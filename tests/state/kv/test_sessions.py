@@ -1,7 +1,5 @@
 """Sessions, and the events that end them."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow

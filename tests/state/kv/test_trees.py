@@ -1,7 +1,5 @@
 """Deleting a tree of keys at one index. Its rows are removed later, in steps."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """Events of the key-value store: what each change of a key gives, and the history of them."""
 
-from __future__ import annotations
-
 import json
 from base64 import b64decode
 from typing import Any

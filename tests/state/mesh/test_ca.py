@@ -1,7 +1,5 @@
 """The certificate authority (CA) and federation states, as Consul's leaders write them to the log."""
 
-from __future__ import annotations
-
 from io import BytesIO
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Commands for configuration entries, and changes that conflict with other entries."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests import slow

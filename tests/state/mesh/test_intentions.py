@@ -1,7 +1,5 @@
 """Changes of single intentions."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.state.mesh.entries import EntriesTestCase

@@ -1,7 +1,5 @@
 """A write of a config entry compiles only the chains that it touches, with the results of checking them all."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

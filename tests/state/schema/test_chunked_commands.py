@@ -1,7 +1,5 @@
 """Commands that are split into several log entries."""
 
-from __future__ import annotations
-
 from io import BytesIO
 from random import Random
 from unittest.mock import patch

@@ -1,7 +1,5 @@
 """Keys with a time of expiry, as the state has them."""
 
-from __future__ import annotations
-
 import io
 from collections.abc import Iterator
 from random import Random

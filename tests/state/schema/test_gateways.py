@@ -1,7 +1,5 @@
 """The services behind gateways, and the watches on them."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """The list of services with their tags is the same as one computed from all instances."""
 
-from __future__ import annotations
-
 from random import Random
 
 from twisted.trial.unittest import SynchronousTestCase

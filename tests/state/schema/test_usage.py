@@ -1,7 +1,5 @@
 """The counts of instances are updated with each change."""
 
-from __future__ import annotations
-
 from random import Random
 
 from twisted.trial.unittest import SynchronousTestCase

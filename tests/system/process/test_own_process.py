@@ -1,7 +1,5 @@
 """Logs, introspection, and what an agent does to its process."""
 
-from __future__ import annotations
-
 import errno
 import io
 import json

@@ -1,7 +1,5 @@
 """Tests for L{txconsul.system.scheduling.core_driver}."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.task import Clock

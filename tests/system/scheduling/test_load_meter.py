@@ -1,7 +1,5 @@
 """Tests for L{txconsul.system.scheduling.load_meter}."""
 
-from __future__ import annotations
-
 from twisted.internet.defer import Deferred, fail, succeed
 from twisted.logger import capturedLogs, formatEvent
 from twisted.trial.unittest import SynchronousTestCase

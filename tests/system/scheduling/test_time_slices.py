@@ -1,7 +1,5 @@
 """Tests for L{txconsul.system.scheduling.time_slices}."""
 
-from __future__ import annotations
-
 from collections.abc import Generator, Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Datacenters in memory, with TLS and ACLs, whose servers reach each other only through gateways."""
 
-from __future__ import annotations
-
 from itertools import count
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A stand-in for a mesh gateway: it reads the server name (SNI) of a TLS handshake, and passes all bytes on."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """WAN federation through mesh gateways, with whole agents in memory."""
 
-from __future__ import annotations
-
 import gc
 from base64 import b64encode
 from typing import Any

@@ -1,7 +1,5 @@
 """Connections through gateways that are slow, closed or wrong, and the limits of packets."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.defer import CancelledError

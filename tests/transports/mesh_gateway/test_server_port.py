@@ -1,7 +1,5 @@
 """What a server port accepts from other datacenters, and which servers are trusted there."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.protocol import Protocol, connectionDone

@@ -1,7 +1,5 @@
 """The settings of WAN federation through mesh gateways. Consul's own rules are tested with all others."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.agent.certificates.issued import SERVER, Files

@@ -1,7 +1,5 @@
 """A small proxy on a simulated network. It speaks HTTP and SOCKS5 at one port, without authentication."""
 
-from __future__ import annotations
-
 from ipaddress import ip_address
 
 from twisted.internet.protocol import Protocol, connectionDone

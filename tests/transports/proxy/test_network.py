@@ -1,7 +1,5 @@
 """The network for calls of the transport C{proxy}, and whole agents with this transport."""
 
-from __future__ import annotations
-
 from ipaddress import ip_network
 from random import Random
 from types import SimpleNamespace

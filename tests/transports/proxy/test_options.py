@@ -1,7 +1,5 @@
 """The options of the transport C{proxy}."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from traceback import format_exception
 

@@ -1,7 +1,5 @@
 """Certificates, and simulated hosts with the transport C{tls}."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from random import Random

@@ -1,7 +1,5 @@
 """The certificates that the transport C{tls} accepts."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from OpenSSL import crypto

@@ -1,7 +1,5 @@
 """Whole agents that gossip over TLS, in memory."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 from typing import Any
 

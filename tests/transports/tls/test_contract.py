@@ -1,7 +1,5 @@
 """The transport C{tls} passes the contract of all transports."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import TestCase
 
 from txconsul.testing import contracts

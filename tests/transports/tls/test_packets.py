@@ -1,7 +1,5 @@
 """Packets and streams over TLS, between simulated hosts."""
 
-from __future__ import annotations
-
 from twisted.internet.defer import CancelledError
 from twisted.internet.error import CannotListenError, MessageLengthError
 from twisted.internet.protocol import Protocol

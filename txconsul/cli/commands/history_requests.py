@@ -1,5 +1,7 @@
 """Reads the history, for all commands that use it."""
 
+from __future__ import annotations
+
 import time
 from collections.abc import Iterator
 from contextlib import suppress

@@ -1,5 +1,7 @@
 """The history of changes. Only txconsul's servers keep one."""
 
+from __future__ import annotations
+
 from datetime import UTC, datetime
 from typing import Any
 

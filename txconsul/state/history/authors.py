@@ -5,6 +5,8 @@ The leader adds it to the encoded command. It is no field of a record, because r
 records, so a caller could name any author. It is the map's first field, so no value of a caller can pass for it.
 """
 
+from __future__ import annotations
+
 import msgspec
 
 from txconsul.language.credentials import without_passwords

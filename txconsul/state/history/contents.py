@@ -4,6 +4,8 @@ Makes the rows of the history from what a command has changed in the tables.
 The journal has that, whichever API it came from. So a refused write and one that changes nothing get no row.
 """
 
+from __future__ import annotations
+
 import zlib
 from collections.abc import Iterable, Iterator
 from itertools import batched

@@ -5,6 +5,8 @@ Snapshots carry it, so it needs no file, and reaches new servers and backups. It
 chunking state, which Consul and earlier releases skip. Their verification of a backup would refuse further records.
 """
 
+from __future__ import annotations
+
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import batched

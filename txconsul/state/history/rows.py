@@ -4,6 +4,8 @@ The rows of the history, in a limited space.
 What is dropped depends only on the rows and their order, so all servers keep the same ones.
 """
 
+from __future__ import annotations
+
 from collections import Counter, OrderedDict, deque
 from collections.abc import Iterator
 

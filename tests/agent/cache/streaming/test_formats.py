@@ -1,7 +1,5 @@
 """A subscriber gets the server's instances, whether the events are msgpack or protobuf."""
 
-from __future__ import annotations
-
 import zlib
 from itertools import product
 

@@ -1,7 +1,5 @@
 """Client agents read the health of services from subscriptions."""
 
-from __future__ import annotations
-
 import gc
 from hashlib import blake2s
 from random import Random

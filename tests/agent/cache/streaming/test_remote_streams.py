@@ -1,7 +1,5 @@
 """Servers subscribe to the services of other datacenters. The watches are in dc2, and the service is in dc1."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from tests import slow

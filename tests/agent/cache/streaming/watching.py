@@ -1,7 +1,5 @@
 """A cluster in memory with an agent that watches a service."""
 
-from __future__ import annotations
-
 from typing import Any
 from zlib import crc32
 

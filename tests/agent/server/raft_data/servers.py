@@ -1,7 +1,5 @@
 """Raft servers with data directories on the real disk, and what a start makes of such a directory."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager

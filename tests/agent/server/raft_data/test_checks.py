@@ -1,7 +1,5 @@
 """Starts after a crash, with another ID, and with files that only a checksum shows to be foreign."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from itertools import product

@@ -1,7 +1,5 @@
 """Each file and folder of Raft is damaged in each way. The start is refused, has all data, or leads to a warning."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Callable, Iterator
 from functools import partial

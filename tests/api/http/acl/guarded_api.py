@@ -1,7 +1,5 @@
 """An HTTP API with access control."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase

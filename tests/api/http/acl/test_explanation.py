@@ -1,7 +1,5 @@
 """C{/v1/txconsul/acl/explain}: what rules, a token or a role permit."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

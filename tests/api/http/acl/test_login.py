@@ -1,7 +1,5 @@
 """C{/v1/acl/}: auth methods, binding rules, logging in and out."""
 
-from __future__ import annotations
-
 from typing import Any
 from unittest.mock import patch
 

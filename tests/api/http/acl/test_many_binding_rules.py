@@ -1,7 +1,5 @@
 """A login with an auth method that has many binding rules."""
 
-from __future__ import annotations
-
 from unittest.mock import patch
 
 from tests.api.http.acl.guarded_api import ACLTestCase

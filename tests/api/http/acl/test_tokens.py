@@ -1,7 +1,5 @@
 """C{/v1/acl/}: tokens, policies and roles over HTTP."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from hypothesis import given, settings

@@ -1,7 +1,5 @@
 """An HTTP API for an agent's own services and checks."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Consul's answers to rare requests about the agent."""
 
-from __future__ import annotations
-
 import math
 from typing import Any
 

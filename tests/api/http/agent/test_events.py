@@ -1,7 +1,5 @@
 """C{/v1/event/} and C{/v1/operator/keyring}: what the edge adds."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from types import SimpleNamespace

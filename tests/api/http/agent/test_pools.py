@@ -1,7 +1,5 @@
 """C{/v1/agent/join}, C{leave} and C{force-leave}."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.defer import Deferred, fail, succeed

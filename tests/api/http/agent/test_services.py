@@ -1,7 +1,5 @@
 """The agent's own services and checks over HTTP: spellings, strictness, answers."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """C{/v1/coordinate/} and C{?near=}: what the edge adds."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

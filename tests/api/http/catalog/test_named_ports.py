@@ -1,7 +1,5 @@
 """Services with several named ports, from the registration to every answer that shows them."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 from urllib.parse import quote

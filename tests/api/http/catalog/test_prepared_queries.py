@@ -1,7 +1,5 @@
 """C{/v1/query}: paths, methods, parameters, and what answers look like."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """What the web UI asks about keys: with access control, at a client agent and at each of three servers."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """A client that passes each C{After} as C{after} gets each key once, whatever its name."""
 
-from __future__ import annotations
-
 from urllib.parse import quote
 
 from twisted.trial.unittest import SynchronousTestCase

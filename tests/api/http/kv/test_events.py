@@ -1,7 +1,5 @@
 """C{/v1/txconsul/kv/events}: long polls and streams."""
 
-from __future__ import annotations
-
 import json
 import re
 from typing import Any

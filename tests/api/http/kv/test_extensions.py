@@ -1,7 +1,5 @@
 """C{/v1/txconsul/kv}: pages of keys, and keys that expire."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.api.http.asking import Asking

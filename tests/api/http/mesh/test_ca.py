@@ -1,7 +1,5 @@
 """C{/v1/connect/ca/} and the agent's own answer."""
 
-from __future__ import annotations
-
 from cryptography import x509
 from twisted.trial.unittest import SynchronousTestCase
 

@@ -1,7 +1,5 @@
 """C{/v1/config}: configuration entries over HTTP, and blocking queries for them."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """C{/v1/connect/intentions}: intentions over HTTP."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

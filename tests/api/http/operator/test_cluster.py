@@ -1,7 +1,5 @@
 """Consul's answers about the configuration of autopilot."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

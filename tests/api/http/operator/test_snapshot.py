@@ -1,7 +1,5 @@
 """Consul's answers to rare requests about snapshots."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase

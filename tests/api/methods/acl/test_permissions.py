@@ -5,8 +5,6 @@ All names in the state and in the agent contain C{hush}. A new method needs its 
 permission.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from random import Random
 from typing import Any

@@ -1,7 +1,5 @@
 """A token needs write permission for every row that its request changes: random writes, compared with a model."""
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from random import Random

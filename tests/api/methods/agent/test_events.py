@@ -1,7 +1,5 @@
 """User events at the door, and among members of a pool."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.defer import CancelledError, Deferred

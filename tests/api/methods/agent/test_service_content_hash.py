@@ -1,7 +1,5 @@
 """C{ContentHash}, against those that Consul's Go code makes."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 

@@ -1,7 +1,5 @@
 """Checks get the new name and tags of their service before the write of the service returns."""
 
-from __future__ import annotations
-
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.trial.unittest import SynchronousTestCase
 

@@ -1,7 +1,5 @@
 """Coordinates through the door: updates, reads, and sorting by distance."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The order of failover targets is kept, and a silent one costs little time."""
 
-from __future__ import annotations
-
 from functools import partial
 from itertools import product
 

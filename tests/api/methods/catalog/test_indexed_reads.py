@@ -1,7 +1,5 @@
 """Reads that take their rows from an index return the same as a scan, and their work does not grow with the catalog."""
 
-from __future__ import annotations
-
 from itertools import product
 from types import GeneratorType
 

@@ -1,7 +1,5 @@
 """The leader splits the removal of many rows into several log entries."""
 
-from __future__ import annotations
-
 from typing import Any
 from uuid import UUID
 

@@ -1,7 +1,5 @@
 """Prepared queries at the door: what is refused, what is found, in which order, and where else."""
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Any
 

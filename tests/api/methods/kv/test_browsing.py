@@ -1,7 +1,5 @@
 """Folders and searches, compared with what a list of all keys gives."""
 
-from __future__ import annotations
-
 from collections import Counter
 from random import Random
 from typing import Any

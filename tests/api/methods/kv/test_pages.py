@@ -1,7 +1,5 @@
 """Pages of keys, compared with what a list of all keys gives."""
 
-from __future__ import annotations
-
 from random import Random
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """Long lists of keys for a token that may not read all."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.counting import at_most_lines

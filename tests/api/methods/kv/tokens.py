@@ -1,7 +1,5 @@
 """Permissions for tests of keys."""
 
-from __future__ import annotations
-
 from txconsul.acl.authorizer import PolicyAuthorizer
 from txconsul.acl.rules import read_rules
 from txconsul.door.authorizer import TokenAuthorizer

@@ -1,7 +1,5 @@
 """A door with a service mesh behind it."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.api.methods.serving import SECOND, Served

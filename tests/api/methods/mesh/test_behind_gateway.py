@@ -2,8 +2,6 @@
 The services behind a gateway at a glance.
 """
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.api.methods.ui import behind_gateway

@@ -1,7 +1,5 @@
 """The central configuration of services: merged into proxies, requested by agents, and followed by blocking queries."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.defer import Deferred

@@ -1,7 +1,5 @@
 """Configuration entries that take long to write."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """DiscoveryChain: its answers, and the changes that answer its blocking queries."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.defer import Deferred

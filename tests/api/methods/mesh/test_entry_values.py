@@ -1,7 +1,5 @@
 """Values in config entries that would stop a server."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.testing import MemoryCluster

@@ -1,7 +1,5 @@
 """Where a change of C{exported-services} runs, and where it may add exports."""
 
-from __future__ import annotations
-
 from tests.api.methods.acl.permitted import EndpointTestCase
 from txconsul.api.methods.all_methods import METHODS
 from txconsul.door.method_registry import Rule

@@ -1,7 +1,5 @@
 """The warnings about Envoy extensions."""
 
-from __future__ import annotations
-
 import json
 
 from twisted.trial.unittest import SynchronousTestCase

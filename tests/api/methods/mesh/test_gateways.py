@@ -1,7 +1,5 @@
 """How a service is reached in the mesh: proxies, native services, gateways and virtual addresses."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from hypothesis import given, settings

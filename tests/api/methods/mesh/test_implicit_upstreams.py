@@ -1,7 +1,5 @@
 """The upstreams of transparent proxies, and the changes that wake their blocking queries."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from hypothesis import given, settings

@@ -1,7 +1,5 @@
 """Rules for the registration of proxies, gateways and services of the mesh."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

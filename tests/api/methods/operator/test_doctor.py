@@ -1,7 +1,5 @@
 """The rules that judge what agents report, at their limits."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """The gossip keys of pools, changed and listed through the door."""
 
-from __future__ import annotations
-
 import os
 from base64 import b64encode
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What the verdict claims, from the results of probes and jobs."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 

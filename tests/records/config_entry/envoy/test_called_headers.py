@@ -1,7 +1,5 @@
 """Percent signs in the header values for the services that extensions call."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.api.methods.mesh.entry_warnings import entry_warnings

@@ -1,7 +1,5 @@
 """Envoy extensions. The errors are those of Consul's own validation."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,5 +1,7 @@
 """C{GET /v1/txconsul/history}: who has changed what. Consul has no such path."""
 
+from __future__ import annotations
+
 import re
 
 from twisted.internet.defer import Deferred

@@ -1,5 +1,7 @@
 """Reads the changes of keys from their events, backwards."""
 
+from __future__ import annotations
+
 from typing import TYPE_CHECKING
 from urllib.parse import quote_from_bytes
 

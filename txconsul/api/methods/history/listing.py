@@ -1,5 +1,7 @@
 """History.List: the changes of config entries, ACL objects or keys, the newest first."""
 
+from __future__ import annotations
+
 from typing import TYPE_CHECKING
 
 from txconsul.api.methods.history.keys import KeyChangeReader

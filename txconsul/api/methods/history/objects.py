@@ -1,5 +1,7 @@
 """Reads the changes of config entries and ACL objects."""
 
+from __future__ import annotations
+
 import zlib
 from heapq import merge
 from operator import attrgetter

@@ -1,5 +1,7 @@
 """Collects one page of the history, as JSON."""
 
+from __future__ import annotations
+
 import msgspec
 
 from txconsul.door.authorizer import Authorizer

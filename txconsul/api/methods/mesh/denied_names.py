@@ -5,6 +5,8 @@ Envoy compiles these names into expressions for the TLS handshake, which takes t
 limit applies only to writes: proxies get all names of a stored entry.
 """
 
+from __future__ import annotations
+
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 

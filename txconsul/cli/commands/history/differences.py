@@ -1,5 +1,7 @@
 """Shows how an object differs before and after a change."""
 
+from __future__ import annotations
+
 from base64 import b64decode
 from collections.abc import Iterator
 

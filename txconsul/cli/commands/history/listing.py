@@ -1,5 +1,7 @@
 """C{txconsul history}: list who has changed what."""
 
+from __future__ import annotations
+
 from contextlib import suppress
 from itertools import islice
 

@@ -1,5 +1,7 @@
 """C{txconsul undo}: take a change back through the ordinary API, with the caller's token."""
 
+from __future__ import annotations
+
 import re
 
 from txconsul.cli.api_client import APIClient, ApiError, StatusError

@@ -1,5 +1,7 @@
 """Undoing treats each intention as an object, although those of one destination are one config entry."""
 
+from __future__ import annotations
+
 from txconsul.cli.commands.sets.cluster import DatacenterClient
 from txconsul.records.codec.apipath import api_path
 from txconsul.records.hidden_fields import hide

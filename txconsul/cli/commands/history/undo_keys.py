@@ -1,5 +1,7 @@
 """Takes back a write of keys: all of it, or nothing if any key has changed since."""
 
+from __future__ import annotations
+
 from txconsul.cli.api_client import APIClient, StatusError
 from txconsul.cli.command_call import Call, Failed
 from txconsul.cli.commands.history.undo_outcomes import ChangedSince, cannot_undo, warn_of_sets

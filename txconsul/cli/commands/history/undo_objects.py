@@ -1,5 +1,7 @@
 """Takes back the change of a config entry or an ACL object."""
 
+from __future__ import annotations
+
 from txconsul.cli.api_client import APIClient, StatusError
 from txconsul.cli.command_call import Call
 from txconsul.cli.commands.history.differences import difference_lines

@@ -1,5 +1,7 @@
 """The refusals and the warning that undoing has in common for all kinds."""
 
+from __future__ import annotations
+
 from collections.abc import Iterable
 
 from txconsul.cli.api_client import APIClient

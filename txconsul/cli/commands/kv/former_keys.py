@@ -1,5 +1,7 @@
 """Finds in the history what keys were at an earlier time."""
 
+from __future__ import annotations
+
 from base64 import b64decode
 from urllib.parse import unquote_to_bytes
 

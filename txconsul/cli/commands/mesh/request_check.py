@@ -1,5 +1,7 @@
 """Decides about one HTTP request for C{intention check}, with the checker of native services."""
 
+from __future__ import annotations
+
 import json
 import os
 import re

@@ -1,5 +1,7 @@
 """The problems and the warnings of a run."""
 
+from __future__ import annotations
+
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from enum import StrEnum, auto

@@ -1,5 +1,7 @@
 """Reads and writes the records of the last runs, which C{record_format} describes, and says what they mean."""
 
+from __future__ import annotations
+
 from base64 import b64decode
 from collections.abc import Iterable, Mapping
 from dataclasses import replace

@@ -1,5 +1,7 @@
 """What a run learns from the records of the last one: whose each object is, and what somebody has changed."""
 
+from __future__ import annotations
+
 from txconsul.cli.api_client import StatusError
 from txconsul.cli.commands.sets.cluster import ClusterClient
 from txconsul.cli.commands.sets.directory import SetDirectory

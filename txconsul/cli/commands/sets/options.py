@@ -1,5 +1,7 @@
 """The flags of a run that allow more than usual, and the objects that they name."""
 
+from __future__ import annotations
+
 import shlex
 from collections.abc import Collection, Iterator
 from typing import NamedTuple

@@ -1,5 +1,7 @@
 """Tells other commands which set has an object."""
 
+from __future__ import annotations
+
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from copy import copy

@@ -30,6 +30,8 @@ An object belongs to the set if its digest has a row, whatever its version is, u
 ('shop/', {31135984248877: 7, 204849161836697: 9})
 """
 
+from __future__ import annotations
+
 import json
 import struct
 import zlib

@@ -5,6 +5,8 @@ Before its first write, it records the objects as it has found them, and flags i
 merges in what it has done. A run that is killed leaves the flags, and the next one accepts either state.
 """
 
+from __future__ import annotations
+
 from collections.abc import Container
 
 from txconsul.cli.commands.sets.cluster import ClusterClient, NeededPermission
