@@ -151,7 +151,7 @@ class ShellTests(SynchronousTestCase):
         self.check("kill $!; wait; twist txconsul --server --dc dc1 --bind 127.0.0.2 >second.log &")
         self.check("sleep 1; txconsul operator raft list-peers", "Node...", "...127.0.0.2:8300  leader...")
         self.check("txconsul kv get greeting", "hello")
-        self.check("sleep 1; test ! -e txconsul-data/loopback-only")
+        self.check("sleep 1; test -e txconsul-data/loopback-only")  # RPC has not left loopback
 
     def test_datacenter(self) -> None:
         """The datacenter of Getting started survives its leader, and its last step leaves no process and no file."""
