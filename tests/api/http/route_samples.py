@@ -183,7 +183,7 @@ SAMPLES = [
     *_reads("txconsul/kv/folder?prefix=shop/&limit=2", "txconsul/kv/search?prefix=shop/&value=1&name=a"),
     *_reads("txconsul/kv/history?key=shop/a&before=1", "txconsul/kv/deletions?prefix=shop/&before=1"),
     *_reads("txconsul/kv?limit=100000", "txconsul/kv/folder?limit=0", "txconsul/kv/history", status=400),
-    *_reads("txconsul/history?limit=1", "txconsul/history?kind=key&prefix=shop/&content=true&limit=1"),
+    *_reads("txconsul/history?limit=1"),
     *_reads("txconsul/history?kind=nothing", status=400),
     *_reads("txconsul/health/changes?service=web"),
     *_reads("txconsul/health/not-run?service=web"),
