@@ -52,12 +52,12 @@ def routes() -> Iterator[str]:
 
 
 def record_names() -> None:
-    """Replace the released names with today's."""
+    """Replace the released names with today's. Routes are only added."""
     python = (ROOT / "tests/rules/names/python.txt").read_text().splitlines()
     today: dict[str, Iterable[str]] = {
         "commands": commands(),
         "settings": settings(),
-        "routes": routes(),
+        "routes": [*released("routes"), *routes()],  # the file also has samples that the reference lacks
         "python": [*python, *public_names()],
     }
     for kind, names in today.items():
