@@ -24,7 +24,6 @@ from txconsul.net.http_client.request_head import encode_head
 from txconsul.net.http_client.response_reader import ResponseReader
 from txconsul.net.http_client.sockets import AgentDialer, endpoints
 from txconsul.net.os_errors import system_error
-lazy from txconsul.cli.windows.socket_reader import receive
 lazy from txconsul.net.http_client.proxy_settings import proxy_for
 
 #: Bytes to read at once.
@@ -86,6 +85,8 @@ def proxy_hint(settings: ClientSettings, environment: Mapping[str, str]) -> str:
 def _receive(sock: socket.socket, reader: ResponseReader) -> None:
     """Wait for more of a response. @raise TransportFailed: it is malformed or cut off."""
     if sys.platform == "win32":
+        from txconsul.cli.windows.socket_reader import receive
+
         data = receive(sock, _READ_BYTES)
     else:
         data = sock.recv(_READ_BYTES)

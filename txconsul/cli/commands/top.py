@@ -13,7 +13,6 @@ from txconsul.language.duration import SECOND
 from txconsul.language.go.flags import BOOL, DURATION, Flag
 from txconsul.records.acl.builtin_policies import ANONYMOUS
 from txconsul.records.operator.doctor import COUNTED_SECONDS_MAX
-lazy from txconsul.cli.windows.api import enable_escape_sequences
 
 #: The most rows of a table.
 _ROWS_MAX = 15
@@ -81,6 +80,8 @@ def _percent(nanoseconds: int, seconds: float) -> str:
 def _can_clear(call: Call) -> bool:
     """Whether standard output is a terminal that understands L{_CLEAR}."""
     if sys.platform == "win32":
+        from txconsul.cli.windows.api import enable_escape_sequences
+
         return enable_escape_sequences()
     return call.writes_to_terminal
 
