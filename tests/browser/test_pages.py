@@ -66,7 +66,7 @@ WITH_ACCESS_CONTROL = {
     "dc1/acls/policies/00000000-0000-0000-0000-000000000001": "intentions of all services",
     "dc1/acls/roles": "operators",
     "dc1/acls/roles/create": "New role",
-    "dc1/acls/binding-rules/create?authmethod=a": "Selector",
+    "dc1/acls/binding-rules/create?authmethod=unknown": "Selector",
     "dc1/acls/auth-methods": "No auth methods",
     f"dc1/acls/tokens/{UNKNOWN}": "There is no such token",
     f"dc1/acls/policies/{UNKNOWN}": "There is no such policy",
