@@ -224,7 +224,7 @@ class ModelTests(DataclassTests):
 
         @dataclass
         class Inner:
-            size: Number = 1
+            size: "Number" = 1  # noqa: UP037
 
         class Outer(BaseModel):
             inner: Inner | None = None

@@ -142,7 +142,7 @@ class TakeoverTests(ExternalTestCase):
         self.assertShared("client1")
 
     def test_refused_agents(self):
-        """The log says why an agent gets no external checks: there are too many agents, or the servers are too old."""
+        """The log says why an agent gets no external checks: there are too many agents, or a server runs Consul."""
         self.patch(check_assignments, "AGENTS_MAX", 1)
         self.launch({"client1": {}, "client2": {}})
         self.assertEqual(len(self.lines("at most 1 agents")), 1)
@@ -153,7 +153,7 @@ class TakeoverTests(ExternalTestCase):
         context = self.cluster.leader().agent.server.context
         context.check_assignments, context.new_check_assignments = None, lack_method
         self.cluster.advance(15)
-        self.assertEqual(len(self.lines("needs newer servers")), 2)
+        self.assertEqual(len(self.lines("needs servers of txconsul")), 2)
 
 
 class NotRunTests(ExternalTestCase):
