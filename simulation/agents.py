@@ -148,7 +148,9 @@ class AgentsWorld:
             self.clients.append(ExpiringKeysClient(self, 0, Random(f"expiring {seed}"), self.cluster))
         if "session_ttl_min" in configuration:
             self.clients.append(RenewingClient(self, 0, Random(f"renewing {seed}")))
-        if Random(f"changes {seed}").random() < CHANGING_SHARE:
+        # Without a common primary, a config entry is written in the datacenter of the agent that is asked.
+        has_one_primary = not is_wide or "primary_datacenter" in configuration
+        if Random(f"changes {seed}").random() < CHANGING_SHARE and has_one_primary:
             changing = Random(f"changing {seed}")
             self.clients.append(ChangingClient(self, 0, changing, self._first_servers, "acl" in configuration))
         if is_wide:

@@ -79,6 +79,7 @@ class MistakeTests(PlantedErrorCase):
             return succeed(store.last)
 
         self.patch(agents_workloads, "no_response_from_before", lambda *_: None)  # it would notice the loss first
+        self.patch(agents, "CHANGING_SHARE", 0.0)  # and so would this client
         with patch.object(MemoryLogStore, "sync", sync), patch.multiple(agents, EXPIRING_SHARE=0.0, RENEWING_SHARE=0.0):
             report = self.found(range(40))
         self.assertIn("histories_are_linearizable", report)
