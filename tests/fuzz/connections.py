@@ -265,15 +265,15 @@ TARGETS = {
     "http2": Target(
         _read_http2,
         _http2_seeds,
-        ("http2/*.py", "net/grpc/framing.py", "net/grpc/server.py", "net/grpc/channel.py", "net/grpc/client.py"),
+        ("net/http2/*.py", "net/grpc/framing.py", "net/grpc/server.py", "net/grpc/channel.py", "net/grpc/client.py"),
         words=tuple(encode_headers([(name, "0")]) for name in ("grpc-status", ":status", "grpc-timeout")),
     ),
-    "https": Target(_read_https, _https_seeds, ("http/http2_*.py", "http2/*.py")),
+    "https": Target(_read_https, _https_seeds, ("net/http_server/http2_*.py", "net/http2/*.py")),
     "check": Target(
         _read_check,
         _check_seeds,
-        ("agent/checks/http_response.py", "agent/checks/http2_request.py", "http2/*.py"),
+        ("agent/checks/http_response.py", "agent/checks/http2_request.py", "net/http2/*.py"),
         words=(b"\r\n", *words_of("HTTP/1.1 Content-Length: Transfer-Encoding: chunked Location:")),
     ),
-    "yamux": Target(_read_yamux, _yamux_seeds, ("yamux/*.py",), words=words_of("long end reset")),
+    "yamux": Target(_read_yamux, _yamux_seeds, ("rpc/yamux/*.py",), words=words_of("long end reset")),
 }

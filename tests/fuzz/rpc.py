@@ -174,8 +174,8 @@ TARGETS = {
         _read_body,
         _body_seeds,
         (
-            *("rpc_api/*bodies.py", "api/rpc/requests.py", "api/rpc/replies.py"),
-            *("codec/*msgpack.py", "records/codec/msgpack_pieces.py", "records/codec/config_entry.py"),
+            *("api/rpc/*bodies.py", "api/rpc/requests.py", "api/rpc/replies.py"),
+            *("records/codec/*msgpack.py", "records/codec/msgpack_pieces.py", "records/codec/config_entry.py"),
         ),
         (BadMessage,),
     ),
