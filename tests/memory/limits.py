@@ -15,6 +15,7 @@ from txconsul.connect.ca import agents_authority, known_datacenters
 from txconsul.connect.envoy import delta
 from txconsul.metrics.instruments import LABELS_MAX
 from txconsul.records import filter
+from txconsul.rpc import router
 from txconsul.serf import dedup_buffer, rejoining
 from txconsul.state import store
 from txconsul.state.catalog import check_history
@@ -36,6 +37,7 @@ _HISTORIES = {
     "MemberHistory._lost": member_history.SERVERS_MAX,
     "OwnFederation._seen": rejoining.SEEN_NAMES_MAX,
     "RecentChanges._ids": recent_changes.CHANGES_MAX,
+    "Router.alternatives": router.ALTERNATIVES_MAX,
     "TimelineRecorder._leaders": recorder.RARE_MAX,
     "TimelineRecorder._restores": recorder.RARE_MAX,
     "TimelineRecorder._members": recorder.MEMBERS_MAX,
