@@ -20,7 +20,7 @@ _NOT_RUN = {
 SINGLE_SERVER_SAMPLES = [
     *(Sample("GET", target) for target in ("/livez", "/readyz", "config/service-intentions")),
     Sample("GET", "txconsul/kv/history?key=shop/a"),
-    Sample("GET", "txconsul/history?kind=key&prefix=shop/&content=true&limit=1"),
+    *(Sample("GET", f"txconsul/history?limit=1{more}") for more in ("", "&kind=key&prefix=shop/&content=true")),
     Sample("GET", "txconsul/kv/deletions?prefix=shop/", before=("DELETE", "kv/shop/b/c", b"")),
     Sample(
         "GET",
