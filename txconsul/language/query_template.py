@@ -75,7 +75,11 @@ class CompiledTemplate:
     """
 
     def __init__(self, text: str, *, is_stored: bool = False) -> None:
-        """@param is_stored: the text is committed, so it may have any depth."""
+        """
+        Parse a template.
+
+        @param is_stored: the text is committed, so it may have any depth.
+        """
         self._tree = parse(text, len(text)) if is_stored else parse(text)
         self._program: list[_Instruction] = []
         #: A template without expressions always gives its own text.

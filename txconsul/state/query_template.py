@@ -38,7 +38,11 @@ class QueryTemplate:
     """
 
     def __init__(self, query: PreparedQuery, *, is_stored: bool = False) -> None:
-        """@param is_stored: the query is committed, perhaps by Consul, so the limits for requests do not apply."""
+        """
+        Compile the template of a query.
+
+        @param is_stored: the query is committed, perhaps by Consul, so the limits for requests do not apply.
+        """
         self._is_stored = is_stored
         options = query.template
         if options.type != NAME_PREFIX_MATCH:

@@ -159,7 +159,11 @@ class SecuredStart:
             )
 
     async def _refuse_second_cluster(self, file: AgentFile) -> None:
-        """@raise CannotSetUp: a secured server runs at a host of C{retry_join}."""
+        """
+        Check that founding would not create a second cluster.
+
+        @raise CannotSetUp: a secured server runs at a host of C{retry_join}.
+        """
         configuration, network = self._configuration, self._network
         if not configuration.retry_join:
             return

@@ -41,7 +41,11 @@ class GroupPattern(CompiledPattern[_Save]):
     """
 
     def __init__(self, pattern: str, *, is_stored: bool = False) -> None:
-        """@param is_stored: the pattern is committed, so only Go's limits apply."""
+        """
+        Compile a pattern.
+
+        @param is_stored: the pattern is committed, so only Go's limits apply.
+        """
         super().__init__(pattern, _GO_PROGRAM_MAX if is_stored else PROGRAM_MAX)
         self.groups = 0
         tree = parse(pattern, depth_max=len(pattern)) if is_stored else parse(pattern)

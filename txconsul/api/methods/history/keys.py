@@ -25,7 +25,11 @@ class KeyChangeReader:
     """Fills a page. If the server's events begin too late for the request, the last row is a gap."""
 
     def __init__(self, page: PageBuilder, feed: Feed, now: int) -> None:
-        """@param now: the time of day, in ns."""
+        """
+        Prepare to read from the newest requested entry.
+
+        @param now: the time of day, in ns.
+        """
         self._page = page
         self._request = page.request
         self._history = feed.history

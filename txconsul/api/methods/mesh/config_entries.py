@@ -270,7 +270,11 @@ def may_write_name(kind: type[ConfigEntry], name: str, authorizer: Authorizer) -
 
 
 def require_read(kind: type[ConfigEntry], name: str, authorizer: Authorizer) -> None:
-    """@raise PermissionDenied: the token may not read the entry of a kind with this name."""
+    """
+    Require the permission to read an entry.
+
+    @raise PermissionDenied: the token may not read the entry of a kind with this name.
+    """
     if not may_read_name(kind, name, authorizer):
         authorizer.require("read", kind.READ, "" if kind.READ in _UNNAMED else name)
 

@@ -55,7 +55,7 @@ function Question({ title, text, action, end }) {
       <button class="danger strong">${action}</button></div></form><//>`;
 }
 
-// A note stays until the user goes on, however slowly somebody reads. With "stays", until the user leaves the page.
+// A note stays until the user goes on, however slowly they read. With "stays", until the user leaves the page.
 function Note({ text, kind, stays, onClose }) {
   const page = useRef(null); // it is known at the user's next input, since an action may go to another page by itself
   const route = useRoute();

@@ -97,7 +97,11 @@ class KeyRestorer:
     """
 
     def __init__(self, call: Call, client: APIClient, present: dict[str, PresentKey], *, overwrites: bool) -> None:
-        """@param overwrites: whether a key is written that has another value or other flags now."""
+        """
+        Prepare a restore of keys.
+
+        @param overwrites: whether a key is written that has another value or other flags now.
+        """
         self._call, self._client, self._present = call, client, present
         self._overwrites = overwrites
         self._counts = Counter[KeyResult]()

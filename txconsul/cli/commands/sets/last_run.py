@@ -66,7 +66,7 @@ class LastRun(NamedTuple):
         return f"{RECORDS}{self.owner}/{self.folder}"
 
     def write(self) -> bool:
-        """Store the record, unless somebody has written it since it was read. Return whether it was stored."""
+        """Store the record, unless it has changed since it was read. Return whether it was stored."""
         value = encode_record(self.key_prefix, self.versions)
         return bool(self.datacenter.request("PUT", key_path(self.key), value, cas=str(self.modify_index)).json())
 
@@ -79,7 +79,7 @@ class LastRun(NamedTuple):
         mark, recorded = stored.mark, self.versions.get(digest_of(stored.id))
         if mark.owner != self.owner and (mark.owner or recorded is None):
             return None
-        if recorded is None:  # a valid mark may be an old one, which somebody has written back
+        if recorded is None:  # a valid mark may be an old one, which was written back
             return SetMark(self.owner, is_edited=mark.is_edited or bool(self.modify_index))
         if recorded % MAY_BE_MISSING == stored.version:
             return SetMark(self.owner)

@@ -2,8 +2,8 @@
 The marks by which a set recognizes its objects. Later releases must accept the marks of this one.
 
 A mark has a checksum of the object's name, so that a copy belongs to no set. A second checksum, of the content, shows
-whether somebody else has changed the object. Only marked entries and ACL objects are deleted: whoever can mark one can
-already delete it, unlike whoever can write a record. Keys have no marks, except those that 0.15.0 has written.
+whether the object was changed by hand. Only marked entries and ACL objects are deleted: a token that can mark one can
+already delete it, unlike one that can write a record. Keys have no marks, except those that 0.15.0 has written.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What a run learns from the records of the last one: whose each object is, and what somebody has changed."""
+"""What a run learns from the records of the last one: whose each object is, and what was changed by hand."""
 
 from __future__ import annotations
 

@@ -30,7 +30,7 @@ class RunOptions(NamedTuple):
     forget: Collection[str] = ()
 
     def may_undo(self, one: SetObject) -> bool:
-        """Return whether the run may undo what somebody has done to an object."""
+        """Return whether the run may undo a change by hand to an object."""
         return _is_named(one, self.adopt)
 
     def may_take(self, one: SetObject) -> bool:

@@ -28,7 +28,11 @@ class RecordUpdate:
     """The writes of a run to one record. Its methods raise L{txconsul.cli.command_call.Failed}."""
 
     def __init__(self, kind: SetKind, record: LastRun, found: dict[int, int], changes: list[SetChange]) -> None:
-        """@param found: the versions that hold as long as none of the changes is made."""
+        """
+        Prepare the update of a record.
+
+        @param found: the versions that hold as long as none of the changes is made.
+        """
         pending = {digest_of(change.target.id): _pending_version(change) for change in changes}
         self.kind = kind
         self.record = record._replace(versions=found | pending)
