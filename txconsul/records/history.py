@@ -16,6 +16,8 @@ KEY = "key"
 INTENTIONS = "service-intentions"
 #: The kind of the rows that concern all kinds but L{KEY}: restores and general gaps.
 CLUSTER = "cluster"
+#: The name of a restore's row is this, followed by the index.
+RESTORED_SNAPSHOT = "snapshot of index "
 #: For each field with links, the one with those to deleted objects. The API hides these, but an undo writes them back.
 DELETED_LINKS = {"Policies": "DeletedPolicies", "Roles": "DeletedRoles"}
 #: The days for which a change keeps its object's contents.

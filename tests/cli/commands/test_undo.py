@@ -92,6 +92,34 @@ class EntryTests(UndoTestCase):
             )
 
 
+class RestoreTests(UndoTestCase):
+    def setUp(self):
+        super().setUp()
+        self.write("config", intentions("db", web="deny"))
+        self.before = self.ask("GET", "snapshot").body
+        self.write("config", intentions("db", web="allow"))
+        self.repair = self.change("config", intentions("db", web="deny"))
+        self.after = self.ask("GET", "snapshot").body
+
+    def test_takenBack(self):
+        """An undo does not bring back a state that a restore has discarded."""
+        self.write("snapshot", self.before)
+        self.assertIn("a restore has already taken it back", self.command(1, "undo", self.repair))
+
+    def test_inSnapshot(self):
+        """A change that the restored snapshot has can be undone."""
+        self.write("snapshot", self.after)
+        self.command(0, "undo", self.repair)
+        self.assertEqual(self.actions(), {"web": "allow"})
+
+    def test_broughtBack(self):
+        """A change that a second restore has brought back can be undone."""
+        self.write("snapshot", self.before)
+        self.write("snapshot", self.after)
+        self.command(0, "undo", self.repair)
+        self.assertEqual(self.actions(), {"web": "allow"})
+
+
 class IntentionTests(UndoTestCase):
     def test_otherSourcesStay(self):
         """Later changes of other sources neither block an undo nor are lost."""

@@ -18,7 +18,7 @@ from txconsul.basics.steps import Steps, yielding
 from txconsul.language.duration import HOUR
 from txconsul.records.codec.gomsgpack import pack
 from txconsul.records.command import Command
-from txconsul.records.history import CLUSTER, CONTENT_DAYS
+from txconsul.records.history import CLUSTER, CONTENT_DAYS, RESTORED_SNAPSHOT
 from txconsul.state.db.table import Change
 from txconsul.state.history.authors import ChangeAuthor
 from txconsul.state.history.contents import ChangedObject, changed_objects, row_of
@@ -133,7 +133,7 @@ class ChangeHistory:
     def record_of_restore(self, saved_index: int, author: ChangeAuthor, index: int, time: int) -> Iterator[bytes]:
         """Return a record to add to a user's snapshot, so that every server keeps the changes that it takes back."""
         restore = RecordedChange(
-            index, time, CLUSTER, "restore", name=f"snapshot of index {saved_index}", author=author
+            index, time, CLUSTER, "restore", name=f"{RESTORED_SNAPSHOT}{saved_index}", author=author
         )
         return self.snapshot_record({"ChunkMap": {}}, restore)
 

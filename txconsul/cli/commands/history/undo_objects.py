@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import math
+
 from txconsul.cli.api_client import APIClient, StatusError
 from txconsul.cli.command_call import Call
 from txconsul.cli.commands.history.differences import difference_lines
@@ -14,7 +16,7 @@ from txconsul.cli.control_characters import escaped_line
 from txconsul.records.acl.requests import HIDDEN
 from txconsul.records.codec.apipath import api_path
 from txconsul.records.hidden_fields import HIDDEN_NEW, hide, with_credentials
-from txconsul.records.history import DELETED_LINKS, ID_FIELDS, INTENTIONS, Content, written_fields
+from txconsul.records.history import DELETED_LINKS, ID_FIELDS, INTENTIONS, RESTORED_SNAPSHOT, Content, written_fields
 
 _SECRET_IS_GONE = "it has replaced or removed a secret, which the history does not keep. Write the object again"
 
@@ -40,6 +42,8 @@ def undo_object(call: Call, client: APIClient, row: Row) -> bool:
     if not _is_same(kind, shown, after):
         lines = difference_lines(kind, after and hide(kind, after), shown)
         raise ChangedSince("\n".join([f"The {title} has changed since:", *lines, "Undo the later changes first."]))
+    if _was_taken_back_by_restore(client, row):
+        raise cannot_undo("a restore has already taken it back")
     if _has_later_secret(client, row):
         raise ChangedSince(f"The {title} has got another secret since, which the undo would remove.")
     wanted = None
@@ -70,6 +74,15 @@ def _own_accessor(client: APIClient) -> str:
 
 def _loses_secret(row: Row) -> bool:
     return as_json(row["Before"]).count(HIDDEN) > as_json(row["After"]).count(HIDDEN)
+
+
+def _was_taken_back_by_restore(client: APIClient, row: Row) -> bool:
+    """Return whether the present state comes from a snapshot that is older than a change."""
+    saved_index = math.inf
+    for later in read_changes(client, kind=row["Kind"], name=row["ID"], after=str(row["Index"])):
+        if later["Action"] == "restore" and later["Index"] <= saved_index:  # else a later restore has taken it back
+            saved_index = int(later["Name"].removeprefix(RESTORED_SNAPSHOT))
+    return bool(saved_index < row["Index"])
 
 
 def _has_later_secret(client: APIClient, row: Row) -> bool:
