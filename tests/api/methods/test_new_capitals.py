@@ -20,6 +20,7 @@ WRITES = [
     ("PUT", "txn", [{"Service": {"Verb": "set", "Node": "n", "Service": {"ID": f"t{NEW}", "Service": "a"}}}]),
     ("PUT", "txn", [{"Check": {"Verb": "set", "Check": {"Node": "n", "CheckID": f"t{NEW}", "Name": "a"}}}]),
     ("PUT", "config", {"Kind": "service-defaults", "Name": NEW}),
+    ("PUT", "connect/intentions/exact?source=a&destination=a%EA%9F%8B", {"Action": "allow"}),
     ("POST", "query", {"Name": NEW, "Service": {"Service": "a"}}),
 ]
 

@@ -16,6 +16,7 @@ from twisted.internet.defer import Deferred
 
 from txconsul.api.methods.acl.write_permissions import WritePermissions
 from txconsul.api.methods.mesh.denied_names import require_room_for_denials, stored_sources
+from txconsul.api.methods.new_capitals import refuse_new_capitals
 from txconsul.basics.caching.entry import CachedType
 from txconsul.basics.steps import Steps
 from txconsul.connect.ca.spiffe import DEFAULT, BadSpiffeID, ServiceID, parse_spiffe_id
@@ -131,6 +132,8 @@ def _prepare(
         return NoCommit("")
     if op != "delete":
         permissions.require_new_entry_name(ServiceIntentionsConfigEntry, intention.destination_name)
+        if store.intentions.entry(intention.destination_name) is None:
+            refuse_new_capitals(intention.destination_name)
         _require_stored_jwt(store, intention)
     _require_local_source(store, change, leader)
     if change.value is not None and change.value.action == "deny":
