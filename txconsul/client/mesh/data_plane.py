@@ -288,7 +288,7 @@ class DataPlane:
 
     def _fail(self, subscribed: Subscribed, problem: str, *, is_withdrawn: bool) -> None:
         subscribed.fail(problem, is_withdrawn=is_withdrawn)
-        if subscribed.key.kind != CHAIN:  # most callers need it only for a warning; the others get the error
+        if subscribed.key.kind != CHAIN:  # callers with routing get the error; the others need it only for a warning
             self._log_once(subscribed.key, f"Cannot get {subscribed.key}: {problem}")
 
     def _log_once(self, subject: MeshSubscription | None, text: str) -> None:
