@@ -4,6 +4,7 @@ import json
 
 from tests.agent.cluster.one_server import HTTP, OneServerTestCase
 from tests.agent.doctor.faults import ACL
+from txconsul.testing import MemoryCluster
 
 PERMISSIONS = [
     {"Action": "deny", "HTTP": {"PathPrefix": "/v1/admin"}},
@@ -74,6 +75,14 @@ class CheckTests(EntryTestCase):
         self.begin(configuration={"default_intention_policy": "deny"})
         self.assertChecks(["-method=PUT"], 1, "No permission of web => api matches")
         self.assertChecks(["-method=PUT"], 1, "No intention matches", "other")
+
+    def test_defaultOfOtherDatacenter(self):
+        """The agent's default policy counts only for its own datacenter."""
+        self.cluster = self.enterContext(MemoryCluster(datacenters=("dc1", "dc2")))
+        self.cluster.advance(5)
+        self.agent = self.cluster.servers[0]
+        self.assertChecks(["-datacenter=dc1", "-path=/"], 0, "the default policy decides")
+        self.assertChecks(["-datacenter=dc2", "-path=/"], 2, "the default policy of dc2 decides")
 
     def test_withoutAgentRead(self):
         """A token that may not read the agent's settings is told what the verdict assumes."""

@@ -55,13 +55,19 @@ def parse_request(path: str, method: str, headers: Sequence[str]) -> JudgedReque
 
 
 def decide_request(
-    client: APIClient, source: str, intentions: Sequence[_Fields], matching: Sequence[_Fields], request: JudgedRequest
+    client: APIClient,
+    datacenter: str,
+    source: str,
+    intentions: Sequence[_Fields],
+    matching: Sequence[_Fields],
+    request: JudgedRequest,
 ) -> RequestVerdict:
     """
     Decide about a request as the destination's sidecar does.
 
+    @param datacenter: that of the destination; empty for the agent's own.
     @param intentions: all of the destination, by precedence; C{matching}: those that also match the source.
-    @raise Failed: the agent refuses a read, or only Envoy can decide.
+    @raise Failed: the agent refuses a read, or only Envoy or an agent of another datacenter can decide.
     """
     rules = _normalization(client)
     try:
@@ -75,7 +81,7 @@ def decide_request(
     if check.denial(intentions, default_allow=True) == HIDDEN_DOT_SEGMENT:
         return RequestVerdict(False, f"The sidecar refuses the request, because {HIDDEN_DOT_SEGMENT}.")
     if not matching:
-        return _by_default(client, "No intention matches")
+        return _by_default(client, datacenter, "No intention matches")
     first, *later = matching
     if problem := denial_reason(from_json(Intention, first)):
         return RequestVerdict(False, f"The intention {_pair(first)} denies everything: {problem}.")
@@ -83,7 +89,7 @@ def decide_request(
     verdict = check.by_intention(_with_valid_jwt(first))
     if verdict is None and check.verdict([_with_valid_jwt(first), *later]) is False:
         verdict = RequestVerdict(False, f"{unmatched}, so the intention {_pair(later[0])} decides.")
-    verdict = verdict or _by_default(client, unmatched)
+    verdict = verdict or _by_default(client, datacenter, unmatched)
     if verdict.is_allowed and check.verdict([_without_jwt(first)]) is False:
         raise Failed(f"Error: {_pair(first)} allows the request only with a valid JWT, which only Envoy can check")
     return verdict
@@ -155,8 +161,11 @@ def _normalization(client: APIClient) -> RequestNormalizationMeshConfig:
     return entry.request_normalization or RequestNormalizationMeshConfig()
 
 
-def _by_default(client: APIClient, cause: str) -> RequestVerdict:
-    """Return the verdict of the agent's default policy."""
+def _by_default(client: APIClient, datacenter: str, cause: str) -> RequestVerdict:
+    """Return the verdict of the agent's default policy. @raise Failed: the agent is of another datacenter."""
+    # The nearest datacenter is the agent's own.
+    if datacenter and datacenter != client.call("GET", "/v1/catalog/datacenters", {"dc": ""}).json()[0]:
+        raise Failed(f"Error: {cause}, so the default policy of {datacenter} decides. Ask an agent there")
     response = client.call("GET", "/v1/agent/self", allowed=(200, 403), error_prefix="Error reading the default policy")
     policy, reason = response.headers.get("x-consul-default-acl-policy"), f"{cause}, so the default policy decides."
     if response.status == 200:
