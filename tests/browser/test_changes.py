@@ -63,6 +63,22 @@ class ChangeTests(MeshBrowserTestCase):
         self.open("dc1/history")
         self.says("Changes that your token may not read are left out.")
 
+    def test_secretAsAuthor(self):
+        """A secret in the search for an author gets a hint, and stays out of the address."""
+        secret = self.api("PUT", "/v1/acl/token", {})["SecretID"]
+        self.open("dc1/history")
+        self.fill("Accessor ID of the author", secret)
+        self.says("No changes", "not its secret")
+        self.assertEndsWith(self.browser.current_url, f"history?by={secret[:8]}")
+
+    def test_accessorAsAuthor(self):
+        """A whole accessor ID in the search finds the token's changes, without that hint."""
+        accessor = self.deploy("/v1/config", '{"Kind": "service-defaults", "Name": "db"}')
+        self.open("dc1/history")
+        self.fill("Accessor ID of the author", accessor)
+        self.lists("db")
+        self.assertNotIn("not its secret", self.text())
+
     def test_keys(self):
         """A key's versions have their authors. A time that an earlier release has kept is called an estimate."""
         self.api("PUT", "/v1/kv/a/b%20c", b"old")

@@ -17,6 +17,8 @@ await Promise.all([loadStyles("keys"), loadStyles("history")]);
 
 const WAIT_MS = 300; // while a name is typed
 const EMPTY_PARTS_MAX = 5; // that are read one after the other without a question
+// A secret looks like an accessor ID, and must not get into the address. The servers need only so many characters.
+const ACCESSOR_LENGTH = 8;
 const UNIT_MS = { m: 60e3, h: 3600e3, d: 86400e3 };
 const KIND_OPTIONS = [
   ["", "Any kind but keys"],
@@ -66,7 +68,9 @@ function Changes({ dc, filters, readAgain }) {
     const hasMore = parts.at(-1).Next > 0;
     const row = (change, i) =>
       html`<${Change} key=${identityOf(change)} dc=${dc} change=${change} isOpen=${i === 0 && Boolean(filters.name)} />`;
+    const isUnmatched = changes.every(({ Action }) => ["gap", "restore"].includes(Action)); // these are always listed
     const notes = [
+      filters.by && isUnmatched && "The search takes the accessor ID of a token, not its secret.",
       filtered && "Changes that your token may not read are left out.",
       !filters.kind && "Changes of keys are listed only with the kind key.",
       ["", "token"].includes(filters.kind) && "Logins and logouts are not recorded.",
@@ -82,8 +86,13 @@ function Changes({ dc, filters, readAgain }) {
   return html`<${Loaded} of=${result} what="The history">${show}<//>`;
 }
 
-const Text = ({ name, label, value }) => html`<div class="search"><input type="search" aria-label=${label}
-  placeholder=${label} value=${value} onInput=${(event) => setQuery({ [name]: event.target.value })} /></div>`;
+const Text = ({
+  name,
+  label,
+  value,
+  shorten = (text) => text,
+}) => html`<div class="search"><input type="search" aria-label=${label}
+  placeholder=${label} value=${value} onInput=${(event) => setQuery({ [name]: shorten(event.target.value) })} /></div>`;
 
 export function History({ dc }) {
   const { kind = "", name = "", by = "", since = "" } = useRoute().query;
@@ -92,7 +101,8 @@ export function History({ dc }) {
   return html`<${Heading} title="History" note="Who has changed what" />
     <div class="find" role="search"><${Choice} name="kind" label="Kind" options=${KIND_OPTIONS} chosen=${kind} />
       ${kind && html`<${Text} name="name" label=${kind === "key" ? "Key, or folder with a final /" : "Name or ID"} value=${name} />`}
-      <${Text} name="by" label="Accessor ID of the author" value=${by} />
+      <${Text} name="by" label="Accessor ID of the author" value=${by}
+        shorten=${(text) => text.trim().slice(0, ACCESSOR_LENGTH)} />
       <${Choice} name="since" label="Time" options=${SINCE_OPTIONS} chosen=${since} /></div>
     <${Changes} key=${JSON.stringify([filters, reads])} dc=${dc} filters=${filters}
       readAgain=${() => setReads(reads + 1)} />`;
