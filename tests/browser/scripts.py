@@ -14,6 +14,15 @@ def refusing(path: str, status: int) -> str:
     }}"""
 
 
+def hanging(path: str) -> str:
+    """JavaScript after which no request with this in its path gets a response."""
+    return f"""{{
+        const ask = fetch;
+        window.fetch = (path, options) =>
+            String(path).includes('{path}') ? new Promise(() => {{}}) : ask(path, options);
+    }}"""
+
+
 def responding(path: str, value: object) -> str:
     """JavaScript after which each request with this in its path gets a value as JSON."""
     return f"""{{

@@ -1,6 +1,7 @@
 """Who calls whom: the topology with routing, other datacenters and gateways, in a browser."""
 
 from tests.browser.meshes import MeshBrowserTestCase
+from tests.browser.scripts import hanging
 
 #: The text of each neighbour's box, on one line.
 BOXES = """
@@ -58,6 +59,14 @@ class CallTests(MeshBrowserTestCase):
         self.topology("new", "Downstreams", "shop Intentions 1 of 1 healthy Leads to new: denied.")
         self.open("dc1/services/shop/topology")
         self.says("Leads to cart: unknown.", "Its routing is not known.")
+
+    def test_loading(self):
+        """An upstream whose routing is still being read is not called unknown."""
+        self.instance("shop", "cart")
+        self.run_first(hanging("/discovery-chain/cart"))
+        self.open("dc1/services/shop/topology")
+        self.says("Leads to cart: loading.")
+        self.assertNotIn("routing is not known", self.text())
 
     def test_failover(self):
         """A failover target is an upstream while it gets the requests, and its own intentions count."""

@@ -3,7 +3,7 @@ import { url } from "../../data/api.js";
 import { readEvenIfStale, useLive } from "../../data/live.js";
 import { usePolled } from "../../data/polled.js";
 import { targetsOf } from "./chain.js";
-import { sameName } from "./neighbours.js";
+import { keyOf, sameName } from "./neighbours.js";
 
 // A peer routes its own services, and a terminating gateway connects directly.
 const isRouted = ({ Peer, Kind, isOutside }) => !Peer && !Kind && !isOutside;
@@ -28,11 +28,16 @@ async function readTargets({ dc, Name, Datacenter, protocol }, signal) {
 }
 
 // called: services as callers in dc name them. Returns a function from one of them to the services that get its
-// requests, each with its "failovers", or to undefined if they are not known.
+// requests, each with its "failovers", to undefined while they are read, or to null if they are not known.
 export function useTargets(dc, called) {
   const questionOf = ({ Name, Datacenter, protocol }) => ({ dc, Name, Datacenter, protocol });
   const resultOf = usePolled(called.filter(isRouted).map(questionOf), readTargets);
-  return (service) => (isRouted(service) ? resultOf(questionOf(service)).data : [{ ...service, failovers: [] }]);
+  const asked = new Set(called.map(keyOf));
+  return (service) => {
+    if (!isRouted(service)) return [{ ...service, failovers: [] }];
+    const { data, error } = resultOf(questionOf(service));
+    return data || (error || !asked.has(keyOf(service)) ? null : undefined);
+  };
 }
 
 const readDefault = ({ source, Name, Datacenter }, signal) =>

@@ -8,6 +8,7 @@ import { useTargetHealth } from "./target_health.js";
 const ROUTED_MIN = 40;
 const DESTINATION = { unknown: "It is an address outside the catalog." };
 const UNKNOWN = { kind: "unknown", label: "unknown" };
+const LOADING = { kind: "unknown", label: "loading", quiet: true };
 const byName = byText((service) => service.Name);
 
 export const targetOf = ({ Name, Datacenter, Peer, Subset, Kind, isOutside }) => ({
@@ -97,6 +98,7 @@ export function useUpstreams({ dc, name, filter, decided }, called, limit) {
   const describe = (service) => {
     const { calledAs: routed, isUnresolved } = service;
     const health = healthOf(service);
+    if (isUnresolved && targetsOf(service) === undefined) return { service, health, edge: LOADING, routed };
     if (isUnresolved) return { service, health, edge: UNKNOWN, routed, note: "Its routing is not known." };
     const aliases = routed.map((one) => nameAndPlace(one, dc)).filter((one) => one !== nameAndPlace(service, dc));
     const note = aliases.length ? `called as ${aliases.join(" and ")}` : service.Kind;
