@@ -115,6 +115,17 @@ class KeyRestoreTests(HistoryTestCase):
         self.command(0, "kv", "restore", "-overwrite", before, "shop/")
         self.assertEqual(self.keys(), {"shop/a": ("b2xk", 7)})
 
+    def test_futureTime(self):
+        """Only a time that has not come yet is said to be in the future."""
+        self.assertIn("-at is in the future", self.command(1, "kv", "restore", "-at=2200-01-01T00:00:00Z", "shop/"))
+        self.assertNotIn("future", self.command(1, "kv", "restore", "-at=1s", "other/"))
+
+    def test_futureIndex(self):
+        """Only an index beyond the newest change of any key is said to be so, and the newest index is named."""
+        last = int(self.last("kind=key"))
+        self.assertIn(f"which is {last}.", self.command(1, "kv", "restore", f"-before={last + 1}", "shop/"))
+        self.assertNotIn("beyond", self.command(1, "kv", "restore", f"-before={last}", "other/"))
+
     def test_gap(self):
         """Nothing is written if the history begins after the time."""
         self.write("snapshot", self.ask("GET", "snapshot").body)
