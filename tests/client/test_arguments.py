@@ -8,8 +8,20 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 import txconsul.client
-from txconsul.client import BlockingClient, Client, ClientError, Closed, LockLost, Refused, Unreachable
+from txconsul.client import (
+    BlockingClient,
+    Client,
+    ClientError,
+    Closed,
+    LockLost,
+    MeshClientEndpoint,
+    MeshServerEndpoint,
+    Refused,
+    ServiceEndpoint,
+    Unreachable,
+)
 from txconsul.client.arguments import checked
+from txconsul.client.web.asgi import RegisteredApp
 
 #: No test here gets as far as a request.
 NOWHERE = "unix:///nowhere.sock"
@@ -28,12 +40,32 @@ class ArgumentTests(SynchronousTestCase):
             "not dict with int": lambda it: it.services.register("db", meta={"version": 2}),
             "'port' must be int, not str": lambda it: it.services.register("db", "5432"),
             "Client.lock(): argument 'ttl' must be float, not str": lambda it: it.lock("jobs", ttl="15s"),
+            "'since' must be datetime | None, not str": lambda it: it.history.get_all(since="1h"),
             "argument 'lead' must be": lambda it: it.election("web").run("lead"),
             "Client(): argument 'address' must be str | Sequence[str], not int": lambda it: type(it)(8500),
         }
         for client in (Client(NOWHERE, environment={}), BlockingClient(NOWHERE, environment={})):
             for message, call in calls.items():
                 self.assertIn(message, str(self.assertRaises(TypeError, call, client)))
+
+    def test_durationsOfWrappers(self) -> None:
+        """The endpoints and the ASGI application refuse a text as a duration when they are created."""
+        client = Client(NOWHERE, environment={})
+        for name, call in (
+            ("timeout", lambda: ServiceEndpoint(client, "db", timeout="5s")),
+            ("max_age", lambda: MeshClientEndpoint(client, "db", source="web", max_age="5s")),
+            ("ttl", lambda: MeshServerEndpoint(client, "db", None, ttl="5s")),
+            ("drain", lambda: RegisteredApp(print, "web", client=client, drain="5s")),
+        ):
+            self.assertIn(f"argument '{name}' must be float", str(self.assertRaises(TypeError, call)))
+
+    def test_evaluatedAnnotations(self) -> None:
+        """A function is checked although its module does not postpone annotations."""
+
+        @checked
+        def wait(seconds: float) -> None: ...
+
+        self.assertIn("argument 'seconds' must be", str(self.assertRaises(TypeError, wait, "5s")))
 
     def test_alsoRight(self) -> None:
         """

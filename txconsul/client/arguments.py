@@ -49,7 +49,7 @@ def checked[**P, T](function: Callable[P, T]) -> Callable[P, T]:
 
 def _evaluate(annotation: object, namespace: dict[str, object]) -> object:
     if not isinstance(annotation, str):
-        return object
+        return object if annotation is inspect.Parameter.empty else annotation
     try:
         return eval(annotation, namespace)
     except NameError:  # imported only for type checkers

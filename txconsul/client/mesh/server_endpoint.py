@@ -12,6 +12,7 @@ from twisted.internet.interfaces import IAddress, IListeningPort, IProtocolFacto
 from twisted.logger import Logger
 from zope.interface import implementer
 
+from txconsul.client.arguments import checked
 from txconsul.client.client import Client
 from txconsul.client.mesh.accepting import AcceptingFactory
 from txconsul.client.mesh.admission import CallerAdmission
@@ -34,6 +35,7 @@ class MeshServerEndpoint:
     L{IMeshTransport<txconsul.client.mesh.accepting.IMeshTransport>}.
     """
 
+    @checked
     def __init__(
         self,
         client: Client,
