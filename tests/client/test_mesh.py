@@ -14,7 +14,6 @@ from zope.interface.verify import verifyObject
 from tests import slow
 from tests.agent.cluster.memory_mesh import ACL
 from tests.client.mesh_programs import Greeter, ProgramsTestCase, Recorder
-from txconsul.agent.mesh.subscription_values import WAIT_SECONDS
 from txconsul.cli.proxy.local_agent import ProxyAgent
 from txconsul.cli.proxy.proxy import BuiltinProxy
 from txconsul.cli.proxy.registration import SelfRegistration
@@ -216,12 +215,24 @@ class EndpointTests(ProgramsTestCase):
             self.assertWorks()
             self.assertRefused("/svc/db may not come in", self.endpoint("web", "db"))
 
+    def test_firstReadsStored(self):
+        """A server that has run for only a few seconds starts again after its agent has restarted without servers."""
+        port, _ = self.serve()
+        self.cluster["server1"].kill()
+        self.cluster.result(port.stopListening())
+        self.cluster.advance(2 * UNUSED_SECONDS)  # the process forgets what it has had
+        self.cluster.result(self.agent.stop())
+        self.agent.start()
+        self.cluster.advance(40)
+        port, _ = self.serve()
+        self.cluster.advance(10)
+        self.assertFalse(port._admission.refusal())
+
     def test_routesWithoutServers(self):
         """A new caller follows a redirect although its agent has restarted during an outage."""
         ports = [self.serve("other")[0], self.serve("web", 8444)[0]]
         self.write("service-resolver", "db", Redirect={"Service": "other"})
         self.ask("PUT", "connect/intentions/exact?source=web&destination=other", {"Action": "allow"})
-        self.cluster.advance(1.2 * WAIT_SECONDS)  # a server's reads are stored when they follow its registration
         self.assertWorks()
         self.cluster.advance(10)
         self.cluster["server1"].kill()

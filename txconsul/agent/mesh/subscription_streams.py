@@ -57,6 +57,15 @@ class SubscriptionStreams(Service):
         make_reader = partial(SubscriptionReader, context, cache, translates_addresses=self._translates_addresses)
         return _Stream(context, make_reader, request, cache.watch_token, self._tokens, self._streams)
 
+    def read_again(self, token: str) -> None:
+        """
+        Repeat the queries of the streams with a token, since a native service was registered with it. A program reads
+        before it registers, and the cache stores only what is read for a registered service.
+        """
+        for stream in [*self._streams]:
+            if stream.token == token:
+                stream.start_queries()
+
     def stopService(self) -> None:
         """End all streams."""
         super().stopService()
@@ -80,7 +89,7 @@ class _Stream(Iterator["bytes | Deferred[bytes]"]):
         self._make_reader = make_reader
         self._subscriptions = subscriptions = request.subscriptions
         self._has_own_token = bool(request.token)
-        self._first_token = request.token or tokens.default
+        self.token = request.token or tokens.default
         self._tokens = tokens
         self._watch_token = watch_token
         self._open_streams = open_streams
@@ -101,9 +110,9 @@ class _Stream(Iterator["bytes | Deferred[bytes]"]):
         if self not in self._open_streams:
             self._open_streams.add(self)
             self._heartbeat = Alarm(self._context.clock, partial(self._send, b"\n"))
-            self._use_token(self._first_token)
+            self._use_token(self.token)
             if not self._has_own_token:
-                self._tokens.follow(self._first_token, self._change_token)
+                self._tokens.follow(self.token, self._change_token)
             return b"\n"
         if self._unsent:
             return self._unsent.pop(next(iter(self._unsent)))
@@ -112,9 +121,9 @@ class _Stream(Iterator["bytes | Deferred[bytes]"]):
         return self._waiting
 
     def _use_token(self, token: str) -> None:
-        self._reader = self._make_reader(token)
-        self._stop_watching = self._watch_token(token, self._start_queries)
-        self._start_queries()
+        self.token, self._reader = token, self._make_reader(token)
+        self._stop_watching = self._watch_token(token, self.start_queries)
+        self.start_queries()
 
     def _change_token(self, token: str) -> None:
         """Read all values again with a new default token. The program keeps those that it has meanwhile."""
@@ -135,7 +144,7 @@ class _Stream(Iterator["bytes | Deferred[bytes]"]):
             self._stop_watching()
             del self._stop_watching  # it refers to this object, and frozen cycles are never freed
             self._unsent.clear()
-            self._start_queries()  # this only ends them now
+            self.start_queries()  # this only ends them now
             self._send(b"")
 
     def _send(self, piece: bytes) -> None:
@@ -145,7 +154,7 @@ class _Stream(Iterator["bytes | Deferred[bytes]"]):
 
     # ---- queries ----
 
-    def _start_queries(self) -> None:
+    def start_queries(self) -> None:
         """Replace all queries, since a blocking one does not notice that its token has other permissions."""
         if self._starting is not None:
             self._starting.cancel()

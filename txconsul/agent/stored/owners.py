@@ -45,7 +45,11 @@ class ServiceTable(typing.Protocol):
 
 
 class ItemOwners(Service):
-    """Finds the local services that need a stored item, by their names, kinds and tokens."""
+    """
+    Finds the local services that need a stored item, by their names, kinds and tokens.
+
+    @ivar on_native_added: called with the token of each registration of a native service.
+    """
 
     jobs = NoJob("it only keeps an index")
 
@@ -62,6 +66,7 @@ class ItemOwners(Service):
         @param agent_tokens: returns the tokens of the agent itself, of DNS, and of requests without a token.
         @param is_proxy_token: returns whether a token is the token that a registered proxy used last.
         """
+        self.on_native_added: Callable[[str], object] = lambda token: None
         self._is_proxy_token = is_proxy_token
         self._local = local
         self._agent_tokens = agent_tokens
@@ -134,6 +139,11 @@ class ItemOwners(Service):
 
         The functions that were registered with L{listen} are called soon afterwards.
         """
+        self._index_service(service_id)
+        if (entry := self._local.services[service_id]).service.connect.native:
+            self.on_native_added(entry.token)
+
+    def _index_service(self, service_id: str) -> None:
         token = self._local.services[service_id].token
         if (former := self._registered.get(service_id)) and former != token:
             self.former_tokens[former] = self.former_tokens.pop(former, set()) | {service_id}
@@ -156,7 +166,7 @@ class ItemOwners(Service):
             tokens[token] = None
             if len(tokens) > TOKENS_MAX:
                 del tokens[next(iter(tokens))]
-            self.add_service(service_id)
+            self._index_service(service_id)
 
     def remove_tokens(self, tokens: Container[str]) -> None:
         """Forget that some tokens were used to act for services."""
