@@ -301,7 +301,7 @@ class AgentExaminer(typing.Protocol):
     def probe_commit(self) -> Deferred[CommittedEntry]:
         """At the leader: commit an entry that changes nothing, unless another one has just been committed."""
 
-    def replication(self) -> ReplicationState:
+    async def replication(self) -> ReplicationState:
         """At the leader: whether this datacenter copies from the primary."""
 
     def dismiss(self, node: str, *, wan: bool = False) -> str:

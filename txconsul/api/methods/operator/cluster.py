@@ -308,9 +308,11 @@ async def diagnose_datacenter(server: DoorContext, request: DiagnosisRequest, au
     changes=False,
     reply=ReplicationState,
 )
-def replication_state(server: ServerContext, request: DCSpecificRequest, authorizer: Authorizer) -> ReplicationState:
+async def replication_state(
+    server: ServerContext, request: DCSpecificRequest, authorizer: Authorizer
+) -> ReplicationState:
     """Whether this datacenter copies from the primary. One that does not may be unable to check a token."""
-    return require_part(server.agent.examiner, _STARTING).replication()
+    return await require_part(server.agent.examiner, _STARTING).replication()
 
 
 @server("Operator.CheckPromotion", PromotionCheckRequest, Rule.AGENT, checks_token=False, reply=PromotionCheck)

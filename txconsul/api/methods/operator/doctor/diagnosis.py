@@ -28,7 +28,7 @@ from txconsul.api.methods.operator.doctor.external_checks import check_external_
 from txconsul.api.methods.operator.doctor.feature_gates import check_feature_gates
 from txconsul.api.methods.operator.doctor.flapping import check_flapping
 from txconsul.api.methods.operator.doctor.grouping import group_by_cause
-from txconsul.api.methods.operator.doctor.jobs import check_jobs, summarize_jobs
+from txconsul.api.methods.operator.doctor.jobs import check_jobs, summarize_jobs, without_ended_outages
 from txconsul.api.methods.operator.doctor.links import check_links, check_tls
 from txconsul.api.methods.operator.doctor.measured.cpu import check_cpu, without_cpu_waits
 from txconsul.api.methods.operator.doctor.measured.links import (
@@ -75,7 +75,7 @@ def diagnose(examination: Examination, datacenter: str) -> Diagnosis:
     Apply all rules to the agents' reports, and return the diagnosis: the problems, with the most urgent first, and a
     summary of the datacenter's state.
     """
-    examination = without_slow_probes(without_cpu_waits(examination))
+    examination = without_ended_outages(without_slow_probes(without_cpu_waits(examination)))
     local_report, servers = examination.reports[0], summarize_servers(examination)
     summary = Summary(
         leader=next((server.name for server in servers if server.role == LEADER), ""),

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Container, Iterator, Sequence
 
 from msgspec.structs import asdict, replace
 
 from txconsul.api.methods.operator.doctor import conditions
-from txconsul.api.methods.operator.doctor.server_summary import best_report
+from txconsul.api.methods.operator.doctor.server_summary import best_report, responding_datacenters
 from txconsul.api.methods.operator.doctor.wording import format_age, join_names, only_name, plain_error
+from txconsul.errors import DatacenterUnreachable, NoLeader, NoPathToDatacenter
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time
 from txconsul.metrics.jobs import KINDS
@@ -22,7 +23,16 @@ from txconsul.records.operator.doctor import (
     Finding,
     JobSummary,
 )
-from txconsul.records.operator.jobs import AGENT, BACKUPS, CATALOG, CERTIFICATES, PEERS, REPLICATION, JobStatus
+from txconsul.records.operator.jobs import (
+    AGENT,
+    BACKUPS,
+    CATALOG,
+    CERTIFICATES,
+    PEERS,
+    REPLICATION,
+    RETRYING,
+    JobStatus,
+)
 
 #: The areas whose failing jobs are critical. Their findings have the same area.
 _CRITICAL_AREAS = (BACKUPS, REPLICATION, PEERS, CERTIFICATES)
@@ -34,6 +44,35 @@ _PAUSED_ERROR = "replication is paused, because"
 _FROM_PRIMARY = ("replication", "federation_state", "primary_gateways", "secondary_ca")
 _FROM_SUBJECT = ("kv_replication", "datacenter_exchange", "replication_source")
 _ON_DISK = ("raft_snapshot", "kv_history", "stored_data", "server_metadata", "secure_credentials")
+#: Parts of the errors of calls that have not got as far as a datacenter's leader.
+_NOT_REACHED = (NoLeader.text, NoPathToDatacenter.text, DatacenterUnreachable.text, "failed to get conn")
+
+
+def _unreached_source(job: JobStatus, primary: str) -> str:
+    """Return the datacenter that a failing job reads from, if its last attempt has not reached the leader there."""
+    if not job.is_failing or job.overdue or not any(text in job.last_error for text in _NOT_REACHED):
+        return ""
+    if job.name == "kv_replication":
+        return job.subject.rpartition(" ")[2]
+    return primary if job.name in _FROM_PRIMARY else ""
+
+
+def as_retrying(jobs: Sequence[JobStatus], primary: str, reached: Container[str]) -> tuple[JobStatus, ...]:
+    """
+    Return jobs, with those as retrying that have failed to reach a datacenter whose leader responds by now. Their error
+    is from before its return, and their next attempt is seconds away.
+    """
+    return tuple([replace(job, state=RETRYING) if _unreached_source(job, primary) in reached else job for job in jobs])
+
+
+def without_ended_outages(examination: Examination) -> Examination:
+    """Return an examination in which L{as_retrying} is applied to each agent, with the results of its own probes."""
+
+    def judge(report: AgentReport) -> AgentReport:
+        reached = responding_datacenters(report)
+        return replace(report, jobs=report.jobs and as_retrying(report.jobs, examination.primary, reached))
+
+    return replace(examination, reports=tuple(map(judge, examination.reports)))
 
 
 def summarize_jobs(examination: Examination) -> list[JobSummary]:

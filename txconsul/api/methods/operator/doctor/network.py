@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from txconsul.api.methods.operator.doctor import conditions
-from txconsul.api.methods.operator.doctor.server_summary import best_report, is_secured
+from txconsul.api.methods.operator.doctor.server_summary import best_report, is_secured, responding_datacenters
 from txconsul.api.methods.operator.doctor.wording import NAMES_MAX, join_names, only_name
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time, unpack_time
@@ -41,13 +41,15 @@ def check_datacenters(examination: Examination) -> Iterator[Finding]:
     report = best_report(examination)
     for name in report.failed_datacenters:
         failed_at = report.datacenters_failed_at.get(name)
+        works = name in responding_datacenters(report)  # after a restart, gossip notices the servers later than RPC
+        effect = "but requests for it work, as just after its restart" if works else "so requests for it fail"
         yield Finding(
             problem="failed-datacenter",
-            title=f"Datacenter {name} cannot be reached",
-            cause=f"No server of the datacenter {name} answers WAN gossip, so requests for it fail.",
+            title=f"Datacenter {name} {'does not answer WAN gossip' if works else 'cannot be reached'}",
+            cause=f"No server of the datacenter {name} answers WAN gossip, {effect}.",
             action=remove_failed_datacenter(name),
             commands=WAN_COMMANDS,
-            severity=CRITICAL,
+            severity=WARNING if works else CRITICAL,
             area=SERVERS,
             since=pack_time(failed_at * SECOND) if failed_at else None,
             datacenters=(name,),

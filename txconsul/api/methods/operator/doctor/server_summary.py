@@ -24,10 +24,15 @@ from txconsul.records.operator.doctor import (
     LostServer,
     ServerSummary,
 )
-from txconsul.records.operator.probes import PROBE_FAILED, STORE
+from txconsul.records.operator.probes import DATACENTER, PROBE_FAILED, PROBE_OK, STORE
 
 #: A server that autopilot finds unhealthy lags if it lacks more entries than this, autopilot's default.
 TRAILING_MAX = 250
+
+
+def responding_datacenters(report: AgentReport) -> set[str]:
+    """Return the other datacenters in which an agent's probe has just made a consistent read."""
+    return {probe.subject for probe in report.probes if (probe.name, probe.state) == (DATACENTER, PROBE_OK)}
 
 
 def best_report(examination: Examination) -> AgentReport:
