@@ -12,6 +12,7 @@ from tests.real.process import ProcessTestCase, until
 from tests.released import additions
 from tests.released.agents import (
     DELETED_ACCESSOR,
+    DEMOTED_ACCESSOR,
     SECURED_HOSTS,
     ConfiguredServer,
     FederatedServer,
@@ -42,6 +43,7 @@ class Recording(ProcessTestCase):
         for path, body in additions.WRITES:
             response = server.ask("PUT", path, body)
             self.assertEqual(response.status, 200, f"{path}: {response.body!r}")
+        server.apply_set()
         self.stopped(process)
         self.stopped(server.start())  # anti-entropy completes the catalog
         pack(self.data, self.folder / "data.tar.gz")
@@ -71,10 +73,12 @@ class Recording(ProcessTestCase):
         pack(self.data, self.folder / "configured.tar.gz")
 
     def secured(self) -> None:
-        """Start a secured server, invite a client agent with a service of the mesh, and delete a management token."""
+        """Start a secured server, invite a client agent with a service of the mesh, and delete management tokens."""
         agents = SecuredAgents(self)
         agents.start("server", "-secure")
         agents.expect("server", "PUT", "/v1/kv/kept", b"^true$", b"secured")
+        agents.command("snapshot", "save", str(self.directory / "first.snap"))
+        agents.command("snapshot", "restore", str(self.directory / "first.snap"))  # stores the ID of a restore
         invitation = self.directory / "invitation"
         invitation.write_text(agents.command("invite", "create"))
         agents.start("client", "-invitation-file", str(invitation))
@@ -93,10 +97,13 @@ class Recording(ProcessTestCase):
             ),
             lambda: "the client agent has not stored its cache",
         )
-        token = {"AccessorID": DELETED_ACCESSOR, "Policies": [{"Name": "global-management"}]}
-        agents.expect("server", "PUT", "/v1/acl/token", b"SecretID", token)
+        for accessor in DELETED_ACCESSOR, DEMOTED_ACCESSOR:
+            token = {"AccessorID": accessor, "Policies": [{"Name": "global-management"}]}
+            agents.expect("server", "PUT", "/v1/acl/token", b"SecretID", token)
         agents.command("snapshot", "save", str(self.data / "before-deletion.snap"))
-        agents.command("acl", "token", "delete", "-accessor-id", DELETED_ACCESSOR)
+        agents.expect("server", "PUT", f"/v1/acl/token/{DEMOTED_ACCESSOR}", b"SecretID", {})
+        for accessor in DELETED_ACCESSOR, DEMOTED_ACCESSOR:
+            agents.command("acl", "token", "delete", "-accessor-id", accessor)
         for process in reversed(agents.processes):
             self.stopped(process)
         pack(self.data, self.folder / "secured.tar.gz")

@@ -28,6 +28,12 @@ WRITES = (
     ("/v1/txconsul/verify-state", None),
     (f"/v1/kv/release/{__version__}", b"recorded"),
 )
+#: The files of a set for C{apply}. Only the set's record says that the key belongs to it.
+SET_FILES = {
+    "set.hcl": 'Name = "recorded"\nKeyPrefix = "applied/"\n',
+    "config/applied.hcl": 'Kind = "service-defaults"\nName = "applied"\n',
+    "keys/colour": "blue",
+}
 #: Paths for GET, and whether a snapshot has their data.
 READS = {
     "/v1/agent/service/configured-sidecar-proxy": False,

@@ -23,12 +23,15 @@ from tests.real.process import (
     fetch,
     until,
 )
+from tests.released.additions import SET_FILES
 from txconsul.state.descent import primary_identity_key
 
 SECURED_HOSTS = {"server": "127.0.28.20", "client": "127.0.28.21"}
 FEDERATED_HOSTS = {"dc1": "127.0.28.30", "dc2": "127.0.28.31"}
 #: A management token that the secured cluster has deleted.
 DELETED_ACCESSOR = "2c7e1f04-6b39-4d58-8a20-9f3e5b1d7c46"
+#: One that had lost its rights before, so that its deletion has left no note.
+DEMOTED_ACCESSOR = "8d4a6f21-0c7b-4e95-b3d8-1a5c9e7f2b60"
 _FEDERATED_TOKEN = "7b0c5d1e-3f52-4c86-9a17-5e2d8c4b6f02"
 #: The ports of the plain server. No recorded response has one of these numbers, and Linux assigns only higher ones.
 PORTS = {
@@ -114,6 +117,14 @@ class PlainServer:
     def command(self, *words: str) -> str:
         """Run a command with the management token, and return its output."""
         return _command(self._case, *self._access, *words)
+
+    def apply_set(self) -> str:
+        """Apply the set of L{SET_FILES}, and return the command's output."""
+        folder = self._case.directory / "set"
+        for name, text in SET_FILES.items():
+            (folder / name).parent.mkdir(parents=True, exist_ok=True)
+            (folder / name).write_text(text)
+        return self.command("apply", str(folder))
 
 
 class ConfiguredServer:

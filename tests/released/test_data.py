@@ -7,6 +7,7 @@ from typing import Any
 from tests.real.process import ProcessTestCase, until
 from tests.released.agents import (
     DELETED_ACCESSOR,
+    DEMOTED_ACCESSOR,
     SECURED_HOSTS,
     ConfiguredServer,
     FederatedServer,
@@ -17,22 +18,40 @@ from tests.released.releases import DATA, for_each, read_requests, releases, unp
 from tests.released.responses import differences
 
 
+class PlainTestCase(ProcessTestCase):
+    """Starts a server on a release's data."""
+
+    def from_directory(self, release: Path) -> PlainServer:
+        """Start a server on the data directory."""
+        unpack(release / "data.tar.gz", self.data)
+        return self._start(release)
+
+    def from_snapshot(self, release: Path) -> PlainServer:
+        """Restore the snapshot. The server has its own services, or anti-entropy would remove them from the catalog."""
+        own = ("format", "services", "checks", "sidecar-ports", "exposed-ports")
+        unpack(release / "data.tar.gz", self.data, only=own)
+        server = self._start(release)
+        server.command("snapshot", "restore", str(release / "backup.snap"))
+        return server
+
+    def _start(self, release: Path) -> PlainServer:
+        server = PlainServer(self, json.loads((release / "agent.json").read_bytes()))
+        server.start()
+        return server
+
+
 @for_each(releases())
-class PlainDataTests(ProcessTestCase):
+class PlainDataTests(PlainTestCase):
     """A server responds as the release did."""
 
     def check_directory(self, release: Path) -> None:
         """It starts on the data directory."""
-        unpack(release / "data.tar.gz", self.data)
-        self.compare(self.server(release), read_requests(release))
+        self.compare(self.from_directory(release), read_requests(release))
 
     def check_snapshot(self, release: Path) -> None:
-        """It restores the snapshot. It has its own services, or anti-entropy would remove them from the catalog."""
-        own = ("format", "services", "checks", "sidecar-ports", "exposed-ports")
-        unpack(release / "data.tar.gz", self.data, only=own)
-        server = self.server(release)
-        server.command("snapshot", "restore", str(release / "backup.snap"))
-        self.compare(server, [one for one in read_requests(release) if one.get("after_restore", True)])
+        """It restores the snapshot."""
+        requests = [one for one in read_requests(release) if one.get("after_restore", True)]
+        self.compare(self.from_snapshot(release), requests)
 
     def test_killed(self) -> None:
         """
@@ -43,15 +62,36 @@ class PlainDataTests(ProcessTestCase):
         for target, lines in json.loads((self.data / "answers.json").read_bytes()).items():
             self.assertEqual([*map(json.loads, self.ask("GET", f"/v1/{target}").body.splitlines())], lines, target)
 
-    def server(self, release: Path) -> PlainServer:
-        """Start a server with the release's configuration."""
-        server = PlainServer(self, json.loads((release / "agent.json").read_bytes()))
-        server.start()
-        return server
-
     def compare(self, server: PlainServer, requests: list[dict[str, Any]]) -> None:
         """Wait until all responses are the recorded ones."""
         until(lambda: not differences(server, requests), lambda: "\n".join(differences(server, requests)))
+
+
+@for_each(releases(since=(0, 16, 0)))
+class AppliedSetTests(PlainTestCase):
+    """A server to which a set was applied."""
+
+    def assertCreatedByToken(self, server: PlainServer, query: str) -> None:
+        """Check that the history has one creation that matches a query, and that it names the management token."""
+        rows = server.ask("GET", f"/v1/txconsul/history?{query}").json()["Changes"]
+        accessor = server.ask("GET", "/v1/acl/token/self").json()["AccessorID"]
+        self.assertEqual([row["Author"]["AccessorID"] for row in rows if row["Action"] == "create"], [accessor])
+
+    def check_record(self, release: Path) -> None:
+        """The set still knows its objects."""
+        self.assertIn("0 changes, 2 unchanged", self.from_directory(release).apply_set())
+
+    def check_historyInDirectory(self, release: Path) -> None:
+        """The data directory has the author of a config entry."""
+        self.assertCreatedByToken(self.from_directory(release), "kind=service-defaults&name=applied")
+
+    def check_historyInSnapshot(self, release: Path) -> None:
+        """The snapshot has the author of a config entry."""
+        self.assertCreatedByToken(self.from_snapshot(release), "kind=service-defaults&name=applied")
+
+    def check_historyOfKey(self, release: Path) -> None:
+        """The data directory has the author of a key."""
+        self.assertCreatedByToken(self.from_directory(release), "kind=key&name=applied/colour")
 
 
 @for_each(releases(since=(0, 11, 0)))
@@ -104,17 +144,34 @@ class SecuredDataTests(ProcessTestCase):
             agents.expect("server", "GET", "/v1/operator/agents", f'"Name":"{name}"'.encode())
 
 
-@for_each(releases(since=(0, 15, 0)))
-class DeletionNoteTests(ProcessTestCase):
-    """A secured server that has deleted a management token."""
+class DeletionTestCase(ProcessTestCase):
+    """A secured server that has deleted management tokens."""
 
-    def check_restore(self, release: Path) -> None:
-        """A restore of a snapshot from before the deletion does not bring the token back."""
+    def tokens_after_restore(self, release: Path) -> str:
+        """Restore the snapshot from before the deletions, and return the list of tokens."""
         unpack(release / "secured.tar.gz", self.data)
         agents = SecuredAgents(self)
         agents.start("server")
         agents.command("snapshot", "restore", str(self.data / "before-deletion.snap"))
-        self.assertNotIn(DELETED_ACCESSOR, agents.command("acl", "token", "list"))
+        return agents.command("acl", "token", "list")
+
+
+@for_each(releases(since=(0, 15, 0)))
+class DeletionNoteTests(DeletionTestCase):
+    """The notes of deleted tokens."""
+
+    def check_restore(self, release: Path) -> None:
+        """A restore does not bring a deleted token back."""
+        self.assertNotIn(DELETED_ACCESSOR, self.tokens_after_restore(release))
+
+
+@for_each(releases(since=(0, 16, 0)))
+class LastRestoreTests(DeletionTestCase):
+    """The ID of the last restore, which shows that none lies between the snapshot and the deletion."""
+
+    def check_restore(self, release: Path) -> None:
+        """A restore does not bring back a token whose deletion has left no note."""
+        self.assertNotIn(DEMOTED_ACCESSOR, self.tokens_after_restore(release))
 
 
 @for_each(releases(since=(0, 10, 0)))
