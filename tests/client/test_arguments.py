@@ -8,20 +8,8 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 import txconsul.client
-from txconsul.client import (
-    BlockingClient,
-    Client,
-    ClientError,
-    Closed,
-    LockLost,
-    MeshClientEndpoint,
-    MeshServerEndpoint,
-    Refused,
-    ServiceEndpoint,
-    Unreachable,
-)
+from txconsul.client import BlockingClient, Client, ClientError, Closed, LockLost, Refused, Unreachable
 from txconsul.client.arguments import checked
-from txconsul.client.web.asgi import RegisteredApp
 
 #: No test here gets as far as a request.
 NOWHERE = "unix:///nowhere.sock"
@@ -47,17 +35,6 @@ class ArgumentTests(SynchronousTestCase):
         for client in (Client(NOWHERE, environment={}), BlockingClient(NOWHERE, environment={})):
             for message, call in calls.items():
                 self.assertIn(message, str(self.assertRaises(TypeError, call, client)))
-
-    def test_durationsOfWrappers(self) -> None:
-        """The endpoints and the ASGI application refuse a text as a duration when they are created."""
-        client = Client(NOWHERE, environment={})
-        for name, call in (
-            ("timeout", lambda: ServiceEndpoint(client, "db", timeout="5s")),
-            ("max_age", lambda: MeshClientEndpoint(client, "db", source="web", max_age="5s")),
-            ("ttl", lambda: MeshServerEndpoint(client, "db", None, ttl="5s")),
-            ("drain", lambda: RegisteredApp(print, "web", client=client, drain="5s")),
-        ):
-            self.assertIn(f"argument '{name}' must be float", str(self.assertRaises(TypeError, call)))
 
     def test_evaluatedAnnotations(self) -> None:
         """A function is checked although its module does not postpone annotations."""

@@ -11,7 +11,6 @@ from twisted.internet.error import ConnectError
 from twisted.internet.interfaces import IProtocol, IProtocolFactory, IStreamClientEndpoint
 from zope.interface import implementer
 
-from txconsul.client.arguments import checked
 from txconsul.client.client import Client
 from txconsul.client.reads import Consistency, ReadOptions, ResultList
 from txconsul.client.services import Instance
@@ -44,7 +43,6 @@ class ServiceEndpoint:
     Without C{near}, the instances are tried in random order.
     """
 
-    @checked
     def __init__(
         self,
         client: Client,

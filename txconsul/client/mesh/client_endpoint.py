@@ -9,7 +9,6 @@ from typing import Any
 
 from twisted.internet.interfaces import IProtocol, IProtocolFactory
 
-from txconsul.client.arguments import checked
 from txconsul.client.client import Client
 from txconsul.client.endpoint import TIMEOUT, Dial, ServiceEndpoint, parse_arguments
 from txconsul.client.mesh.credentials import MeshCredentials, MeshIdentity
@@ -30,7 +29,6 @@ class MeshClientEndpoint(ServiceEndpoint):
     only after the other side has proved to be the expected service of this trust domain.
     """
 
-    @checked
     def __init__(
         self,
         client: Client,

@@ -12,7 +12,6 @@ from twisted.internet.interfaces import IAddress, IListeningPort, IProtocolFacto
 from twisted.logger import Logger
 from zope.interface import implementer
 
-from txconsul.client.arguments import checked
 from txconsul.client.client import Client
 from txconsul.client.mesh.accepting import AcceptingFactory
 from txconsul.client.mesh.admission import CallerAdmission
@@ -35,7 +34,6 @@ class MeshServerEndpoint:
     L{IMeshTransport<txconsul.client.mesh.accepting.IMeshTransport>}.
     """
 
-    @checked
     def __init__(
         self,
         client: Client,

@@ -68,8 +68,6 @@ class RegisteredApp:
         @param client: by default one with the settings of the environment.
         @param options: for L{Services.registered<txconsul.client.services.Services.registered>}, such as C{tags}.
         """
-        if not isinstance(drain, int | float):  # not @checked, which would refuse the mock client of a user's test
-            raise TypeError(f"RegisteredApp(): argument 'drain' must be float, not {type(drain).__name__}")
         agent_client = Client() if client is None else client
         registration = agent_client.services.registered(name, port, drain=0, ttl=ttl, **options)
         self._set_up(app, agent_client, registration, drain, owns_client=client is None)
