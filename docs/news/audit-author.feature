@@ -1,1 +1,0 @@
-The audit log names a token's `Name` and auth method.

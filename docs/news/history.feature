@@ -1,1 +1,0 @@
-`txconsul history` lists who has changed config entries, intentions, ACL objects and, with `kv_events`, keys; `txconsul undo` takes a change back, and `kv restore -at` gets keys back without a snapshot.
