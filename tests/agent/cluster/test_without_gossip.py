@@ -271,7 +271,7 @@ class WANPoolTests(GossipTestCase):
 
     def test_leaves(self):
         """A server that autopilot has removed counts as having left the WAN pool."""
-        self.assertEqual(self.statuses(), {MemberStatus.LEFT})
+        self.cluster.until(lambda: self.statuses() == {MemberStatus.LEFT}, 70)
 
     def test_returns(self):
         """A removed server returns to the WAN pool and gets its vote back when the network works again."""

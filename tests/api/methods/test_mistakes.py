@@ -11,8 +11,8 @@ from tests.api.methods.mistakes import MISTAKES
 from tests.api.methods.model_comparison import hold
 from tests.state.sequences import COMMANDS
 
-#: Sequences that are tried for one mistake.
-SEQUENCES = 400
+#: The most sequences that are tried for one mistake. How many it needs changes with the release of Hypothesis.
+SEQUENCES = 2000
 
 
 class MistakeTests(SynchronousTestCase):
