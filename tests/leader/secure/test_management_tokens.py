@@ -6,16 +6,22 @@ from tests.api.methods.serving import Served
 from tests.leader.secure.founded import id_of
 from txconsul.basics.steps import finish
 from txconsul.language.go.time import pack_time
-from txconsul.leader.secure.management_tokens import Circumstances, choose_management_tokens
+from txconsul.leader.secure.management_tokens import DROPPED, FORGOTTEN, Circumstances, choose_management_tokens
 from txconsul.leader.secure.saved_contents import SavedContents
 from txconsul.records.acl.builtin_policies import MANAGEMENT
-from txconsul.records.acl.objects import ACLLink, ACLToken
+from txconsul.records.acl.objects import ACLLink, ACLRole, ACLToken
 from txconsul.records.operator.autopilot import SystemMetadataEntry
-from txconsul.state.acl.deletion_notes import note_key
+from txconsul.records.raft.log import NO_TIME
+from txconsul.state.acl.deletion_notes import DROPPED_KEY, note_key
+from txconsul.state.db.uuid_keys import digits
 
 
 def token(name, **fields):
     return ACLToken(accessor_id=id_of(name), secret_id=name, policies=(ACLLink(id=MANAGEMENT),), **fields)
+
+
+def token_by_role(name):
+    return ACLToken(accessor_id=id_of(name), secret_id=name, roles=(ACLLink(id=id_of("admin")),))
 
 
 class TokenTests(SynchronousTestCase):
@@ -37,8 +43,8 @@ class TokenTests(SynchronousTestCase):
         self.running.metadata.put(note.key, note)
         return note
 
-    def choose(self, **circumstances):
-        return finish(choose_management_tokens(self.running, self.saved, Circumstances(True, **circumstances)))
+    def choose(self, is_same_cluster=True, **fields):
+        return finish(choose_management_tokens(self.running, self.saved, Circumstances(is_same_cluster, **fields)))
 
     def test_createdAgain(self):
         """A token that was deleted after the snapshot and exists again is not left out."""
@@ -87,3 +93,34 @@ class TokenTests(SynchronousTestCase):
         self.save(token("brief", expiration_time=pack_time(10**18)))
         left_out = [len(self.choose(is_continued=True, now=now).left_out) for now in (10**18 - 1, 10**18)]
         self.assertEqual(left_out, [1, 0])
+
+    def test_zeroTime(self):
+        """A deleted token is left out if its expiration time is Go's zero time, which means that it never expires."""
+        deleted = self.save(token("a", expiration_time=NO_TIME))
+        self.assertEqual(self.choose(is_continued=True).left_out, [deleted])
+
+    def test_createdAgainBeforeSnapshot(self):
+        """The caller's token is kept if the snapshot has both the token and a note of its earlier deletion."""
+        note = self.note(token("both"), 5)
+        self.saved.notes[note.key] = note
+        self.note(self.save(token("old")), 30)
+        self.assertEqual(self.choose(caller=id_of("both")).kept, [token("both")])
+
+    def test_missingCopyByRole(self):
+        """A secondary keeps its local tokens if it lacks a global token that has had its rights by a role."""
+        self.save(token_by_role("old"))
+        self.running.acl.tokens.put("local", local := token("local", local=True))
+        self.assertIn(local, self.choose(copies_global=True).kept)
+
+    def test_ownTokenByNewRole(self):
+        """The notice does not say that an agent's token keeps the rights of a role that the snapshot lacks."""
+        role = ACLRole(id=id_of("admin"), name="admin", policies=(ACLLink(id=MANAGEMENT),))
+        self.running.acl.roles.put(digits(role.id), role)
+        self.running.acl.tokens.put("agent", token_by_role("agent"))
+        self.assertEqual(self.choose(own_accessors=[id_of("agent")]).notices, [f"{DROPPED}: {id_of('agent')}"])
+
+    def test_forgottenDeletions(self):
+        """A dropped note causes a warning only if the snapshot is the cluster's own and a restore lies in between."""
+        self.running.metadata.put(DROPPED_KEY, SystemMetadataEntry(key=DROPPED_KEY, value="30"))
+        choices = self.choose(), self.choose(is_continued=True), self.choose(is_same_cluster=False)
+        self.assertEqual([choice.notices for choice in choices], [[FORGOTTEN], [], []])
