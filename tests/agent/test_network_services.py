@@ -133,6 +133,12 @@ class AgentTests(SynchronousTestCase):
         self.assertApproximates(self.cluster.clock.now - began, STOP_SECONDS, 1)
         self.assertEqual(sum("did not respond within 5 s" in formatEvent(event) for event in events), 2)
 
+    def test_firstSecuredServer(self):
+        """A server that founds a secured cluster and has no C{retry_join} starts no temporary network."""
+        server = self.make(("rpc",), secure=True)
+        self.cluster.start().result(server.stop())
+        self.assertEqual(self.transport.events("server1"), [("rpc", *LIFE)])
+
     @slow
     def test_invitations(self):
         """

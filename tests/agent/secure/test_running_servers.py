@@ -45,6 +45,12 @@ class FirstServerTests(InvitedTestCase):
         self.server.kill(silent=True)
         self.assertFounds(HANDSHAKE_SECONDS, "server1")
 
+    def test_silentOwnAddress(self):
+        """The server does not wait for its own advertised address, which may be unreachable from its machine."""
+        self.server.kill(silent=True)
+        self.founder.configuration["advertise_addr"] = self.server.address
+        self.assertFounds(0, self.server.address)
+
     def test_openServer(self):
         """A server that is not secured does not count."""
         other = self.cluster.add()

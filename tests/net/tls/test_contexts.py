@@ -108,6 +108,14 @@ class OptionTests(Files):
             file.write(certificate_pem(CA[0]))
         self.made(verify_incoming=True, ca_path=directory)
 
+    def test_subdirectory(self) -> None:
+        """A directory within C{ca_path} is skipped, such as the one that Kubernetes puts into a mounted secret."""
+        directory = self.mktemp()
+        os.makedirs(os.path.join(directory, "..data"))
+        with open(os.path.join(directory, "ca.pem"), "wb") as file:
+            file.write(certificate_pem(CA[0]))
+        self.made(verify_incoming=True, ca_path=directory)
+
 
 class ConversationTests(Files, TestCase):
     """HTTPS over the default network."""
