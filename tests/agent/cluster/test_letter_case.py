@@ -91,6 +91,10 @@ class RuleTests(SynchronousTestCase):
         self.assertEqual(self.rule("db1=write", shared="db1=read"), "")
         self.assertEqual(self.rule("db*=read", shared="DB*=write"), "")
 
+    def test_sharedGrant(self):
+        """A shared grant for the very spelling counts."""
+        self.assertEqual(self.rule("db1=deny", shared="DB1=write"), "")
+
 
 class _TeamTestCase(SynchronousTestCase):
     """@ivar team: the secret of a token with L{GRANTS}."""
@@ -139,6 +143,30 @@ class WriteTests(_TeamTestCase):
         for request in writes("DB"):
             self.assertRefused(*request)
         self.assertRefused("PUT", f"query/{results[-1]['ID']}", writes("DB")[-1][2])
+
+    def test_respelled(self):
+        """A node or a config entry that is stored in a forbidden spelling cannot get another one."""
+
+        def requests(name, address):
+            yield "PUT", "catalog/register", {"Node": name, "Address": address}
+            yield "PUT", "config", {"Kind": "service-defaults", "Name": name}
+
+        for request in requests("DB", "192.0.2.2"):
+            self.write(*request, self.team)
+        self.restrict()
+        for request in requests("Db", "192.0.2.3"):
+            self.assertRefused(*request)
+
+    def test_unusedDestination(self):
+        """The destination of a service that is no proxy adds no name."""
+        self.restrict()
+        service = {"Service": "web", "Proxy": {"DestinationServiceName": "DB"}}
+        self.write("PUT", "catalog/register", {"Node": "other", "Address": "192.0.2.1", "Service": service}, self.team)
+
+    def test_clusterWideEntry(self):
+        """Rules for names do not apply to a config entry that needs C{mesh:write}."""
+        self.restrict('mesh = "write" service "GLOBAL" { policy = "deny" }')
+        self.write("PUT", "config", {"Kind": "proxy-defaults", "Name": "global"}, self.team)
 
     def test_granted(self):
         """Rules for the very spelling allow every way."""
@@ -199,6 +227,12 @@ class RestartTests(_TeamTestCase):
         self.assertEqual(self.registered(), ["DB", "web"])
         self.restart()
         self.assertEqual(self.registered(), ["web"])
+
+    def test_noAdviceForReader(self):
+        """C{migrate check} does not name a token that could never register the service."""
+        rules = 'service_prefix "" { policy = "read" } service "db" { policy = "deny" }'
+        self.write("PUT", f"acl/policy/{self.policy}", {"Name": "team", "Rules": rules})
+        self.assertEqual(self.findings(), [])
 
     def test_advice(self):
         """C{migrate check} names the service beforehand. With the rule that it advises, the service comes back."""
