@@ -6,14 +6,19 @@ import zlib
 from datetime import datetime
 
 import msgpack
+from twisted.internet.defer import maybeDeferred
 from twisted.internet.protocol import Factory, Protocol
 
 from tests import slow
 from tests.agent.cluster.histories import EVENTS, HistoryTestCase, defaults
 from tests.agent.grpc_services.calling import ROOT, SERVER_PORT
 from tests.agent.grpc_services.messages import AUTH_METHOD, LOGIN, Method, bearer_token
+from txconsul.errors import PermissionDenied
 from txconsul.net.dialing import DialTarget, dial
 from txconsul.records.codec.gomsgpack import pack
+from txconsul.records.history import HistoryRequest
+from txconsul.records.query import Context
+from txconsul.state.history import rows as history_rows
 from txconsul.state.history.authors import LEADER, author_of
 from txconsul.state.kv_events import changes
 from txconsul.testing.memory_agent import BEGAN_UTC
@@ -157,6 +162,37 @@ class ReadingTests(HistoryTestCase):
         for query in ("kind=policy", "kind=service-defaults&name=db", "kind=key&name=a", f"by={other}"):
             self.assertEqual(self.ask("GET", f"txconsul/history?{query}", b"", token).status, 403, query)
 
+    def test_byName(self):
+        """The changes of one config entry need only the permission to read it."""
+        rows = self.rows("kind=service-defaults&name=web", self.token_with('service "web" { policy = "read" }'))
+        self.assertEqual([row["Name"] for row in rows], ["web"])
+
+    def test_entryAsPrefix(self):
+        """A call that marks the name of an unreadable config entry as a prefix is refused too."""
+        request = HistoryRequest(datacenter="dc1", kind="service-defaults", name=b"db", is_prefix=True)
+        context = Context(token=self.token_with('service "web" { policy = "read" }'))
+        answer = maybeDeferred(self.leader.agent.server.context.ask, "History.List", request, context)
+        self.cluster.advance(1)
+        self.failureResultOf(answer, PermissionDenied)
+
+    def test_gapForAll(self):
+        """A token that reads only some entries of a kind learns that changes of that kind were dropped."""
+        token = self.token_with('service "web" { policy = "read" }')
+        self.patch(history_rows, "BYTES_MAX", 1)
+        self.write("config", defaults("web"))
+        self.assertEqual([row["Action"] for row in self.rows("kind=service-defaults", token)], ["gap"])
+
+    def test_restoreForAll(self):
+        """A token without C{acl:read} learns of a restore."""
+        token = self.token_with('service "web" { policy = "read" }')
+        self.write("snapshot", self.ask("GET", "snapshot").body)
+        self.assertEqual(self.rows("", token)[0]["Action"], "restore")
+
+    def test_bootstrapEntry(self):
+        """The leader is the author of an entry from the configuration."""
+        self.start(1, 0, config_entries={"bootstrap": [defaults("web")]})
+        self.assertEqual(authors(self.rows("kind=service-defaults")), ["leader"])
+
     def test_otherAuthors(self):
         """Without C{acl:read}, other authors have only their type."""
         (row,) = self.rows("", self.token_with('service "web" { policy = "write" }'))
@@ -190,6 +226,20 @@ class ReadingTests(HistoryTestCase):
         token = self.token_with('key_prefix "a/" { policy = "list" } key_prefix "b/" { policy = "read" }')
         self.assertEqual([row["Name"] for row in self.rows("kind=key", token)], ["a/1"])
         self.assertEqual(self.ask("GET", "txconsul/history?kind=key&prefix=b/", b"", token).status, 403)
+
+    def test_namedKeyWithListPolicy(self):
+        """With C{enable_key_list_policy}, the changes of a key that the request names need only C{read}."""
+        self.start(1, 0, kv_events=EVENTS, acl={"enable_key_list_policy": True})
+        self.write("kv/a", b"1")
+        rows = self.rows("kind=key&name=a", self.token_with('key "a" { policy = "read" }'))
+        self.assertEqual([row["Name"] for row in rows], ["a"])
+
+    def test_listsAllKeys(self):
+        """With C{enable_key_list_policy}, a token that may list the empty prefix gets each key that it may read."""
+        self.start(1, 0, kv_events=EVENTS, acl={"enable_key_list_policy": True})
+        self.write("kv/a", b"1")
+        token = self.token_with('key_prefix "" { policy = "list" } key "a" { policy = "read" }')
+        self.assertEqual([row["Name"] for row in self.rows("kind=key", token)], ["a"])
 
     def test_secrets(self):
         """No row has a token's secret, an auth method's settings, or a credential of a config entry."""

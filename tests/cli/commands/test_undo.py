@@ -180,6 +180,13 @@ class ACLTests(UndoTestCase):
             self.command(0, "undo", index)
         self.assertEqual(self.read(path)["Policies"], [{"ID": policy, "Name": "shop"}])
 
+    def test_deletedBindingRule(self):
+        """A deleted binding rule comes back with its ID."""
+        self.add_auth_method()
+        path = "acl/binding-rule/" + self.read("acl/binding-rules")[0]["ID"]
+        self.command(0, "undo", self.change(path, method="DELETE"))
+        self.assertEqual(self.read(path)["AuthMethod"], "pods")
+
     def test_needsParameter(self):
         """Without C{undelete}, the API accepts neither the ID of a deleted object nor a link to it."""
         policy, role = (self.write(f"acl/{kind}", {"Name": "shop"}) for kind in ("policy", "role"))
