@@ -105,6 +105,16 @@ class TokensTests(SynchronousTestCase):
         served.now = 1000
         self.assertRaises(ACLNotFound, served.context.authorizer, "brief")
 
+    def test_anonymousSecret(self) -> None:
+        """A caller with the anonymous token's secret learns of filtered results only if it is another agent."""
+        authorize = Guarded().context.authorize
+        told = [authorize(kind(token="anonymous"), True).reports_filtered for kind in (Context, FromAgent)]
+        self.assertEqual(told, [False, True])
+
+    def test_agentWithoutToken(self) -> None:
+        """An agent that subscribes without a token does not learn of filtered results."""
+        self.assertFalse(Guarded().context.authorizer("").for_agent().reports_filtered)
+
     def test_anonymous(self) -> None:
         """A request without a token has the anonymous one, which may have policies."""
         served = Guarded()
