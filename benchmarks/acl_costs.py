@@ -49,7 +49,8 @@ def logins(connection: HTTPConnection, rules: int) -> Requests:
     for number in range(rules):
         rule = {"Selector": f'value.sub matches "^team{number}-.*"', "BindType": "service", "BindName": f"team{number}"}
         ask(connection, "PUT", "acl/binding-rule", {"AuthMethod": "teams", **rule})
-    bearer = jwt.encode({"sub": "team0-web", "nbf": int(time.time()) - 5, "exp": int(time.time()) + 3600}, key, "ES256")
+    claims = {"sub": "team0-web", "nbf": int(time.time()) - 5, "exp": int(time.time()) + 3600}
+    bearer = jwt.encode(claims, jwt.Key.load(key, "ES256"), "ES256")
     return [partial(ask, connection, "POST", "acl/login", {"AuthMethod": "teams", "BearerToken": bearer}, "")] * 10
 
 
