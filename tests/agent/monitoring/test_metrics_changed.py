@@ -29,7 +29,7 @@ ELSEWHERE = {
     "memberlist.framed.*": "tests.transports.test_framing.FramingTests",
     "memberlist.tls.*": "tests.transports.tls.test_packets.PacketTests",
     "probe.failing": "tests.interop.test_probe_alerts.AlertTests",
-    "raft.fsm.lastRestoreDuration": "tests.agent.server.test_state_machine_metrics.RestoreTests.test_duration",
+    "raft.fsm.lastRestoreDuration": "tests.agent.server.test_state_machine.RestoreTests.test_duration",
     "raft.wal.*": "tests.storage.test_log_metrics",
     "rpc.follower_read.*": "tests.agent.cluster.test_follower_reads.ReadTests",
     "rpc.rate_limit.*": "tests.door.test_rate_limits",

@@ -10,7 +10,7 @@ from collections.abc import Callable
 
 from twisted.internet.interfaces import IReactorTime
 
-from txconsul.agent.server.state_machine_metrics import MeasuredMachine
+from txconsul.agent.server.state_machine import MeasuredMachine
 from txconsul.metrics.jobs import NoJob
 from txconsul.metrics.metrics import Metrics
 from txconsul.raft.runner import Consensus

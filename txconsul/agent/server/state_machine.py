@@ -1,5 +1,6 @@
 """
-A state machine that measures how long each type of command takes.
+A server's state machine. It measures how long each type of command takes, and tells other parts what a batch of log
+entries has changed.
 
 Source: Consul's "Agent telemetry reference": C{fsm.*}.
 """
@@ -7,10 +8,19 @@ Source: Consul's "Agent telemetry reference": C{fsm.*}.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from functools import partial
 from typing import Any, BinaryIO
 
+from twisted.logger import Logger
+
+from txconsul.acl.token_uses import TokenUses
+from txconsul.door.leader_context import LockDelays
+from txconsul.door.server_context import ServerContext
+from txconsul.language.duration import SECOND
+from txconsul.leader.catalog.ended_checks import warn_of_ended_checks
 from txconsul.metrics.instruments import Sample
 from txconsul.metrics.metrics import Metrics
+from txconsul.raft.runner.entry_times import EntryTimes
 from txconsul.records.command import Command
 from txconsul.state.history.recorder import ChangeHistory
 from txconsul.state.machine import StateMachine
@@ -49,6 +59,8 @@ _OPERATIONS = {
 }
 #: The most operations of one command with a timer of their own: a log could have any text there.
 _OPERATIONS_MAX = 32
+#: Seconds between two searches for contents of the history that are too old. Reads and snapshots search too.
+_EXPIRY_SECONDS = 60.0
 
 
 class MeasuredMachine(StateMachine):
@@ -110,3 +122,54 @@ class MeasuredMachine(StateMachine):
         started = self._seconds()
         yield from super().restore(stream)
         self.restored_seconds = self._seconds() - started
+
+
+class ServerMachine(MeasuredMachine):
+    """
+    The state machine, which also passes lock delays to the leader, and notes when checks start to fail.
+
+    @ivar token_uses: is told which tokens come and go; None while ACLs are disabled.
+    @ivar server: while it leads, it warns of writes that end the checks of an external node.
+    """
+
+    token_uses: TokenUses | None = None
+    server: ServerContext | None = None
+    history: ChangeHistory
+
+    def __init__(
+        self, metrics: Metrics, seconds: Callable[[], float], lock_delays: LockDelays, times: EntryTimes
+    ) -> None:
+        log_error = partial(Logger("txconsul.server").failure, "Cannot record a change in the history")
+        super().__init__(metrics, seconds, ChangeHistory(times.time_of, log_error))
+        self._next_expiry = 0.0
+        self._time_of = times.time_of
+        self._lock_delays = lock_delays
+        self._now = seconds
+
+    def applied(self, index: int) -> None:
+        """Add the lock delays of a batch before any client is woken that could take the lock."""
+        if delays := self.store.take_lock_delays():
+            add, now = self._lock_delays.add, self._now()
+            for key, delay in delays:
+                add(key, delay / SECOND, now)
+        self.store.failure_times.note(index, self._time_of, now := self._now())
+        if now >= self._next_expiry:
+            self._next_expiry = now + _EXPIRY_SECONDS
+            self.history.expire(index)
+        if (server := self.server) is not None and server.status.is_leader:
+            warn_of_ended_checks(self.store.tables, server.leader.log)
+        if (uses := self.token_uses) is not None:
+            tokens = self.store.tables.acl.tokens
+            for table, _, before, after in self.store.tables.journal:
+                if table is tokens:
+                    if after is None:
+                        uses.token_deleted(before)
+                    elif before is None:
+                        uses.token_added(after, self._now())
+        super().applied(index)
+
+    def restore(self, stream: BinaryIO) -> Iterator[float]:
+        """Replace the state with that of a snapshot, which may have tokens that were deleted."""
+        yield from super().restore(stream)
+        if self.token_uses is not None:
+            self.token_uses.state_replaced(self._now())

@@ -5,7 +5,7 @@ from itertools import count
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.agent.server.state_machine_metrics import MeasuredMachine
+from txconsul.agent.server.state_machine import MeasuredMachine
 from txconsul.metrics.metrics import Metrics
 
 
