@@ -11,14 +11,8 @@ from tests.leader.restricting import restrict
 from txconsul.errors import NoPathToDatacenter
 from txconsul.leader.mesh.config_entry_replication import ReplicatedConfigEntries
 from txconsul.leader.mesh.federation_state_replication import FederationStates
-from txconsul.leader.replication import (
-    COMMAND_SECONDS,
-    PAUSE_SECONDS,
-    RETRY,
-    ReplicatedType,
-    ReplicationSource,
-    Replicator,
-)
+from txconsul.leader.replication import RETRY, ReplicationSource
+from txconsul.leader.replicator import COMMAND_SECONDS, PAUSE_SECONDS, ReplicatedType, Replicator
 from txconsul.metrics.jobs import GRACE_SECONDS
 from txconsul.records.codec.config_entry import entry_from
 from txconsul.records.config_entry.requests import ConfigEntryRequest

@@ -12,8 +12,9 @@ from tests.leader.roles import RoleLeader, identity, member
 from txconsul.errors import InvalidRequest
 from txconsul.leader import replication_sources
 from txconsul.leader.cluster_identity import ClusterIdentity, SeenIdentity, own_identity
-from txconsul.leader.replication import ReplicationLoss, ReplicationPaused, Replicator
+from txconsul.leader.replication import ReplicationLoss, ReplicationPaused
 from txconsul.leader.replication_sources import CHECK_SECONDS, PROMOTION_SECONDS, ReplicationSources
+from txconsul.leader.replicator import Replicator
 from txconsul.records.acl.objects import ACLToken, ACLTokenBatchSetRequest
 from txconsul.records.command import Command
 from txconsul.records.operator.replication_sources import PendingDeletions

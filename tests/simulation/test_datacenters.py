@@ -21,8 +21,8 @@ from txconsul.api.rpc.remote_requests import RemoteRequest
 from txconsul.door import token_resolver
 from txconsul.leader.acl.replication import RemainingTokens
 from txconsul.leader.mesh.primary_ca import PrimaryAuthority
-from txconsul.leader.replication import Replicator
 from txconsul.leader.replication_sources import VerifiedSource
+from txconsul.leader.replicator import Replicator
 from txconsul.rpc import silence
 from txconsul.rpc.router import Router
 from txconsul.swim.moves import MoveChecks

@@ -22,7 +22,7 @@ from txconsul.door.door_context import Ask
 from txconsul.door.method_registry import call_method
 from txconsul.errors import ACLDisabled, NotReadyForConsistentReads, PermissionDenied, TxconsulError, Unavailable
 from txconsul.language.go.time import unpack_time
-from txconsul.leader.replication import consistent
+from txconsul.leader.replication_reads import consistent
 from txconsul.records.acl.builtin_policies import ANONYMOUS
 from txconsul.records.acl.requests import BY_ACCESSOR, ACLTokenGetRequest
 from txconsul.records.catalog.requests import DCSpecificRequest

@@ -35,7 +35,8 @@ from txconsul.leader.cluster_identity import (
     were_federated,
 )
 from txconsul.leader.kv.replication import KeyReplicator
-from txconsul.leader.replication import Replication, ReplicationLoss, ReplicationPaused, ReplicationSource, Replicator
+from txconsul.leader.replication import Replication, ReplicationLoss, ReplicationPaused, ReplicationSource
+from txconsul.leader.replicator import Replicator
 from txconsul.leader.takeover import PrimaryAgreement
 from txconsul.metrics.jobs import Job
 from txconsul.metrics.metrics import Gauge

@@ -2,7 +2,7 @@
 
 from tests import slow
 from tests.agent.cluster.secured import ROOT, LoggingTestCase, acl, ask
-from txconsul.leader.replication import PAUSE_SECONDS, Replicator
+from txconsul.leader.replicator import PAUSE_SECONDS, Replicator
 from txconsul.testing import MemoryCluster
 
 INTENTION = "connect/intentions/exact?source=shop&destination=db"

@@ -34,14 +34,9 @@ from txconsul.errors import TxconsulError, is_unknown_method
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time, unpack_time
 from txconsul.leader.cluster_identity import ClusterIdentity, own_identity
-from txconsul.leader.replication import (
-    Change,
-    ReplicationPaused,
-    ReplicationSource,
-    Replicator,
-    Report,
-    call_datacenter,
-)
+from txconsul.leader.replication import ReplicationPaused, ReplicationSource
+from txconsul.leader.replication_reads import call_datacenter
+from txconsul.leader.replicator import Change, Replicator, Report
 from txconsul.metrics.metrics import Gauge
 from txconsul.records.acl import objects as acl
 from txconsul.records.acl.builtin_policies import ANONYMOUS, BUILTIN_POLICIES, MANAGEMENT
@@ -224,7 +219,7 @@ def count_tokens_of_users(store: Store) -> Steps[int]:
 
 class _ReplicatedACLs[Item: acl.ACLPolicy | acl.ACLRole | acl.ACLToken]:
     """
-    See L{ReplicatedType<txconsul.leader.replication.ReplicatedType>}. The lists contain hashes; the items are read by
+    See L{ReplicatedType<txconsul.leader.replicator.ReplicatedType>}. The lists contain hashes; the items are read by
     their ids.
     """
 

@@ -13,7 +13,8 @@ from msgspec.structs import replace
 from txconsul.api.methods.mesh import federation
 from txconsul.door.read_responses import ReadResponse
 from txconsul.door.server_context import ServerContext
-from txconsul.leader.replication import Change, call_datacenter
+from txconsul.leader.replication_reads import call_datacenter
+from txconsul.leader.replicator import Change
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.command import Command
 from txconsul.records.mesh.federation import FederationState, FederationStateRequest

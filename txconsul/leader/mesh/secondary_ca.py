@@ -33,7 +33,8 @@ from txconsul.interfaces import ICAProvider
 from txconsul.language.duration import SECOND
 from txconsul.leader.mesh.ca import RETRY_SECONDS, CertificateAuthority
 from txconsul.leader.proposals import Propose
-from txconsul.leader.replication import ReplicationSource, consistent
+from txconsul.leader.replication import ReplicationSource
+from txconsul.leader.replication_reads import consistent
 from txconsul.metrics.jobs import Job
 from txconsul.providers.builtin_ca import provider_state
 from txconsul.providers.verified_ca import VerifiedExternalCA, current_intermediate
