@@ -16,7 +16,7 @@ Consul, built anew in Python on Twisted. This is where its parts are; docs/inter
 """
 
 #: Between releases, the next one with C{.dev0}.
-__version__ = "0.16.0"
+__version__ = "0.17.0.dev0"
 
 #: The date of the last release.
 RELEASE_DATE = "2027-01-08T19:55:00Z"
