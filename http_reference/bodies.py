@@ -1,12 +1,12 @@
 """Records for the bodies that routes read or write as plain dicts. Tests compare them with real responses."""
 
-from typing import Annotated, Any
+from typing import Annotated
 
 from msgspec import field
 
 from txconsul.records.acl.objects import ACLPolicy, ACLRole, ACLToken
 from txconsul.records.agent import AgentServiceResponse
-from txconsul.records.base import DURATION_INPUT, OMIT_JSON, Record, Time, Uint
+from txconsul.records.base import DURATION_INPUT, Record, Time
 from txconsul.records.catalog.usage import ServiceUsage
 from txconsul.records.health import HealthCheck
 from txconsul.records.kv.sessions import ServiceCheck
@@ -138,35 +138,3 @@ class ShownPeering(Record, frozen=True):
     remote: RemoteInfo | None = None
     create_index: int = 0
     modify_index: int = 0
-
-
-class ShownAuthor(Record, frozen=True):
-    """Who has made a change."""
-
-    type: str = ""
-    accessor_id: str = ""
-    name: str = ""
-    auth_method: str = ""
-
-
-class ShownChange(Record, frozen=True):
-    """A row of the history."""
-
-    index: Uint = 0
-    time: Time = b""
-    author: ShownAuthor = ShownAuthor()
-    action: str = ""
-    kind: str = ""
-    id: str = ""
-    name: str = ""
-    before: Annotated[dict[str, Any] | None, OMIT_JSON] = None
-    after: Annotated[dict[str, Any] | None, OMIT_JSON] = None
-    omitted: Annotated[str, OMIT_JSON] = ""
-
-
-class HistoryChanges(Record, frozen=True):
-    """A page of the history."""
-
-    changes: tuple[ShownChange, ...] = ()
-    next: Uint = 0
-    filtered: bool = False

@@ -4,7 +4,7 @@ import inspect
 import re
 from collections.abc import Mapping
 from types import NoneType, UnionType
-from typing import Any, Union, get_args, get_origin
+from typing import Any, TypeAliasType, Union, get_args, get_origin, get_type_hints, is_typeddict
 
 from txconsul.records.base import Record
 from txconsul.records.config_entry.base import ConfigEntry
@@ -64,6 +64,8 @@ class Schemas:
         @raise TypeError: the type has no form in JSON.
         """
         origin, arguments = get_origin(hint), get_args(hint)
+        if isinstance(hint, TypeAliasType):
+            return self.of(hint.__value__)
         if isinstance(hint, dict):
             return {"type": "object", "properties": {name: self.of(value) for name, value in hint.items()}}
         if isinstance(hint, tuple) or origin in (Union, UnionType):
@@ -74,7 +76,7 @@ class Schemas:
             return {"type": "object", "additionalProperties": self.of(arguments[1])}
         if hint in _SCALARS:
             return dict(_SCALARS[hint])
-        if not (isinstance(hint, type) and Record in hint.__mro__[1:]):
+        if not (is_typeddict(hint) or (isinstance(hint, type) and Record in hint.__mro__[1:])):
             raise TypeError(f"{hint!r} has no JSON schema")
         name = hint.__name__.lstrip("_")
         if name not in self._records:
@@ -85,6 +87,8 @@ class Schemas:
         return {"$ref": f"#/components/schemas/{name}"}
 
     def _record(self, record: type[Record]) -> JSON:
+        if is_typeddict(record):
+            return self.of(get_type_hints(record))
         texts = {name: {"description": text} for name, text in _descriptions(record).items() if text}
         fields = [field for field in fields_of(record) if not field.hide_json]
         properties = {field.json: self._shape(field, field.shape) | texts.get(field.attribute, {}) for field in fields}

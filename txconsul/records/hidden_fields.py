@@ -6,9 +6,10 @@ changes its arguments. These are credentials:
 
   - an auth method's C{Config}, as a whole, and a token's C{SecretID};
   - a text that has a URL with a password, as a whole;
-  - in a config entry, the value of a field or header with a name such as C{Authorization} or C{api_key}.
+  - in a config entry, the value of a field or header with a name such as C{Authorization} or C{api_key}. The
+    C{PrivateKey} of a C{file-system-certificate} is only a path.
 
-A secret under another name, or in a script, is not found.
+A secret under another name, or in a script, is not found. An object may be large, so servers do the work in steps.
 """
 
 from __future__ import annotations
@@ -16,23 +17,26 @@ from __future__ import annotations
 import json
 import re
 from collections import defaultdict, deque
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from functools import reduce
+from itertools import chain
 from operator import getitem
 from typing import Any
 
+from txconsul.basics.steps import Steps, finish
 from txconsul.language.credentials import without_passwords
+from txconsul.records.acl.kinds import ACL_KINDS
 from txconsul.records.acl.requests import HIDDEN
 
 type Fields = Mapping[str, Any]
 #: The names and the positions that lead to a value.
 type _Path = tuple[str | int, ...]
+#: The paths of an object's credentials, as nested dicts by their steps. An empty one stands for a credential.
+type _Places = dict[Any, _Places]
 
 #: Stands for a credential that a change has added or replaced.
 HIDDEN_NEW = "<hidden, new>"
-ACL_KINDS = frozenset({"policy", "role", "token", "auth-method", "binding-rule"})
 
-_WHOLE_FIELDS = {"auth-method": "Config", "token": "SecretID"}
 _SECRET_NAME = re.compile("(?i)authorization|cookie|token|secret|passw|credential|[-_]key|apikey|privatekey")
 #: A number under another of those names is a limit, such as C{token_read_rate}.
 _SECRET_NUMBER = re.compile("(?i)passw|secret")
@@ -40,6 +44,11 @@ _SECRET_NUMBER = re.compile("(?i)passw|secret")
 _GROUP = re.compile("(?i)authorization_?(request|response)|cookie(_?config)?|credential(_?injection)?")
 #: The fields with the value of a header or parameter, beside the field C{Name} or C{Key}.
 _VALUE_FIELDS = frozenset({"value", "exact", "prefix", "suffix", "contains", "regex"})
+#: A part of a long text that ends between its URLs.
+_PIECE = re.compile(r"(?s).{1,2000}\S*")
+#: The values that are looked at in one step. So many characters of a name or a text count as one more.
+_STEP_VALUES = 2000
+_VALUE_CHARACTERS = 20
 
 
 def hide(kind: str, fields: Fields) -> dict[str, Any]:
@@ -49,10 +58,7 @@ def hide(kind: str, fields: Fields) -> dict[str, Any]:
     >>> hide("service-router", {"Header": [{"Name": "X-Api-Key", "Exact": "k"}], "Set": {"Cookie": "c", "Host": "h"}})
     {'Header': [{'Name': 'X-Api-Key', 'Exact': '<hidden>'}], 'Set': {'Cookie': '<hidden>', 'Host': 'h'}}
     """
-    hidden: dict[str, Any] = _hidden(dict(fields), "", has_headers=kind not in ACL_KINDS)
-    if hidden.get(whole := _WHOLE_FIELDS.get(kind, "")):
-        hidden[whole] = HIDDEN
-    return hidden
+    return finish(_Search(kind).hide(fields))[0]
 
 
 def hide_change(kind: str, before: Fields | None, after: Fields | None) -> tuple[Fields | None, Fields | None]:
@@ -62,11 +68,23 @@ def hide_change(kind: str, before: Fields | None, after: Fields | None) -> tuple
     >>> hide_change("mesh", {"Meta": {"token": "a", "secret": "b"}}, {"Meta": {"token": "a", "secret": "c"}})[1]
     {'Meta': {'token': '<hidden>', 'secret': '<hidden, new>'}}
     """
-    old, new = (None if one is None else hide(kind, one) for one in (before, after))
-    if paths := {*_hidden_paths(new)}:
-        kept = {second for first, second in _pairs(old, new) if _text(_at(before, first)) == _text(_at(after, second))}
-        for path in paths - kept:
-            _at(new, path[:-1])[path[-1]] = HIDDEN_NEW
+    return finish(hide_change_in_steps(kind, before, after))
+
+
+def hide_change_in_steps(
+    kind: str, before: Fields | None, after: Fields | None
+) -> Steps[tuple[Fields | None, Fields | None]]:
+    """Return the result of L{hide_change}, in short steps."""
+    search = _Search(kind)
+    old, old_places = (None, {}) if before is None else (yield from search.hide(before))
+    new, new_places = (None, {}) if after is None else (yield from search.hide(after))
+    if new_places:
+        pairs = yield from search.pairs(old, new, old_places, new_places)
+        for path in _paths(new_places):
+            if path not in pairs or _text(_at(before, pairs[path])) != _text(_at(after, path)):
+                _at(new, path[:-1])[path[-1]] = HIDDEN_NEW
+            if search.ends_step(10 + len(path)):
+                yield
     return old, new
 
 
@@ -79,7 +97,7 @@ def credential_fields(kind: str, fields: Fields) -> list[str]:
     """
     return [
         "".join(f"[{step}]" if isinstance(step, int) else f".{step}" for step in path).removeprefix(".")
-        for path in _hidden_paths(hide(kind, fields))
+        for path in _paths(finish(_Search(kind).hide(fields))[1])
     ]
 
 
@@ -95,9 +113,13 @@ def with_credentials(kind: str, before: Fields, after: Fields | None, present: F
     >>> with_credentials("mesh", *hide_change("mesh", {"Meta": {"token": "t"}}, present), present)
     {'Meta': {'token': 't'}}
     """
-    restored, middle, last = hide(kind, before), hide(kind, after or {}), hide(kind, present or {})
-    in_after, in_present = dict(_pairs(restored, middle)), dict(_pairs(middle, last))
-    for path in [*_hidden_paths(restored)]:
+    search = _Search(kind)
+    (restored, places), (middle, middle_places), (last, last_places) = (
+        finish(search.hide(fields or {})) for fields in (before, after, present)
+    )
+    in_after = finish(search.pairs(middle, restored, middle_places, places))
+    in_present = finish(search.pairs(last, middle, last_places, middle_places))
+    for path in _paths(places):
         if path not in in_after or _at(after, in_after[path]) == HIDDEN_NEW or in_after[path] not in in_present:
             return None
         credential = _at(present, in_present[in_after[path]])
@@ -107,23 +129,130 @@ def with_credentials(kind: str, before: Fields, after: Fields | None, present: F
     return restored
 
 
-def _hidden(value: Any, secret_name: str, has_headers: bool) -> Any:
-    """Return a copy of a value without credentials. @param secret_name: that of its field, if it is of that sort."""
-    if isinstance(value, str):
-        is_secret = secret_name or value == HIDDEN_NEW or ("@" in value and without_passwords(value) != value)
-        return HIDDEN if value and is_secret else value
-    if isinstance(value, list):
-        return [_hidden(one, secret_name, has_headers) for one in value]
-    if not isinstance(value, dict):
-        return HIDDEN if secret_name and type(value) is int and _SECRET_NUMBER.search(secret_name) else value
-    if secret_name and _GROUP.fullmatch(secret_name):
-        secret_name = ""
-    header = _if_secret(_name_of(value)) if has_headers else ""
-    copy = {}
-    for name, inner in value.items():
-        own_name = header if header and name.lower() in _VALUE_FIELDS else _if_secret(name) if has_headers else ""
-        copy[name] = _hidden(inner, own_name or secret_name, has_headers)
-    return copy
+class _Search:
+    """Finds the credentials in objects of one kind, and counts its work to end steps."""
+
+    def __init__(self, kind: str) -> None:
+        self._kind = kind
+        self._has_headers = kind not in ACL_KINDS
+        #: The result of L{_if_secret} for each name of a field.
+        self._secret_names: dict[str, str] = {}
+        self._work = 0
+
+    def ends_step(self, values: int) -> bool:
+        """Count some work, and return whether a step ends after it."""
+        self._work += values
+        if is_full := self._work >= _STEP_VALUES:
+            self._work = 0
+        return is_full
+
+    def hide(self, fields: Fields) -> Steps[tuple[dict[str, Any], _Places]]:
+        """Return a copy of an object without its credentials, and their places."""
+        whole = "" if self._has_headers else ACL_KINDS[self._kind].secret_field
+        copy = {**fields, whole: HIDDEN} if fields.get(whole) and whole else dict(fields)
+        places = yield from self._hide_in(copy, "")
+        if self._kind == "file-system-certificate" and _is_path(path := fields.get("PrivateKey")):
+            copy["PrivateKey"] = path
+            del places["PrivateKey"]
+        return copy, places
+
+    def _hide_in(self, copy: Any, secret_name: str) -> Steps[_Places]:
+        """
+        Hide the credentials in a shallow copy of a dict or a list, and return their places.
+
+        @param secret_name: that of its field, if it is of that sort.
+        """
+        places: _Places = {}
+        is_dict, header, secret_names = type(copy) is dict, "", self._secret_names
+        if has_names := is_dict and self._has_headers:
+            if secret_name and _GROUP.fullmatch(secret_name):
+                secret_name = ""
+            header = _if_secret(_name_of(copy))
+        for step, value in copy.items() if is_dict else enumerate(copy):
+            name = secret_name
+            if has_names:
+                if (own_name := secret_names.get(step)) is None:
+                    own_name = secret_names[step] = _if_secret(step)
+                    self._work += len(step) // _VALUE_CHARACTERS
+                name = header if header and step.lower() in _VALUE_FIELDS else own_name or name
+            if isinstance(value, str):
+                self._work += len(value) // _VALUE_CHARACTERS
+                if value and (
+                    name or value in (HIDDEN, HIDDEN_NEW) or ("@" in value and (yield from self._has_password(value)))
+                ):
+                    copy[step], places[step] = HIDDEN, {}
+            elif isinstance(value, (dict, list)):
+                copy[step] = inner = dict(value) if isinstance(value, dict) else list(value)
+                if inner_places := (yield from self._hide_in(inner, name)):
+                    places[step] = inner_places
+            elif name and type(value) is int and _SECRET_NUMBER.search(name):
+                copy[step], places[step] = HIDDEN, {}
+            self._work += 1
+            if self._work >= _STEP_VALUES:
+                self._work = 0
+                yield
+        return places
+
+    def _has_password(self, text: str) -> Steps[bool]:
+        for piece in _PIECE.finditer(text):
+            if without_passwords(piece[0]) != piece[0]:
+                return True
+            if self.ends_step(len(piece[0]) // 4):
+                yield
+        return False
+
+    def pairs(self, old: Any, new: Any, old_places: _Places, new_places: _Places) -> Steps[dict[_Path, _Path]]:
+        """
+        Return for credentials of C{new} the paths of those that have the same role in C{old}. Both come from L{hide}.
+
+        This depends on no credential's value. So L{with_credentials} finds the pairs that L{hide_change} has compared.
+        """
+        pairs: dict[_Path, _Path] = {}
+        waiting: list[tuple[Any, Any, _Places, _Places, _Path, _Path]] = [(old, new, old_places, new_places, (), ())]
+        while waiting:
+            old, new, old_places, new_places, old_path, new_path = waiting.pop()
+            steps: Iterable[tuple[Any, Any]] = ()
+            if old == HIDDEN and new == HIDDEN:
+                pairs[new_path] = old_path
+            elif isinstance(old, dict) and isinstance(new, dict):
+                steps = ((name, name) for name in old_places if name in new_places)
+            elif isinstance(old, list) and isinstance(new, list):
+                steps = yield from self._paired_items(old, new, old_places, new_places)
+            for first, second in steps:
+                paths = (*old_path, first), (*new_path, second)
+                waiting.append((old[first], new[second], old_places[first], new_places[second], *paths))
+                if self.ends_step(2):
+                    yield
+            if self.ends_step(2):
+                yield
+        return pairs
+
+    def _paired_items(
+        self, old: list[Any], new: list[Any], left: Iterable[int], right: Iterable[int]
+    ) -> Steps[list[tuple[int, int]]]:
+        """Pair the positions of items with credentials: first equal ones, then those of one name, in their order."""
+        left, right, pairs = [*left], [*right], list[tuple[int, int]]()
+        # A single item may be a whole entry, and its name is enough.
+        for identity in (_name_of,) if len(left) == len(right) == 1 else (_text, _name_of):
+            candidates, unpaired = defaultdict[str, deque[int]](deque), []
+            for at in right:
+                candidates[text := identity(new[at])].append(at)
+                if self.ends_step(5 + len(text) // _VALUE_CHARACTERS):
+                    yield
+            for at in left:
+                if found := candidates[text := identity(old[at])]:
+                    pairs.append((at, found.popleft()))
+                else:
+                    unpaired.append(at)
+                if self.ends_step(5 + len(text) // _VALUE_CHARACTERS):
+                    yield
+            left, right = unpaired, sorted(chain.from_iterable(candidates.values()))
+        return pairs
+
+
+def _is_path(value: object) -> bool:
+    """Return whether a value is the path of a file, and neither a pasted key nor hidden already."""
+    return isinstance(value, str) and re.fullmatch(r"(?:(?!-----|://)[^\n<]){1,1024}", value) is not None
 
 
 def _if_secret(name: str) -> str:
@@ -145,41 +274,9 @@ def _at(value: Any, path: _Path) -> Any:
     return reduce(getitem, path, value)
 
 
-def _hidden_paths(value: Any, path: _Path = ()) -> Iterator[_Path]:
-    if value == HIDDEN:
-        yield path
-    elif isinstance(value, dict | list):
-        for step, inner in value.items() if isinstance(value, dict) else enumerate(value):
-            if inner == HIDDEN or isinstance(inner, dict | list):
-                yield from _hidden_paths(inner, (*path, step))
-
-
-def _pairs(old: Any, new: Any, old_path: _Path = (), new_path: _Path = ()) -> Iterator[tuple[_Path, _Path]]:
-    """
-    Yield the paths of the credentials that have the same role in two results of L{hide}.
-
-    This depends on no credential's value. So L{with_credentials} finds the same pairs that L{hide_change} has compared.
-    """
-    if old == HIDDEN and new == HIDDEN:
-        yield old_path, new_path
-    elif isinstance(old, dict) and isinstance(new, dict):
-        for name in old.keys() & new.keys():
-            yield from _pairs(old[name], new[name], (*old_path, name), (*new_path, name))
-    elif isinstance(old, list) and isinstance(new, list):
-        for first, second in _paired_items(old, new):
-            yield from _pairs(old[first], new[second], (*old_path, first), (*new_path, second))
-
-
-def _paired_items(old: list[Any], new: list[Any]) -> Iterator[tuple[int, int]]:
-    """Yield the positions of the items with credentials: first equal ones, then those of one name, in their order."""
-    left, right = ({at for at, one in enumerate(items) if any(_hidden_paths(one, (at,)))} for items in (old, new))
-    identities: tuple[Callable[[Any], str], ...] = (_text, _name_of)
-    for identity in identities:
-        candidates = defaultdict[str, deque[int]](deque)
-        for at in sorted(right):
-            candidates[identity(new[at])].append(at)
-        for at in sorted(left):
-            if found := candidates[identity(old[at])]:
-                left.remove(at)
-                right.remove(found[0])
-                yield at, found.popleft()
+def _paths(places: _Places, path: _Path = ()) -> Iterator[_Path]:
+    for step, inner in places.items():
+        if inner:
+            yield from _paths(inner, (*path, step))
+        else:
+            yield (*path, step)

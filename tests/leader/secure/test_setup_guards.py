@@ -21,13 +21,14 @@ from txconsul.records.secure.cluster import DATACENTER, SERVER, KnownDatacenter,
 from txconsul.records.secure.invitation import InvitationRequest, parse_invitation
 from txconsul.records.secure.setup import SetupRequest
 from txconsul.serf.messages import MemberStatus
+from txconsul.state.history.authors import NOBODY
 
 
 class InvitationTests(SetupTestCase):
     """Creating, listing and ending invitations."""
 
     def create(self, **fields):
-        return parse_invitation(self.result(self.invitations.create(InvitationRequest(**fields), "")).invitation)
+        return parse_invitation(self.result(self.invitations.create(InvitationRequest(**fields), NOBODY)).invitation)
 
     def test_invalid(self):
         """A request for an invitation with an invalid field is refused with the cause, and nothing is stored."""
@@ -86,7 +87,7 @@ class InvitationTests(SetupTestCase):
     def test_delete(self):
         """An invitation can be deleted once."""
         self.put(invitation())
-        self.result(self.invitations.delete("SECRET"))
+        self.result(self.invitations.delete("SECRET", NOBODY))
         self.assertFails(InvitationNotFound, "", self.invitations.delete, "secret")
 
     def test_expiry(self):

@@ -5,17 +5,17 @@ from __future__ import annotations
 import time
 from collections.abc import Iterator
 from contextlib import suppress
-from typing import Any
+from typing import cast
 
 from txconsul.cli.api_client import APIClient, StatusError
 from txconsul.cli.command_call import NO_TOKEN, Call, Failed
 from txconsul.errors import TxconsulError
 from txconsul.language.duration import parse_duration
 from txconsul.language.go.time import format_time, pack_time, parse_time
-from txconsul.records.history import CONTENT_DAYS
+from txconsul.records.history import CONTENT_DAYS, HistoryChanges, ShownChange, next_page
 
 #: A change, as the API's JSON.
-type Row = dict[str, Any]
+type Row = ShownChange
 
 #: Why a change has no C{Before} and C{After}, by its field C{Omitted}.
 OMISSIONS = {
@@ -32,20 +32,18 @@ def read_changes(client: APIClient, **params: str) -> Iterator[Row]:
 
     @raise ApiError: a page cannot be read.
     """
-    params = {"limit": "0"} | {name: value for name, value in params.items() if value}
-    while True:
+    query: dict[str, str] | None = {"limit": "0"} | {name: value for name, value in params.items() if value}
+    while query:
         try:
-            fields = client.call("GET", "/v1/txconsul/history", params).fields()
+            page = cast(HistoryChanges, client.call("GET", "/v1/txconsul/history", query).fields())
         except StatusError as error:
             if error.status != 404:
                 raise
             raise Failed(_UNSUPPORTED) from None
-        if fields["Filtered"]:
-            client.note_hidden_results(params)
-        yield from fields["Changes"]
-        if not fields["Next"]:
-            return
-        params["before"] = str(fields["Next"])
+        if page["Filtered"]:
+            client.note_hidden_results(query)
+        yield from page["Changes"]
+        query = next_page(query, page)
 
 
 def warn_without_token(call: Call, client: APIClient) -> None:

@@ -15,7 +15,6 @@ from twisted.logger import Logger
 from txconsul.api.methods.secure.errors import BadInvitationRequest, InvitationNotFound, TooManyInvitations
 from txconsul.connect.ca.agents_authority import fingerprint
 from txconsul.language.duration import SECOND
-from txconsul.language.go.time import pack_time
 from txconsul.language.host_port import join_address, split_address
 from txconsul.leader.secure.datacenters import DatacenterAdmission
 from txconsul.leader.secure.tokens import new_id
@@ -24,7 +23,8 @@ from txconsul.leader.state_watcher import StateWatcher
 from txconsul.metrics.jobs import Job
 from txconsul.records.secure.cluster import CLIENT, DATACENTER, ServerAddresses, StoredInvitation
 from txconsul.records.secure.invitation import ROLES, Invitation, InvitationInfo, InvitationRequest, hash_secret
-from txconsul.state.secure import INVITATIONS_WATCH, SecureState
+from txconsul.state.history.authors import ChangeAuthor
+from txconsul.state.secure import INVITATIONS_WATCH, SecureState, invitation_info
 
 TTL_DEFAULT_SECONDS = 3600
 TTL_HOURS_MAX = 8760
@@ -61,21 +61,6 @@ def is_open(state: SecureState, invitation: StoredInvitation, now: float) -> boo
     return not has_expired(invitation, now) and state.used(invitation) < invitation.uses
 
 
-def invitation_info(state: SecureState, row: StoredInvitation) -> InvitationInfo:
-    """Return a stored invitation in the form that the API shows, with its number of uses and without its secret."""
-    return InvitationInfo(
-        id=row.id,
-        role=row.role,
-        datacenter=row.datacenter,
-        uses=row.uses,
-        used=state.used(row),
-        expiration_time=pack_time(int(row.expires * 1000) * (SECOND // 1000)),
-        description=row.description,
-        removed_agent=row.removed_agent,
-        take_over_after=round(row.take_over_after * SECOND),
-    )
-
-
 class Invitations:
     """
     Creates, lists and deletes invitations at the leader. It implements
@@ -96,12 +81,10 @@ class Invitations:
         self._servers = servers
         self._datacenters = datacenters
 
-    async def create(self, request: InvitationRequest, creator: str) -> InvitationInfo:
+    async def create(self, request: InvitationRequest, creator: ChangeAuthor) -> InvitationInfo:
         """
         Validate a request, store a new invitation, and return the invitation with the secret text that a new agent
         needs to join. Only a hash of the secret is stored.
-
-        @param creator: the accessor ID of the caller's token.
         """
         request = replace(
             request,
@@ -118,7 +101,9 @@ class Invitations:
         addresses = [_with_port(address, port) for address in request.addresses or ()] or own[:ADDRESSES_MAX]
         return await self._writer.exclusively(partial(self._create, request, creator, tuple(addresses)))
 
-    async def _create(self, request: InvitationRequest, creator: str, addresses: tuple[str, ...]) -> InvitationInfo:
+    async def _create(
+        self, request: InvitationRequest, creator: ChangeAuthor, addresses: tuple[str, ...]
+    ) -> InvitationInfo:
         writer = self._writer
         cluster = writer.cluster
         if request.role == DATACENTER and (
@@ -137,15 +122,15 @@ class Invitations:
             uses=request.uses,
             expires=writer.now() + request.ttl / SECOND,
             description=request.description,
-            creator=creator,
+            creator=creator.accessor,
         )
-        await writer.put(stored)
+        await writer.put(stored, creator)
         self._log.info(
             "Created an invitation: id={id} role={role} uses={uses} accessor={accessor}",
             id=stored.id,
             role=stored.role,
             uses=stored.uses,
-            accessor=creator,
+            accessor=creator.accessor,
         )
         invitation = Invitation(
             role=stored.role,
@@ -156,7 +141,7 @@ class Invitations:
             fingerprint=fingerprint(cluster.authority.roots[-1]),
             secret=secret,
         )
-        return replace(invitation_info(writer.state, stored), invitation=invitation.line())
+        return replace(invitation_info(stored, 0), invitation=invitation.line())
 
     async def _make_room(self) -> None:
         """
@@ -176,21 +161,21 @@ class Invitations:
         """Return the invitations that have not expired, sorted by their expiry and without their secrets."""
         now = self._writer.now()
         rows = sorted(self._writer.state.invitations.values(), key=lambda row: (row.expires, row.id))
-        return [invitation_info(self._writer.state, row) for row in rows if not has_expired(row, now)]
+        return [invitation_info(row, self._writer.state.used(row)) for row in rows if not has_expired(row, now)]
 
-    async def delete(self, id: str) -> None:
+    async def delete(self, id: str, author: ChangeAuthor) -> None:
         """
         Delete the invitation with an ID, so that no more agents can join with it.
 
         @raise InvitationNotFound: no invitation has the ID.
         """
-        await self._writer.exclusively(partial(self._delete, id.lower()))
+        await self._writer.exclusively(partial(self._delete, id.lower(), author))
 
-    async def _delete(self, id: str) -> None:
+    async def _delete(self, id: str, author: ChangeAuthor) -> None:
         row = self._writer.state.invitations.get(id)
         if row is None:
             raise InvitationNotFound()
-        await self._writer.delete(row)
+        await self._writer.delete(row, author)
         self._log.info("Deleted an invitation: id={id}", id=id)
 
 

@@ -22,6 +22,7 @@ from txconsul.records.base import Record
 from txconsul.records.command import Command
 from txconsul.records.secure.cluster import DNS_POLICY_ID, SecureCluster
 from txconsul.state import secure
+from txconsul.state.history.authors import LEADER, ChangeAuthor
 from txconsul.state.secure import Row, SecureState, secure_state
 
 if TYPE_CHECKING:
@@ -139,25 +140,25 @@ class SecureWriter:
         term.check()
         return await work()
 
-    async def propose(self, command: Command, record: Record) -> None:
+    async def propose(self, command: Command, record: Record, author: ChangeAuthor = LEADER) -> None:
         """
         Commit a command through Raft. Call this only from a function that L{exclusively} runs.
 
         An error is raised instead if the leader has changed, or a snapshot was restored, since that function started.
         """
         assert self._began_in is not None, "only inside exclusively"
-        await self._began_in.propose(command, record)
+        await self._began_in.propose(command, record, author)
 
-    async def put(self, row: Row) -> None:
+    async def put(self, row: Row, author: ChangeAuthor = LEADER) -> None:
         """Store a record of the secured cluster, such as an agent or an invitation, through Raft."""
-        await self.propose(Command.SYSTEM_METADATA, secure.upsert(row))
+        await self.propose(Command.SYSTEM_METADATA, secure.upsert(row), author)
 
-    async def delete(self, row: Row) -> None:
+    async def delete(self, row: Row, author: ChangeAuthor = LEADER) -> None:
         """
         Delete a record of the secured cluster, such as an agent or an invitation, through Raft. The record need not
         exist.
         """
-        await self.propose(Command.SYSTEM_METADATA, secure.delete(row))
+        await self.propose(Command.SYSTEM_METADATA, secure.delete(row), author)
 
     async def delete_tokens(self, accessors: Iterable[str]) -> None:
         """Delete the ACL tokens with the given accessor IDs through Raft. The tokens need not exist."""

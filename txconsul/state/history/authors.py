@@ -13,10 +13,10 @@ from txconsul.language.credentials import without_passwords
 from txconsul.records.codec.gomsgpack import BadMessage, pack, unpack, unpack_first
 from txconsul.records.command import IGNORABLE, Command
 
-#: The commands that change config entries or ACL objects.
+#: The commands that change config entries, ACL objects or invitations.
 OBJECT_COMMANDS: frozenset[int] = frozenset(
-    {Command.CONFIG_ENTRY, Command.INTENTION, *(one for one in Command if one.name.startswith("ACL_"))}
-    - {Command.ACL_LEGACY}
+    {Command.CONFIG_ENTRY, Command.INTENTION, Command.SYSTEM_METADATA}
+    | {one for one in Command if one.name.startswith("ACL_") and one != Command.ACL_LEGACY}
 )
 #: The commands that write keys. They have an author only with C{kv_events}.
 KEY_COMMANDS: frozenset[int] = frozenset({Command.KVS, Command.TXN})

@@ -18,22 +18,25 @@ from txconsul.basics.steps import Steps, yielding
 from txconsul.language.duration import HOUR
 from txconsul.records.codec.gomsgpack import pack
 from txconsul.records.command import Command
-from txconsul.records.history import CLUSTER, CONTENT_DAYS, RESTORED_SNAPSHOT
+from txconsul.records.history import CLUSTER, CONTENT_DAYS, GapCause
 from txconsul.state.db.table import Change
 from txconsul.state.history.authors import ChangeAuthor
-from txconsul.state.history.contents import ChangedObject, changed_objects, row_of
-from txconsul.state.history.rows import ChangeRows, RecordedChange, RowKey
+from txconsul.state.history.changed_objects import ChangedObject, changed_objects
+from txconsul.state.history.contents import row_of, row_without_content
+from txconsul.state.history.plain_values import size_of
+from txconsul.state.history.rows import ChangeRows, RecordedChange, RowKey, gap_row
+from txconsul.state.history.stored_rows import decode_row, encode_row
 from txconsul.state.schema.tables import Tables
 from txconsul.state.snapshot import HISTORY_FIELD
 
-#: The most weight of the objects that wait for their rows. A command that exceeds it makes rows at once.
+#: The most objects that wait for their rows. A large one counts once more for each so many bytes.
 WAITING_MAX = 10_000
+_WEIGHT_BYTES = 8 << 10
+#: Beyond that limit, the oldest objects get their rows at once. One that needs more steps than this gets no content.
+_FORCED_STEPS = 8
 #: Rows that are loaded in one step, and about the bytes that are saved in one.
 _STEP_ROWS = 200
 _PIECE_BYTES = 64 << 10
-
-_encode = msgspec.msgpack.Encoder().encode
-_decode = msgspec.msgpack.Decoder(RecordedChange).decode
 
 
 class ChangeHistory:
@@ -49,7 +52,8 @@ class ChangeHistory:
         self.rows = ChangeRows()
         self._time_of = time_of
         self._on_error = on_error
-        self._waiting = deque[ChangedObject]()
+        #: The objects, each with its weight.
+        self._waiting = deque[tuple[ChangedObject, int]]()
         self._waiting_weight = 0
         #: The work on the first waiting object.
         self._begun: Steps[RecordedChange | None] | None = None
@@ -67,28 +71,38 @@ class ChangeHistory:
         """
         had_work, time = bool(self._waiting), self._time_of(index)[0]
         try:
-            objects = [*changed_objects(tables, journal, command, index, time, author)]
+            objects = [(one, _weight(one)) for one in changed_objects(tables, journal, command, index, time, author)]
         except Exception:
-            objects = [ChangedObject(index, time, author, CLUSTER, None, None, {})]
+            objects = [(ChangedObject(index, time, author, CLUSTER, None, None), 1)]
             self._on_error()
-        self._waiting += objects
-        self._waiting_weight += sum(changed.weight for changed in objects)
+        for changed, weight in objects:
+            self._waiting.append((changed, weight))
+            self._waiting_weight += weight
         while self._waiting_weight > WAITING_MAX:
-            next(self.catch_up())
+            if not any(self._step() for _ in range(_FORCED_STEPS)):
+                self._end_first(row_without_content(self._waiting[0][0]))
         return self.catch_up() if self._waiting and not had_work else None
 
     def catch_up(self) -> Steps[None]:
         """Make the rows of the waiting objects. Several callers may do that in turns."""
         while self._waiting:
-            self._begun = self._begun or self._row_of(self._waiting[0])
-            try:
-                next(self._begun)
-            except StopIteration as end:
-                self._begun = None
-                self._waiting_weight -= self._waiting.popleft().weight
-                if end.value is not None:
-                    self.rows.add(end.value)
+            self._step()
             yield
+
+    def _step(self) -> bool:
+        """Do one step for the first waiting object, and return whether that has finished it."""
+        self._begun = self._begun or self._row_of(self._waiting[0][0])
+        try:
+            next(self._begun)
+        except StopIteration as end:
+            self._end_first(end.value)
+        return self._begun is None
+
+    def _end_first(self, row: RecordedChange | None) -> None:
+        self._begun = None
+        self._waiting_weight -= self._waiting.popleft()[1]
+        if row is not None:
+            self.rows.add(row)
 
     def _row_of(self, changed: ChangedObject) -> Steps[RecordedChange | None]:
         """Return an object's row, or a gap. The write is committed, so an error would stop all servers for good."""
@@ -97,8 +111,7 @@ class ChangeHistory:
                 return (yield from row_of(changed))
             except Exception:
                 self._on_error()
-        cause = "a change could not be recorded"
-        return RecordedChange(changed.index, changed.time, changed.kind, "gap", name=cause, author=changed.author)
+        return gap_row(changed.index, changed.time, changed.kind, GapCause.ERROR, changed.author)
 
     def expire(self, index: int) -> None:
         """Drop the contents that are too old at the time of a log entry."""
@@ -114,7 +127,7 @@ class ChangeHistory:
 
         Later changes do not affect the pieces.
         """
-        items = [*self.rows.gaps.values(), *self.rows, *self._waiting, *later]
+        items = [*self.rows.gaps.values(), *self.rows, *(changed for changed, _ in self._waiting), *later]
         packer = msgpack.Packer()
         fields = b"".join([pack(name) + pack(value) for name, value in chunking_state.items()])
         head = packer.pack_map_header(len(chunking_state) + 1) + fields + pack(HISTORY_FIELD)
@@ -124,7 +137,7 @@ class ChangeHistory:
         piece = bytearray(head)
         for item in items:
             row = (yield from yielding(b"", self._row_of(item))) if isinstance(item, ChangedObject) else item
-            piece += pack(b"" if row is None else _encode(row))
+            piece += pack(b"" if row is None else encode_row(row))
             if len(piece) >= _PIECE_BYTES:
                 yield bytes(piece)
                 piece.clear()
@@ -132,9 +145,7 @@ class ChangeHistory:
 
     def record_of_restore(self, saved_index: int, author: ChangeAuthor, index: int, time: int) -> Iterator[bytes]:
         """Return a record to add to a user's snapshot, so that every server keeps the changes that it takes back."""
-        restore = RecordedChange(
-            index, time, CLUSTER, "restore", name=f"{RESTORED_SNAPSHOT}{saved_index}", author=author
-        )
+        restore = RecordedChange(index, time, CLUSTER, "restore", author=author, snapshot_index=saved_index)
         return self.snapshot_record({"ChunkMap": {}}, restore)
 
     def merged_with(self, fields: Sequence[object], index: int) -> Steps[ChangeRows]:
@@ -149,7 +160,7 @@ class ChangeHistory:
         try:
             for field in fields:
                 for batch in batched(msgspec.convert(field, list[bytes]), _STEP_ROWS, strict=False):
-                    for row in map(_decode, filter(None, batch)):
+                    for row in map(decode_row, filter(None, batch)):
                         if row.stands_for_dropped:
                             merged.add(row)
                         else:
@@ -160,8 +171,7 @@ class ChangeHistory:
         newest_saved, own = max(by_key, default=(0,))[0], [*self.rows]
         if not fields or (own and own[-1].index > newest_saved):  # a server without a history has saved or restored it
             index = max(index, newest_saved, own[-1].index if own else 0)
-            cause = "Consul or an earlier txconsul kept no history"
-            gap = RecordedChange(index, self._time_of(index)[0], CLUSTER, "gap", name=cause)
+            gap = gap_row(index, self._time_of(index)[0], CLUSTER, GapCause.NOT_KEPT)
             by_key[gap.key] = gap
         for rows in batched(own, _STEP_ROWS, strict=False):
             # What the snapshot's server has dropped does not come back, so that the servers have the same rows.
@@ -174,6 +184,10 @@ class ChangeHistory:
                 merged.add(by_key[key])
             yield
         return merged
+
+
+def _weight(changed: ChangedObject) -> int:
+    return 1 + size_of((changed.before, changed.after)) // _WEIGHT_BYTES
 
 
 def _index_of(row: RecordedChange | None) -> int:

@@ -18,9 +18,10 @@ from txconsul.errors import BadRequest, NotFound
 from txconsul.language.go.time import BadTime, parse_time, unpack_time
 from txconsul.net.http_server.request import Request
 from txconsul.net.http_server.response import HTTPResponse
+from txconsul.records.acl.kinds import ACL_KINDS
 from txconsul.records.codec.json import indent
 from txconsul.records.config_entry.kinds import KINDS
-from txconsul.records.history import ID_FIELDS, INTENTIONS, KEY, HistoryPage, HistoryRequest
+from txconsul.records.history import INTENTIONS, INVITATION, KEY, HistoryPage, HistoryRequest
 
 _ACCESSOR_START = re.compile("[0-9a-f]{8}[-0-9a-f]{0,28}")
 _INT64_MAX = 2**63 - 1
@@ -32,6 +33,8 @@ def _prepare(api: API, target: RequestTarget, rest: bytes) -> HistoryRequest:
         raise BadRequest("name needs kind")
     if prefix and (name or kind != KEY):
         raise BadRequest("prefix needs kind=key, and no name")
+    if (source := target.get("source")) and kind != INTENTIONS:
+        raise BadRequest("source needs kind=intention")
     if by and not _ACCESSOR_START.fullmatch(by):
         raise BadRequest("by: expected the accessor ID of a token, or at least its first 8 characters")
     try:
@@ -50,13 +53,14 @@ def _prepare(api: API, target: RequestTarget, rest: bytes) -> HistoryRequest:
         before=parse_index(target.get("before"), "before"),
         limit=_limit_of(target),
         content=target.get("content") == "true",
+        source=source.encode("utf-8", "surrogateescape").decode("utf-8", "replace"),
     )
 
 
 def _kind_of(target: RequestTarget) -> str:
     kind = target.get("kind").lower()
-    if kind not in ("", "intention", KEY, *ID_FIELDS, *KINDS):
-        expected = ", ".join(["intention", *ID_FIELDS, KEY])
+    if kind not in ("", "intention", INVITATION, KEY, *ACL_KINDS, *KINDS):
+        expected = ", ".join(["intention", *ACL_KINDS, INVITATION, KEY])
         raise BadRequest(f"kind: expected {expected} or the kind of a config entry, got {kind[:40]!r}")
     return INTENTIONS if kind == "intention" else kind
 

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import zlib
 from heapq import merge
 from operator import attrgetter
 from typing import TYPE_CHECKING
 
-import msgspec
+from msgspec.structs import replace
 
 from txconsul.api.methods.history.page import PageBuilder
 from txconsul.api.methods.mesh.config_entries import may_read_name, may_write_name
@@ -15,13 +14,13 @@ from txconsul.basics.steps import Steps
 from txconsul.door import long_reads
 from txconsul.door.authorizer import Authorizer
 from txconsul.records.config_entry.kinds import KINDS
-from txconsul.records.history import CLUSTER
-from txconsul.state.history.rows import RecordedChange
+from txconsul.records.history import CLUSTER, INTENTIONS
+from txconsul.state.history.contents import all_sources, encoded_contents
+from txconsul.state.history.rows import RecordedChange, short_name
+from txconsul.state.history.sources import with_sources
 
 if TYPE_CHECKING:
     from txconsul.state.history.recorder import ChangeHistory
-
-_decode_content = msgspec.json.Decoder(tuple[msgspec.Raw, msgspec.Raw]).decode
 
 
 def read_objects(page: PageBuilder, history: ChangeHistory, applied_index: int) -> Steps[None]:
@@ -36,22 +35,27 @@ def read_objects(page: PageBuilder, history: ChangeHistory, applied_index: int) 
         for row in batch:
             if not _is_wanted(page, row, ids):
                 continue
-            if not _may_read(page.authorizer, row):
-                page.is_filtered = True
-            elif page.is_full and row.index != last_index:
+            shown: RecordedChange | None = row
+            if row.kind == INTENTIONS and row.action != "gap":
+                shown = yield from _for_source(page, row)
+            elif not _may_read(page.authorizer, row):
+                shown, page.is_filtered = None, True
+            if shown is None:
+                continue
+            if page.is_full and row.index != last_index:
                 page.next = last_index
                 return
-            else:
-                last_index = row.index
-                _add(page, row)
-                if page.request.content:
-                    yield
+            last_index = row.index
+            _add(page, shown)
+            if page.request.content:
+                yield
         yield
 
 
 def _ids_with_name(page: PageBuilder, rows: list[RecordedChange]) -> Steps[set[str]]:
     """Return the IDs of the objects that have or had the requested name or ID, in lower case."""
-    kind, name, ids = page.request.kind, page.request.name.decode("utf-8", "replace").lower(), set[str]()
+    kind, ids = page.request.kind, set[str]()
+    name = short_name(page.request.name.decode("utf-8", "replace")).lower()
     for batch in long_reads.in_steps(rows):
         ids |= {
             row.id.lower()
@@ -71,6 +75,34 @@ def _is_wanted(page: PageBuilder, row: RecordedChange, ids: set[str] | None) -> 
     if row.action == "gap":
         return True
     return page.wants_author(row.author) and (ids is None or row.kind == CLUSTER or row.id.lower() in ids)
+
+
+def may_read_source(authorizer: Authorizer, source: str) -> bool:
+    """Return whether a token may read all intentions for a source. That of a peer is another service than its own."""
+    return bool(source) and not source.startswith("peer:") and authorizer.may("read", "intention", source)
+
+
+def _for_source(page: PageBuilder, row: RecordedChange) -> Steps[RecordedChange | None]:
+    """
+    Return a row of intentions as the token gets it; None if it concerns other sources, or the token may not read it.
+
+    A row whose sources are not all known may concern any. A token that may read only the source learns no others.
+    """
+    source, may_read_all = page.request.source, _may_read(page.authorizer, row)
+    if not (may_read_all or may_read_source(page.authorizer, source)):
+        page.is_filtered = True
+        return None
+    names, are_all = row.sources or (), row.sources is not None and not row.more_sources
+    if row.content and not are_all and (source or row.sources is None):
+        names, are_all = (yield from all_sources(row)), True
+        row = with_sources(row, names)
+    is_certain = source in names
+    if source and are_all and not is_certain:
+        return None
+    if may_read_all:
+        return row
+    page.is_filtered |= not is_certain
+    return replace(row, sources=(source,), more_sources=0) if is_certain else None
 
 
 def _may_read(authorizer: Authorizer, row: RecordedChange) -> bool:
@@ -95,4 +127,4 @@ def _add(page: PageBuilder, row: RecordedChange) -> None:
     elif not row.content:
         page.add(row, omitted="too-large" if row.is_too_large else "expired")
     else:
-        page.add(row, *_decode_content(zlib.decompress(row.content)))
+        page.add(row, *encoded_contents(row))

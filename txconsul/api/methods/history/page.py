@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import msgspec
 
 from txconsul.door.authorizer import Authorizer
 from txconsul.language.go.time import format_time, pack_time
-from txconsul.records.history import HistoryPage, HistoryRequest
+from txconsul.records.history import GAP_TEXTS, HistoryPage, HistoryRequest, ShownAuthor, ShownChange
 from txconsul.state.history.authors import ChangeAuthor
 from txconsul.state.history.rows import RecordedChange
 
@@ -43,25 +45,34 @@ class PageBuilder:
         is_visible = self._reads_tokens or author.accessor == self.authorizer.accessor
         return author if is_visible else ChangeAuthor(author.type)
 
-    def add(self, row: RecordedChange, before: object = None, after: object = None, omitted: str = "") -> None:
-        """Add a row. @param omitted: why it has no content."""
+    def add(self, row: RecordedChange, before: Any = None, after: Any = None, omitted: str = "") -> None:
+        """Add a row. Its contents may be encoded already. @param omitted: why it has none."""
         author = self._visible(row.author)
-        fields: dict[str, object] = {
-            "Index": row.index,
-            "Time": format_time(pack_time(row.time)),
-            "Author": {
-                "Type": author.type,
-                "AccessorID": author.accessor,
-                "Name": author.name,
-                "AuthMethod": author.auth_method,
-            },
-            "Action": row.action,
-            "Kind": row.kind,
-            "ID": row.id,
-            "Name": row.name,
-        }
+        fields = ShownChange(
+            Index=row.index,
+            Time=format_time(pack_time(row.time)),
+            Author=ShownAuthor(
+                Type=author.type, AccessorID=author.accessor, Name=author.name, AuthMethod=author.auth_method
+            ),
+            Action=row.action,
+            Kind=row.kind,
+            ID=row.id,
+            Name=row.name,
+        )
+        if row.cause:
+            fields["Name"], fields["Cause"] = GAP_TEXTS.get(row.cause, row.cause), row.cause
+        elif row.action == "restore":
+            fields["Name"], fields["SnapshotIndex"] = f"snapshot of index {row.snapshot_index}", row.snapshot_index
+        if row.sources is not None:
+            fields["Sources"] = [*row.sources]
+        if row.more_sources:
+            fields["MoreSources"] = row.more_sources
         if self.request.content:
-            fields |= {"Before": before, "After": after} | ({"Omitted": omitted} if omitted else {})
+            fields["Before"], fields["After"] = before, after
+            if omitted:
+                fields["Omitted"] = omitted
+            elif row.is_partial:
+                fields["Partial"] = True
         self._rows.append(encoded := msgspec.json.encode(fields))
         self._bytes += len(encoded)
 

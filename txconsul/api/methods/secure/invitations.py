@@ -41,7 +41,7 @@ async def create(server: ServerContext, request: InvitationRequest, authorizer: 
             "TakeOverAfter can be set when all servers of the datacenter support it. "
             f"These run Consul: {', '.join(older)}"
         )
-    return await secure.invitations.create(request, authorizer.accessor)
+    return await secure.invitations.create(request, authorizer.author)
 
 
 @server("Invitation.List", DCSpecificRequest, Rule.READ, reply=Rows("Invitations", InvitationInfo))
@@ -60,4 +60,4 @@ async def delete(server: ServerContext, request: InvitationDeleteRequest, author
     cluster.
     """
     authorizer.require("write", "acl")
-    await require_secured(server.secure).invitations.delete(request.id)
+    await require_secured(server.secure).invitations.delete(request.id, authorizer.author)

@@ -13,7 +13,7 @@ from txconsul.cli.commands.history_requests import OMISSIONS, Row, read_changes,
 from txconsul.cli.http_flags import HTTP_WRITE_FLAGS
 from txconsul.language.go.flags import BOOL, Flag
 from txconsul.records.acl.builtin_policies import ANONYMOUS, BUILTIN_POLICIES
-from txconsul.records.history import KEY
+from txconsul.records.history import INVITATION, KEY
 
 _BUILT_IN = {("token", ANONYMOUS), *(("policy", id) for id in BUILTIN_POLICIES)}
 
@@ -79,6 +79,8 @@ def _refuse_if_final(rows: list[Row]) -> None:
         raise cannot_undo("it is a restore. Restore a later snapshot instead")
     if row["Author"]["Type"] == "replication":
         raise cannot_undo("replication has made it, and would make it again. Undo it at its source, with -datacenter")
+    if row["Kind"] == INVITATION:
+        raise cannot_undo('it is an invitation. Use "txconsul invite delete" or "txconsul invite create"')
     if omitted := str(row.get("Omitted", "")):
         raise cannot_undo(OMISSIONS.get(omitted, omitted))
     if any(one["Kind"] == "token" and one["Action"] == "delete" for one in rows):

@@ -13,10 +13,11 @@ from txconsul.cli.commands.history_requests import Row, read_changes
 from txconsul.cli.commands.sets.cluster import DatacenterClient
 from txconsul.cli.commands.sets.fields import as_json
 from txconsul.cli.control_characters import escaped_line
+from txconsul.records.acl.kinds import ACL_KINDS
 from txconsul.records.acl.requests import HIDDEN
 from txconsul.records.codec.apipath import api_path
 from txconsul.records.hidden_fields import HIDDEN_NEW, hide, with_credentials
-from txconsul.records.history import DELETED_LINKS, ID_FIELDS, INTENTIONS, RESTORED_SNAPSHOT, Content, written_fields
+from txconsul.records.history import DELETED_LINKS, INTENTIONS, Content, written_fields
 
 _SECRET_IS_GONE = "it has replaced or removed a secret, which the history does not keep. Write the object again"
 
@@ -81,7 +82,7 @@ def _was_taken_back_by_restore(client: APIClient, row: Row) -> bool:
     saved_index = math.inf
     for later in read_changes(client, kind=row["Kind"], name=row["ID"], after=str(row["Index"])):
         if later["Action"] == "restore" and later["Index"] <= saved_index:  # else a later restore has taken it back
-            saved_index = int(later["Name"].removeprefix(RESTORED_SNAPSHOT))
+            saved_index = later.get("SnapshotIndex", 0)  # a server of 0.16.0 does not tell
     return bool(saved_index < row["Index"])
 
 
@@ -100,7 +101,7 @@ def _is_same(kind: str, one: Content | None, other: Content | None) -> bool:
 
 def _comparable(kind: str, content: Content) -> Content:
     fields = hide(kind, content)
-    if kind in ID_FIELDS:
+    if kind in ACL_KINDS:
         for name, deleted in DELETED_LINKS.items():  # a link counts by its ID, since its target may be renamed
             fields[name] = sorted(link["ID"] for link in fields.get(name, ()))
             fields.pop(deleted, None)
@@ -115,7 +116,7 @@ class _StoredObject:
     def __init__(self, datacenter: DatacenterClient, kind: str, id: str) -> None:
         self._datacenter = datacenter
         self._kind = kind
-        self._path = api_path(f"/v1/acl/{kind}", id) if kind in ID_FIELDS else api_path("/v1/config", kind, id)
+        self._path = api_path(f"/v1/acl/{kind}", id) if kind in ACL_KINDS else api_path("/v1/config", kind, id)
         self._id = id
         stored = self._read()
         self._index = stored["ModifyIndex"] if stored else 0
@@ -135,7 +136,7 @@ class _StoredObject:
 
     def check(self, wanted: Content | None) -> None:
         """Raise the error with which the servers would refuse a config entry, such as a conflict with others."""
-        if self._kind not in ID_FIELDS and not self._is_written_by_id(wanted):
+        if self._kind not in ACL_KINDS and not self._is_written_by_id(wanted):
             params = {"delete": ""} if wanted is None else {}
             body = wanted or self.content
             self._datacenter.request("POST", "/v1/txconsul/config/validate", body, (200,), **params).read()
@@ -143,7 +144,7 @@ class _StoredObject:
     def write(self, wanted: Content | None) -> bool:
         """Write the object, or delete it. Return False if it has changed since it was read; only entries can tell."""
         request = self._datacenter.request
-        if self._kind in ID_FIELDS:
+        if self._kind in ACL_KINDS:
             self._write_acl_object(wanted)
         elif self._is_written_by_id(wanted):
             write_by_id(self._datacenter, self._id, self.content, wanted)
