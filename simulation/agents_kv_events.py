@@ -12,7 +12,6 @@ from itertools import zip_longest
 from random import Random
 from typing import Any, NamedTuple
 
-from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IProtocol, IReactorTime
 from twisted.internet.protocol import Factory
@@ -153,8 +152,7 @@ def events_in(log: Iterable[Entry]) -> list[Message]:
             continue
         machine.apply(entry.index, entry.data or b"", None)
         machine.applied(entry.index)
-        # A write that only renews the time of expiry is no event.
-        after = {row.key: replace(row, expires_at=0) for row in machine.store.kv.list(b"")[1]}
+        after = {row.key: row for row in machine.store.kv.list(b"")[1]}
         expires = _is_expiry(entry)
         events = [
             _event_between(before.get(key), after.get(key), expires)

@@ -174,7 +174,7 @@ class RequestTests(KVRestoreTestCase):
     def test_transactions(self):
         """Keys are listed once, and written in transactions of the largest size."""
         self.restore(*(key(f"k{number}") for number in range(2 * OPERATIONS_MAX + 1)))
-        self.assertEqual(self.requests, ["GET /v1/kv/?recurse=", *["PUT /v1/txn"] * 3])
+        self.assertEqual(self.requests[1:], ["GET /v1/kv/?recurse=", *["PUT /v1/txn"] * 3])  # after the expiries
         self.assertEqual(len(self.values()), 2 * OPERATIONS_MAX + 1)
 
     def test_largeValues(self):

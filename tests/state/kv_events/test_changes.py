@@ -132,20 +132,26 @@ class EventsTests(SynchronousTestCase):
     def test_expiry(self) -> None:
         """
         A deletion that carries the key's time of expiry gives an C{expire} event, and one without it a C{delete} event.
-        A write that changes only the time of expiry gives no event.
         """
         kv = self.following.kv
         for key in (b"a", b"b", b"c"):
             kv("set", key, b"1", expires_at=1000)
-        kv("set", b"a", b"1", expires_at=2000)
-        kv("delete-cas", b"a", modify_index=2, expires_at=2000)
+        kv("delete-cas", b"a", modify_index=2, expires_at=1000)
         kv("delete-cas", b"b", modify_index=3)
         expired = DirEntry(key=b"c", modify_index=4, expires_at=1000)
         self.following.apply(Command.TXN, TxnRequest(ops=(TxnOp(kv=TxnKVOp(verb="delete-cas", dir_ent=expired)),)))
         self.assertEqual(
             [event[:3] for event in self.following.events(4)],
-            [(6, "expire", "a"), (7, "delete", "b"), (8, "expire", "c")],
+            [(5, "expire", "a"), (6, "delete", "b"), (7, "expire", "c")],
         )
+
+    def test_expiryAlone(self) -> None:
+        """A write that only sets, moves or removes the time of expiry gives an event with the new time."""
+        for expires_at in (0, 2000, 2000, 1000, 0):
+            self.following.kv("set", b"a", b"1", expires_at=expires_at)
+        lines = map(json.loads, self.following.history.read(2, b"", None)[1].splitlines())
+        times = {line["Index"]: line["Events"][0].get("ExpiresAt") for line in lines}
+        self.assertEqual(times, {3: 2000, 5: 1000, 6: None})
 
     def test_tree(self) -> None:
         """Deleting a tree gives a C{delete} event for each of its keys, all with the same index."""

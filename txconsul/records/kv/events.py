@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from txconsul.records.base import Record, Text, Uint
+from typing import Annotated
+
+from txconsul.records.base import OMIT_JSON, Record, Text, Uint
 
 
 class KVEvent(Record, frozen=True):
@@ -11,6 +13,7 @@ class KVEvent(Record, frozen=True):
 
     @ivar type: C{put}, C{delete}, C{lock}, C{unlock}, or C{expire}: the leader has deleted an expired key.
     @ivar session: the session that has the key's lock, or had it until this change.
+    @ivar expires_at: when the written key expires, in ms since 1970; 0 for never, and in the events of 0.16.0.
     """
 
     type: str = ""
@@ -19,6 +22,7 @@ class KVEvent(Record, frozen=True):
     old_value: bytes | None = None
     value: bytes | None = None
     session: str = ""
+    expires_at: Annotated[int, OMIT_JSON] = 0
 
 
 class KVEvents(Record, frozen=True):

@@ -110,12 +110,14 @@ class KeyChangeReader:
 def _before(event: KVEvent, former: tuple[int, str, int] | None) -> Content | None:
     if former is None and not event.old_value:
         return None
-    flags, session, expires_at = former or (event.flags, "", 0)
-    expiry = {"ExpiresAt": expires_at} if expires_at else {}
-    return {"Value": event.old_value, "Flags": flags, "Session": session} | expiry
+    return _content(event.old_value, *(former or (event.flags, "", 0)))
 
 
 def _after(event: KVEvent) -> Content | None:
     if event.type in ("delete", "expire"):
         return None
-    return {"Value": event.value, "Flags": event.flags, "Session": "" if event.type == "unlock" else event.session}
+    return _content(event.value, event.flags, "" if event.type == "unlock" else event.session, event.expires_at)
+
+
+def _content(value: bytes | None, flags: int, session: str, expires_at: int) -> Content:
+    return {"Value": value, "Flags": flags, "Session": session} | ({"ExpiresAt": expires_at} if expires_at else {})

@@ -25,6 +25,9 @@ from txconsul.records.kv.keys import DirEntry
 
 #: How the error with status 500 begins if a key expires, and a server of the datacenter runs Consul.
 _NO_EXPIRY = "Keys can expire only while"
+#: Times of expiry count as equal within so many ms. A key is written with its remaining time, so it never gets exactly
+#: its former one.
+_EXPIRY_TOLERANCE_MS = 2000
 
 
 class KeyResult(Enum):
@@ -47,27 +50,38 @@ class PresentKey(NamedTuple):
     digest: bytes = b""
     modify_index: int = 0
     is_locked: bool = False
+    expires_at: int = 0
 
     @classmethod
     def of(cls, entry: DirEntry | kv_requests.KeyAndValue) -> PresentKey:
         """Return what is needed of a key, without its value."""
-        return cls(_digest(entry.value or b"", entry.flags), entry.modify_index, _is_locked(entry))
+        return cls(_digest(entry.value or b"", entry.flags), entry.modify_index, _is_locked(entry), entry.expires_at)
+
+    def is_as(self, entry: DirEntry) -> bool:
+        """Return whether the key has the value, the flags and the time of expiry of an entry."""
+        has_expiry = abs(self.expires_at - entry.expires_at) <= _EXPIRY_TOLERANCE_MS
+        return has_expiry and self.digest == _digest(entry.value or b"", entry.flags)
 
 
 def list_present(call: Call, client: APIClient, prefix: str) -> dict[str, PresentKey]:
     """List the cluster's keys with the prefix, without keeping their values."""
     present, show_progress = {}, ProgressLines(call).print
     with failing("Error querying Consul agent", ApiError):
-        for entry in kv_requests.list_entries(client, prefix):
+        details = kv_requests.KeyDetails(call.client(), prefix)
+        for entry in details.with_times(kv_requests.list_entries(client, prefix)):
             present[entry.key] = PresentKey.of(entry)
             show_progress(f"Listing the present keys: {len(present)}")
+        if details.error:
+            raise details.error
     return present
 
 
 def read_present(client: APIClient, name: str) -> PresentKey:
     """Read one key of the cluster."""
     found = kv_requests.fetch(client, name)
-    return PresentKey.of(found) if found else PresentKey()
+    if found is None or (expires_at := kv_requests.read_expiry(client, name)) is None:
+        return PresentKey()
+    return PresentKey.of(found._replace(expires_at=expires_at))
 
 
 def _digest(value: bytes, flags: int) -> bytes:
@@ -100,7 +114,7 @@ class KeyRestorer:
         """
         Prepare a restore of keys.
 
-        @param overwrites: whether a key is written that has another value or other flags now.
+        @param overwrites: whether a key is written that has another value, other flags or another expiry now.
         """
         self._call, self._client, self._present = call, client, present
         self._overwrites = overwrites
@@ -140,10 +154,10 @@ class KeyRestorer:
         ttl = entry.expires_at * MILLISECOND - time.time_ns() if entry.expires_at else 0
         if present.is_locked or _is_locked(entry):
             self._report(KeyResult.LOCKED, entry)
-        elif present.digest == _digest(entry.value or b"", entry.flags):
+        elif present.is_as(entry):
             self._counts[KeyResult.UNCHANGED] += 1
         elif entry.expires_at and ttl <= 0:
-            self._report(KeyResult.EXPIRED, entry)
+            self._report(KeyResult.EXPIRED, entry, note="the present key stays" if present.digest else "")
         elif present.digest and not self._overwrites:
             self._report(KeyResult.DIFFERS, entry)
         elif self._call.flags["dry-run"]:
