@@ -88,7 +88,7 @@ class InvitationTests(SetupTestCase):
         """An invitation can be deleted once."""
         self.put(invitation())
         self.result(self.invitations.delete("SECRET", NOBODY))
-        self.assertFails(InvitationNotFound, "", self.invitations.delete, "secret")
+        self.assertFails(InvitationNotFound, "", self.invitations.delete, "secret", NOBODY)
 
     def test_expiry(self):
         """An invitation is marked at its time, and deleted a day later. In between nothing is written."""
