@@ -5,7 +5,7 @@ from hashlib import sha256
 from tests.browser.meshes import MeshBrowserTestCase
 from tests.cli.commands.sets.set_case import PUBLIC_KEY
 from txconsul.cli.commands.sets.marks import META_KEY, make_mark, with_mark
-from txconsul.cli.commands.sets.record_format import RECORDS, digest_of, encode_record
+from txconsul.cli.commands.sets.record_format import RECORDS, RecordedVersion, digest_of, encode_record
 
 MANAGED = "Managed by the set shop."
 STOPS = "The next run of txconsul apply will stop until the file"
@@ -18,7 +18,7 @@ import("/ui/sets/sha256.js").then(({sha256}) => done(texts.map((text) =>
 
 class SetTests(MeshBrowserTestCase):
     def record(self, owner, folder, prefix, *objects):
-        value = encode_record(prefix, dict.fromkeys(map(digest_of, objects), 1))
+        value = encode_record(prefix, dict.fromkeys(map(digest_of, objects), RecordedVersion(1)))
         self.api("PUT", f"/v1/kv/{RECORDS}{owner}/{folder}", value)
 
     def question(self, button):

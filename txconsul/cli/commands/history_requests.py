@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import time
 from collections.abc import Iterator
 from contextlib import suppress
@@ -23,6 +24,7 @@ OMISSIONS = {
     "expired": f"its contents were dropped after {CONTENT_DAYS} days",
     "too-large": "its contents were too large to keep",
 }
+_DAYS = re.compile(r"^-?([0-9]+(?:\.[0-9]+)?)d")
 _UNSUPPORTED = "Error! The agent or a server runs Consul or an earlier txconsul, which has no history"
 
 
@@ -53,14 +55,19 @@ def warn_without_token(call: Call, client: APIClient) -> None:
 
 
 def time_flag(call: Call, flag: str) -> str:
-    """Return a flag's time in RFC 3339; empty if it is not given. A duration means so long ago."""
+    """Return a flag's time in RFC 3339; empty if it is not given. A duration means so long ago, a date its start."""
     if not (text := call.flags[flag]):
         return ""
+    for whole in text, f"{text}T00:00:00Z":
+        with suppress(TxconsulError, ValueError):
+            return format_time(parse_time(whole))
+    in_hours = _DAYS.sub(lambda days: f"{float(days[1]) * 24:f}h", text)
     with suppress(TxconsulError, ValueError):
-        return format_time(parse_time(text))
-    with suppress(TxconsulError, ValueError):
-        return format_time(pack_time(time.time_ns() - abs(parse_duration(text))))
-    raise Failed(f"Error! -{flag}: expected a duration such as 90m or 48h, or a time such as 2027-01-08T14:00:00Z")
+        return format_time(pack_time(time.time_ns() - abs(parse_duration(in_hours))))
+    raise Failed(
+        f"Error! -{flag}: expected a duration such as 90m or 7d, a date in UTC such as 2027-01-08, or a time such as"
+        " 2027-01-08T14:00:00Z"
+    )
 
 
 def short_time(row: Row) -> str:

@@ -60,11 +60,18 @@ class HandTestCase(SetTestCase):
 
 @slow
 class OutputTests(SetTestCase):
+    def test_differencesOfIntentions(self):
+        """A changed intention is shown without the fields that servers derive."""
+        self.apply({"config/db.json": intentions("db", web="deny")})
+        output = self.apply({"config/db.json": intentions("db", web="allow")})
+        self.assertIn('Sources: + {"Action": "allow", "Name": "web"}\n', output)
+
     def test_differences(self):
         """A dry run shows what changes, in the order of the writes, and ends with status 2."""
         self.apply(FILES | {"roles/old.json": {}})
         lines = [
-            *("update policy a", '    - key_prefix "a/" {', '    + key_prefix "b/" {'),
+            *("update policy a", '    - key_prefix "a/" {', '    -   policy = "read"', "    - }"),
+            *('    + key_prefix "b/" {', '    +   policy = "read"', "    + }"),
             *("update role ci", '    Description: (not set) -> "new"'),
             *("create service-defaults web", "update key shop/colour", "    value: 4 -> 5 bytes"),
             *("delete role old", "Set shop: 5 changes to make, 2 unchanged."),
@@ -354,6 +361,11 @@ class PruningTests(HandTestCase):
         self.assertIn("keys/common: this folder is empty", self.command("apply", "-prune", str(self.root)).err)
         self.assertEqual((self.writes, self.command("apply", str(self.root)).status), ([], 0))
         self.assertIn(b"delete key", self.command("apply", "-prune", "-allow-mass-delete", str(self.root)).out)
+
+    def test_failedCheckout(self):
+        """A folder with only C{.git}, as a failed checkout of a submodule leaves it, counts as empty."""
+        self.apply({"keys/common/a": ""} | PADDING)
+        self.assertRefused("keys/common: this folder is empty", {"keys/common/.git": "gitdir: x"} | PADDING, "-prune")
 
     def test_gitkeep(self):
         """A folder with only C{.gitkeep} is empty on purpose."""

@@ -13,11 +13,11 @@ from tests.cli.commands.sets.set_case import ROOT as ROOT_TOKEN
 from tests.cli.invoking import invoke
 from tests.conformance.scenario import load_scenario, select
 from tests.records.codec.entry_hashes import HASHES
-from txconsul.cli.commands.sets.cluster import find_datacenters
 from txconsul.cli.commands.sets.entry_order import ENTRY_KINDS
 from txconsul.cli.commands.sets.kinds.config_entries import ENTRIES
 from txconsul.cli.commands.sets.marks import SetMark
 from txconsul.cli.commands.sets.objects import SetChange, SetFile
+from txconsul.cli.objects.datacenter_client import find_datacenters
 from txconsul.errors import TxconsulError
 from txconsul.language.go.flags import Parsed
 from txconsul.language.hcl.values import parse

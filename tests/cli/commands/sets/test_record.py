@@ -3,6 +3,7 @@
 import json
 import re
 import shlex
+import zlib
 from base64 import b64decode
 from random import Random
 
@@ -23,7 +24,7 @@ from tests.cli.commands.sets.set_case import (
 from tests.released.releases import DATA
 from txconsul.cli.commands.sets import record_update
 from txconsul.cli.commands.sets.owners import find_sets
-from txconsul.cli.commands.sets.record_format import MAY_BE_MISSING, OBJECTS_MAX, PENDING, decode_record, encode_record
+from txconsul.cli.commands.sets.record_format import OBJECTS_MAX, RecordedVersion, decode_record, encode_record
 from txconsul.cli.interrupts import Interrupted
 from txconsul.language.go.flags import Parsed
 from txconsul.net.http_client.agent_settings import read_settings
@@ -38,19 +39,27 @@ def without(files, path):
 class FormatTests(SynchronousTestCase):
     def size(self, count, *flags):
         random = Random(1)
-        versions = {random.getrandbits(48): random.getrandbits(30) | random.choice(flags) for _ in range(count)}
+        versions = {
+            random.getrandbits(48): RecordedVersion(random.getrandbits(30), *random.choice(flags)) for _ in range(count)
+        }
         value = encode_record("shop/", versions)
         self.assertEqual(decode_record(value), ("shop/", versions))
         return len(value)
 
     def test_size(self):
-        self.assertLess(self.size(40_000, 0), 450_000)
+        self.assertLess(self.size(40_000, ()), 450_000)
 
     def test_largestRecordFitsIntoAKey(self):
-        self.assertLess(self.size(OBJECTS_MAX, 0, PENDING, PENDING | MAY_BE_MISSING), 512 << 10)
+        self.assertLess(self.size(OBJECTS_MAX, (), (True, False), (True, True)), 512 << 10)
+
+    def test_storedFlags(self):
+        """The highest bit of a stored version says that it is pending, and the next that the object may be missing."""
+        for flags, first_byte in ((True, False), 0x80), ((True, True), 0xC0):
+            objects = json.loads(encode_record("", {1: RecordedVersion(7, *flags)}))["Objects"]
+            self.assertEqual(zlib.decompress(b64decode(objects))[8:], bytes([first_byte, 0, 0, 7]))
 
     def test_damaged(self):
-        good = json.loads(encode_record("", {1: 2}))
+        good = json.loads(encode_record("", {1: RecordedVersion(2)}))
         for change in (
             {"Format": 2},
             {"Count": 2},

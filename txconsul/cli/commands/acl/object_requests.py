@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
-from txconsul.cli.api_client import APIClient, Content
+from txconsul.cli.api_client import APIClient, RequestBody
 from txconsul.cli.command_call import Call, Failed
 from txconsul.cli.go_error_messages import go_quoted
 from txconsul.records.codec.apipath import api_path
@@ -20,7 +20,9 @@ Item = dict[str, Any]
 _UUID_CHARACTERS = 36
 
 
-def call_api(client: APIClient, method: str, path: str, error_prefix: str, body: Content = None, **params: str) -> Any:
+def call_api(
+    client: APIClient, method: str, path: str, error_prefix: str, body: RequestBody = None, **params: str
+) -> Any:
     """
     Make a request, and return the agent's response as JSON.
 

@@ -26,7 +26,7 @@ from txconsul.records.history import KEY
 @command(
     Flag("by", STRING, "Only the changes by the token with this `accessor` ID, or its first 8 characters."),
     Flag("limit", UINT, "The most changes; 0 for all.", default=100),
-    Flag("since", STRING, "Only the changes since this `time`: a duration ago, such as 90m, or RFC 3339."),
+    Flag("since", STRING, "Only the changes since this `time`: a duration ago, such as 7d, a date, or RFC 3339."),
     FORMAT_FLAG,
     *HTTP_FLAGS,
     arguments=2,

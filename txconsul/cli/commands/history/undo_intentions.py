@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from txconsul.cli.commands.sets.cluster import DatacenterClient
+from txconsul.cli.objects.datacenter_client import DatacenterClient
 from txconsul.records.codec.apipath import api_path
 from txconsul.records.hidden_fields import hide
 from txconsul.records.history import INTENTIONS, Content

@@ -8,9 +8,9 @@ from txconsul.cli.commands.history.undo_outcomes import ChangedSince, cannot_und
 from txconsul.cli.commands.history_requests import Row
 from txconsul.cli.commands.kv.former_keys import entry_of
 from txconsul.cli.commands.kv.restorer import KeyRestorer, KeyResult, PresentKey, list_present, name_of, read_present
-from txconsul.cli.commands.sets.cluster import DatacenterClient, NeededPermission
 from txconsul.cli.go_error_messages import go_quoted
 from txconsul.cli.kv_requests import OPERATIONS_MAX
+from txconsul.cli.objects.datacenter_client import DatacenterClient, NeededPermission
 from txconsul.language.prefixes import common_prefix
 from txconsul.records.history import KEY
 

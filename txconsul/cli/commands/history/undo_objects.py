@@ -10,9 +10,9 @@ from txconsul.cli.commands.history.differences import difference_lines
 from txconsul.cli.commands.history.undo_intentions import ChangedIntentions, have_ids, write_by_id
 from txconsul.cli.commands.history.undo_outcomes import ChangedSince, cannot_undo, warn_of_sets
 from txconsul.cli.commands.history_requests import Row, read_changes
-from txconsul.cli.commands.sets.cluster import DatacenterClient
-from txconsul.cli.commands.sets.fields import as_json
 from txconsul.cli.control_characters import escaped_line
+from txconsul.cli.objects.datacenter_client import DatacenterClient
+from txconsul.cli.objects.differences import as_json
 from txconsul.records.acl.kinds import ACL_KINDS
 from txconsul.records.acl.requests import HIDDEN
 from txconsul.records.codec.apipath import api_path

@@ -13,7 +13,6 @@ from pathlib import Path
 from txconsul.cli.api_client import APIClient, ApiError
 from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.commands.progress import ProgressLines
-from txconsul.cli.commands.sets.cluster import DatacenterClient, find_datacenters
 from txconsul.cli.commands.sets.directory import SETTINGS_FILE, check_settings
 from txconsul.cli.commands.sets.kinds.config_entries import ENTRIES
 from txconsul.cli.commands.sets.kinds.keys import KEYS
@@ -23,6 +22,7 @@ from txconsul.cli.commands.sets.preparation import DENIED, read_stored
 from txconsul.cli.commands.sets.report import counted, one_line
 from txconsul.cli.http_flags import CLIENT_FLAGS, DATACENTER_FLAG, TENANCY_FLAGS
 from txconsul.cli.kv_requests import KeyAndValue, KeyDetails
+from txconsul.cli.objects.datacenter_client import DatacenterClient, find_datacenters
 from txconsul.errors import TxconsulError
 from txconsul.language.go.flags import STRING, Flag
 from txconsul.net.os_errors import system_error

@@ -8,19 +8,18 @@ from dataclasses import replace
 from typing import NamedTuple, Self
 
 from txconsul.cli.api_client import StatusError
-from txconsul.cli.commands.sets.cluster import DatacenterClient
 from txconsul.cli.commands.sets.findings import ProblemKind, RunStopped
 from txconsul.cli.commands.sets.marks import SetMark
 from txconsul.cli.commands.sets.objects import SetObject
 from txconsul.cli.commands.sets.record_format import (
-    MAY_BE_MISSING,
-    PENDING,
     RECORDS,
+    RecordedVersion,
     decode_record,
     digest_of,
     encode_record,
     receipt_key,
 )
+from txconsul.cli.objects.datacenter_client import DatacenterClient
 from txconsul.records.codec.apipath import key_path
 
 
@@ -38,7 +37,7 @@ class LastRun(NamedTuple):
     folder: str
     modify_index: int = 0
     key_prefix: str = ""
-    versions: Mapping[int, int] = frozendict()
+    versions: Mapping[int, RecordedVersion] = frozendict()
     receipt: frozenset[str] = frozenset()
 
     @classmethod
@@ -54,7 +53,7 @@ class LastRun(NamedTuple):
                 f" {owner} forgets what was changed or deleted by hand.",
             )
         record = cls(datacenter, owner, folder, found[0]["ModifyIndex"], *decoded)
-        if record.key_prefix and max(record.versions.values(), default=0) >= PENDING:
+        if record.key_prefix and any(one.is_pending for one in record.versions.values()):
             for stored in datacenter.read(key_path(receipt_key(owner))) or ():
                 words = b64decode(stored["Value"] or "").decode("latin-1").split()
                 return record._replace(receipt=frozenset([*words, str(stored["ModifyIndex"])]))
@@ -72,7 +71,8 @@ class LastRun(NamedTuple):
 
     def has_left(self, one: SetObject) -> bool:
         """Return whether the last run has certainly left an object in the cluster."""
-        return not self.versions.get(digest_of(one.id), MAY_BE_MISSING) & MAY_BE_MISSING
+        recorded = self.versions.get(digest_of(one.id))
+        return recorded is not None and not recorded.may_be_missing
 
     def claim(self, stored: SetObject) -> SetMark | None:
         """Return what this record and an object's mark say together; None if the object is not this set's."""
@@ -81,13 +81,13 @@ class LastRun(NamedTuple):
             return None
         if recorded is None:  # a valid mark may be an old one, which was written back
             return SetMark(self.owner, is_edited=mark.is_edited or bool(self.modify_index))
-        if recorded % MAY_BE_MISSING == stored.version:
+        if recorded.version == stored.version:
             return SetMark(self.owner)
         if stored.kind.HAS_MARKS:
             is_by_a_run = bool(mark.owner) and not mark.is_edited
         else:
             is_by_a_run = str(stored.stored["ModifyIndex"]) in self.receipt
-        return SetMark(self.owner, is_edited=not (recorded & PENDING and is_by_a_run))
+        return SetMark(self.owner, is_edited=not (recorded.is_pending and is_by_a_run))
 
 
 def claimed(stored: SetObject, records: Iterable[LastRun]) -> SetObject:

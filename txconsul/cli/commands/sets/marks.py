@@ -10,8 +10,8 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterable
-from typing import NamedTuple
+from collections.abc import Iterable, Mapping
+from typing import Any, NamedTuple
 from zlib import crc32
 
 #: The key of the mark in C{Meta}.
@@ -71,6 +71,32 @@ def split_mark(description: str) -> tuple[str, str]:
     """Return the description of an ACL object without its mark, and the mark; empty if it has none."""
     match = _IN_DESCRIPTION.search(description)
     return _IN_DESCRIPTION.sub("", description), match[1] if match else ""
+
+
+def take_mark(fields: Mapping[str, Any]) -> tuple[dict[str, Any], str]:
+    """
+    Return the API's fields of a config entry or an ACL object without its mark, and the mark; empty if it has none.
+
+    >>> take_mark({"Kind": "mesh", "Meta": {META_KEY: "shop:fe73b120:2289550a"}})
+    ({'Kind': 'mesh'}, 'shop:fe73b120:2289550a')
+    """
+    if "Kind" in fields:
+        name, rest = "Meta", dict(fields.get("Meta") or {})
+        mark = rest.pop(META_KEY, "")
+        others: dict[str, Any] = {name: rest} if rest else {}
+    else:
+        name, (description, mark) = "Description", split_mark(fields.get("Description") or "")
+        others = {name: description} if description else {}
+    return {field: value for field, value in fields.items() if field != name} | others, mark
+
+
+def put_mark(fields: Mapping[str, Any], mark: str) -> dict[str, Any]:
+    """Return the API's fields of a config entry or an ACL object with a mark, unless that is empty."""
+    if not mark:
+        return dict(fields)
+    if "Kind" in fields:
+        return {**fields, "Meta": fields.get("Meta", {}) | {META_KEY: mark}}
+    return {**fields, "Description": with_mark(fields.get("Description", ""), mark)}
 
 
 def read_flags(flags: int, owners: Iterable[str], key: str, value: bytes) -> SetMark:

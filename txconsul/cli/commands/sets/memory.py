@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from txconsul.cli.api_client import StatusError
-from txconsul.cli.commands.sets.cluster import ClusterClient
 from txconsul.cli.commands.sets.directory import SetDirectory
 from txconsul.cli.commands.sets.findings import Findings, ProblemKind, RunStopped
 from txconsul.cli.commands.sets.kinds.keys import KEYS
@@ -12,6 +11,7 @@ from txconsul.cli.commands.sets.last_run import LastRun, all_records, claimed, r
 from txconsul.cli.commands.sets.objects import ObjectID, Objects, SetKind, SetObject
 from txconsul.cli.commands.sets.options import RunOptions
 from txconsul.cli.commands.sets.record_format import RECORDS
+from txconsul.cli.objects.datacenter_client import ClusterClient
 
 
 class SetMemory:

@@ -8,10 +8,10 @@ from copy import copy
 from typing import Any
 
 from txconsul.cli.api_client import APIClient, ApiError
-from txconsul.cli.commands.sets.cluster import find_datacenters
 from txconsul.cli.commands.sets.last_run import all_records
 from txconsul.cli.commands.sets.marks import META_KEY, read_mark, split_mark
 from txconsul.cli.commands.sets.record_format import digest_of
+from txconsul.cli.objects.datacenter_client import find_datacenters
 
 #: The folder of each kind that is no config entry's, and whether the primary datacenter has its record.
 _FOLDERS = {

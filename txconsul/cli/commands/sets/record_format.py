@@ -14,7 +14,7 @@ Each object has a row of 12 bytes, and the rows are sorted by digest. The bytes 
 compresses well: byte C{b} of row C{r} is at C{b * Count + r}. A row has two unsigned big-endian numbers:
 
   - 8 bytes: its digest minus that of the row before; for the first row, its digest.
-  - 4 bytes: its version, plus L{PENDING} and L{MAY_BE_MISSING}.
+  - 4 bytes: its version, plus C{2**31} if it is pending, plus C{2**30} if it may be missing. See L{RecordedVersion}.
 
 The digest is the first 6 bytes, big-endian, of the SHA-256 of C{TYPE:NAME} in UTF-8. C{TYPE} is C{key}, C{policy},
 C{role}, C{auth-method}, or the kind of a config entry. C{NAME} is a key's whole name; other names are in lower case.
@@ -23,10 +23,11 @@ An object belongs to the set if its digest has a row, whatever its version is, u
 
 >>> digest_of(("key", "shop/colour")), digest_of(("key", "shop/größe"))
 (31135984248877, 204849161836697)
->>> decode_record(
+>>> key_prefix, versions = decode_record(
 ...     b'{"Format": 1, "KeyPrefix": "shop/", "Count": 2,'
 ...     b' "Objects": "eJxjYGBgkJkb+DfzgLvdCwPdHAYwYOcEAE/bBXc="}'
 ... )
+>>> key_prefix, {digest: one.version for digest, one in versions.items()}
 ('shop/', {31135984248877: 7, 204849161836697: 9})
 """
 
@@ -39,18 +40,31 @@ from base64 import b64decode, b64encode
 from collections.abc import Mapping
 from hashlib import sha256
 from itertools import accumulate, pairwise
+from typing import NamedTuple
 
 #: The prefix of the keys with the records of all sets.
 RECORDS = "txconsul/sets/"
-#: Added to a version while a run writes the object.
-PENDING = 1 << 31
-#: Also added while a run creates or deletes it.
-MAY_BE_MISSING = 1 << 30
 #: The record of so many objects is below the 512 KiB that a key may have.
 OBJECTS_MAX = 45_000
 
 _FORMAT = 1
 _ROW = struct.Struct(">QI")
+_PENDING = 1 << 31
+_MAY_BE_MISSING = 1 << 30
+
+
+class RecordedVersion(NamedTuple):
+    """
+    What a record has for an object.
+
+    @ivar version: a result of L{as_version}; 0 for an object that a run is about to create.
+    @ivar is_pending: a run is writing the object, or was cut off then.
+    @ivar may_be_missing: that run creates or deletes it.
+    """
+
+    version: int
+    is_pending: bool = False
+    may_be_missing: bool = False
 
 
 def receipt_key(owner: str) -> str:
@@ -65,17 +79,19 @@ def digest_of(id: tuple[str, str]) -> int:
 
 def as_version(number: int) -> int:
     """Return what stands for a checksum or an index. It is never 0, which is the version of a missing object."""
-    return number % (MAY_BE_MISSING - 1) + 1
+    return number % (_MAY_BE_MISSING - 1) + 1
 
 
-def encode_record(key_prefix: str, versions: Mapping[int, int]) -> bytes:
+def encode_record(key_prefix: str, versions: Mapping[int, RecordedVersion]) -> bytes:
     """Return the value of a record's key. @param versions: by digest."""
-    rows = b"".join(_ROW.pack(digest - last, versions[digest]) for last, digest in pairwise([0, *sorted(versions)]))
+    rows = b"".join(
+        _ROW.pack(digest - last, _packed(versions[digest])) for last, digest in pairwise([0, *sorted(versions)])
+    )
     objects = b64encode(zlib.compress(b"".join(rows[at :: _ROW.size] for at in range(_ROW.size)))).decode()
     return json.dumps({"Format": _FORMAT, "KeyPrefix": key_prefix, "Count": len(versions), "Objects": objects}).encode()
 
 
-def decode_record(value: bytes) -> tuple[str, dict[int, int]] | None:
+def decode_record(value: bytes) -> tuple[str, dict[int, RecordedVersion]] | None:
     """Return the key prefix of a record, and its versions by digest; None if it is damaged, or has another format."""
     try:
         fields = json.loads(value)
@@ -87,4 +103,13 @@ def decode_record(value: bytes) -> tuple[str, dict[int, int]] | None:
         rows = [_ROW.unpack(columns[at::count]) for at in range(count)]
     except ValueError, TypeError, KeyError, RecursionError, zlib.error:
         return None
-    return key_prefix, dict(zip(accumulate(step for step, _ in rows), (version for _, version in rows), strict=True))
+    digests = accumulate(step for step, _ in rows)
+    return key_prefix, {digest: _unpacked(number) for digest, (_, number) in zip(digests, rows, strict=True)}
+
+
+def _packed(recorded: RecordedVersion) -> int:
+    return recorded.version | _PENDING * recorded.is_pending | _MAY_BE_MISSING * recorded.may_be_missing
+
+
+def _unpacked(number: int) -> RecordedVersion:
+    return RecordedVersion(number % _MAY_BE_MISSING, bool(number & _PENDING), bool(number & _MAY_BE_MISSING))

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections.abc import Container
 
-from txconsul.cli.commands.sets.cluster import ClusterClient, NeededPermission
 from txconsul.cli.commands.sets.comparison import SetComparison
 from txconsul.cli.commands.sets.directory import SetDirectory
 from txconsul.cli.commands.sets.findings import Findings, ProblemKind, RunStopped
@@ -17,7 +16,8 @@ from txconsul.cli.commands.sets.kinds.keys import KEYS
 from txconsul.cli.commands.sets.last_run import LastRun
 from txconsul.cli.commands.sets.memory import SetMemory, lacks_record
 from txconsul.cli.commands.sets.objects import Objects, SetChange, SetKind
-from txconsul.cli.commands.sets.record_format import MAY_BE_MISSING, OBJECTS_MAX, PENDING, digest_of, receipt_key
+from txconsul.cli.commands.sets.record_format import OBJECTS_MAX, RecordedVersion, digest_of, receipt_key
+from txconsul.cli.objects.datacenter_client import ClusterClient, NeededPermission
 from txconsul.records.codec.apipath import key_path
 
 #: How often a record is read again while other runs write it.
@@ -27,7 +27,9 @@ _TRIES = 5
 class RecordUpdate:
     """The writes of a run to one record. Its methods raise L{txconsul.cli.command_call.Failed}."""
 
-    def __init__(self, kind: SetKind, record: LastRun, found: dict[int, int], changes: list[SetChange]) -> None:
+    def __init__(
+        self, kind: SetKind, record: LastRun, found: dict[int, RecordedVersion], changes: list[SetChange]
+    ) -> None:
         """
         Prepare the update of a record.
 
@@ -54,7 +56,7 @@ class RecordUpdate:
 
     def note(self, made: SetChange) -> None:
         """Remember a change that has been made."""
-        self._outcomes[digest_of(made.target.id)] = None if made.is_deletion else made.target.version
+        self._outcomes[digest_of(made.target.id)] = None if made.is_deletion else RecordedVersion(made.target.version)
 
     def leave_pending(self, change: SetChange) -> None:
         """Remember that a change may or may not have been made."""
@@ -66,9 +68,10 @@ class RecordUpdate:
             return
         for _ in range(_TRIES):
             current = LastRun.read(self.record.datacenter, self.record.owner, self.record.folder)
-            versions: dict[int, int | None] = {**current.versions}
+            versions: dict[int, RecordedVersion | None] = {**current.versions}
             for digest, outcome in self._outcomes.items():
-                if versions.get(digest) == self._found.get(digest) or (versions.get(digest) or 0) & PENDING:
+                recorded = versions.get(digest)
+                if recorded == self._found.get(digest) or (recorded and recorded.is_pending):
                     versions[digest] = outcome
             merged = {digest: version for digest, version in versions.items() if version is not None}
             if (
@@ -109,19 +112,16 @@ def plan_updates(
                 updates.append(RecordUpdate(kind, former, rest, []))
                 recorded = {digest: former.versions[digest] for digest in moved} | recorded
                 owners.add(former.owner)
-        found = {
-            digest: version
-            for digest, version in recorded.items()
-            if digest not in seen and (not version & MAY_BE_MISSING if digest in named else may_be_hidden)
-        }
+        unseen = {digest: version for digest, version in recorded.items() if digest not in seen}
+        found = _still_recorded(unseen, named, may_be_hidden)
         for digest, one in seen.items():
             is_own = one.claim.owner in owners if digest in named else one.claim.owner == record.owner
             if not is_own or one.id in forgotten:
                 continue
             if not one.claim.is_edited or (digest in named and one.has_content_of(files.objects[one.id])):
-                found[digest] = one.version
+                found[digest] = RecordedVersion(one.version)
             elif digest in recorded:
-                found[digest] = recorded[digest] % MAY_BE_MISSING
+                found[digest] = RecordedVersion(recorded[digest].version)
         if changes or found != record.versions or (found and key_prefix != record.key_prefix):
             updates.append(RecordUpdate(kind, record._replace(key_prefix=key_prefix), found, changes))
             if (count := len(updates[-1].record.versions)) > OBJECTS_MAX:
@@ -141,10 +141,23 @@ def check_permissions(cluster: ClusterClient, updates: list[RecordUpdate], findi
         findings.refuse(ProblemKind.PERMISSION, message)
 
 
-def _pending_version(change: SetChange) -> int:
+def _still_recorded(
+    unseen: dict[int, RecordedVersion], named: set[int], may_be_hidden: bool
+) -> dict[int, RecordedVersion]:
+    """
+    Return those recorded objects that the cluster's list lacks, and that stay in the record nevertheless.
+
+    One that has a file stays if it was deleted by hand. One without a file stays only if the list may have hidden it.
+    """
+    deleted_by_hand = {digest: one for digest, one in unseen.items() if digest in named and not one.may_be_missing}
+    without_file = {digest: one for digest, one in unseen.items() if digest not in named}
+    return deleted_by_hand | without_file if may_be_hidden else deleted_by_hand
+
+
+def _pending_version(change: SetChange) -> RecordedVersion:
     if change.old is None:
-        return PENDING | MAY_BE_MISSING
-    return PENDING | MAY_BE_MISSING * change.is_deletion | change.old.version
+        return RecordedVersion(0, is_pending=True, may_be_missing=True)
+    return RecordedVersion(change.old.version, is_pending=True, may_be_missing=change.is_deletion)
 
 
 def _check_key_prefix(record: LastRun, key_prefix: str, unseen: set[int], findings: Findings) -> None:

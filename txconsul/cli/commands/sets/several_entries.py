@@ -5,11 +5,11 @@ from __future__ import annotations
 from txconsul.cli.api_client import APIClient, ApiError
 from txconsul.cli.command_call import Call, Failed, failing
 from txconsul.cli.commands.entries.file import load_entry
-from txconsul.cli.commands.sets.cluster import find_datacenters
 from txconsul.cli.commands.sets.findings import Findings, ProblemKind
 from txconsul.cli.commands.sets.kinds.config_entries import ENTRIES
 from txconsul.cli.commands.sets.objects import ObjectID, SetChange, SetObject, SetScope
 from txconsul.cli.commands.sets.report import show_findings
+from txconsul.cli.objects.datacenter_client import find_datacenters
 from txconsul.errors import TxconsulError
 from txconsul.records.config_entry.base import ConfigEntry
 

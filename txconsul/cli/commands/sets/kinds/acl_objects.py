@@ -7,10 +7,10 @@ from collections.abc import Iterable, Iterator
 from typing import Any, ClassVar
 
 from txconsul.cli.command_call import Failed
-from txconsul.cli.commands.sets.cluster import ClusterClient, DatacenterClient, NeededPermission
 from txconsul.cli.commands.sets.findings import ProblemKind, RunStopped
 from txconsul.cli.commands.sets.marks import SetMark, make_mark, read_mark, split_mark, with_mark
 from txconsul.cli.commands.sets.objects import CHANGED_MEANWHILE, SetChange, SetKind, SetObject, Unreadable
+from txconsul.cli.objects.datacenter_client import ClusterClient, DatacenterClient, NeededPermission
 from txconsul.records.codec.apipath import api_path
 
 

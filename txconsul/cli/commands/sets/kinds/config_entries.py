@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import json
 import re
 from collections.abc import Iterable, Iterator, Mapping
@@ -14,7 +15,6 @@ from msgspec.structs import replace
 from txconsul.basics.steps import finish
 from txconsul.cli.api_client import ApiError, StatusError
 from txconsul.cli.command_call import Failed
-from txconsul.cli.commands.sets.cluster import ClusterClient, DatacenterClient, NeededPermission
 from txconsul.cli.commands.sets.entry_order import ENTRY_KINDS, order_entries, record_of
 from txconsul.cli.commands.sets.fields import content_of
 from txconsul.cli.commands.sets.findings import Findings, ProblemKind, RunStopped
@@ -29,6 +29,7 @@ from txconsul.cli.commands.sets.objects import (
     SetObject,
     SetScope,
 )
+from txconsul.cli.objects.datacenter_client import ClusterClient, DatacenterClient, NeededPermission
 from txconsul.connect.envoy_validation import validate_entry
 from txconsul.errors import InvalidRequest, RequestRefused
 from txconsul.records.codec.apipath import api_path
@@ -123,6 +124,9 @@ class ConfigEntryKind(SetKind):
     ) -> list[SetChange]:
         return order_entries(changes, stored, _has_seen_all(cluster.primary), findings)
 
+    def differences(self, old: SetObject | None, new: SetObject) -> Iterable[str]:
+        return super().differences(old and _without_derived_fields(old), _without_derived_fields(new))
+
     def write(self, cluster: ClusterClient, owner: str, changes: list[SetChange]) -> Iterator[SetChange]:
         for change in changes:
             try:
@@ -184,6 +188,17 @@ def _without_legacy_fields(entry: ConfigEntry) -> ConfigEntry:
     if isinstance(entry, ServiceIntentionsConfigEntry) and entry.sources:
         return replace(entry, sources=tuple([one and replace(one, legacy_meta=None) for one in entry.sources]))
     return entry
+
+
+def _without_derived_fields(one: SetObject) -> SetObject:
+    """Drop what normalizing has added to intentions. It is in the checksums of marks, but tells a reader nothing."""
+    if one.type != ServiceIntentionsConfigEntry.KIND:
+        return one
+    sources = [
+        {name: value for name, value in source.items() if name not in ("Precedence", "Type")}
+        for source in one.content.get("Sources", ())
+    ]
+    return dataclasses.replace(one, content=one.content | {"Sources": sources})
 
 
 def _content(entry: ConfigEntry) -> dict[str, Any]:

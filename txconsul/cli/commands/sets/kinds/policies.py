@@ -12,12 +12,12 @@ from txconsul.acl.rule_parser import parse_simple_rules
 from txconsul.acl.rule_warnings import ineffective_parts
 from txconsul.acl.rules import read_rules
 from txconsul.cli.command_call import Failed
-from txconsul.cli.commands.sets.cluster import ClusterClient, DatacenterClient
-from txconsul.cli.commands.sets.fields import line_differences
 from txconsul.cli.commands.sets.kinds.acl_objects import ACLKind
 from txconsul.cli.commands.sets.kinds.text_files import name_and_text
 from txconsul.cli.commands.sets.marks import make_mark, split_mark, with_mark
 from txconsul.cli.commands.sets.objects import OF_THE_CLUSTER, SetFile, SetObject, SetScope
+from txconsul.cli.objects.datacenter_client import ClusterClient, DatacenterClient
+from txconsul.cli.objects.differences import line_differences
 from txconsul.language.credentials import without_passwords
 from txconsul.records.acl.builtin_policies import BUILTIN_POLICIES
 from txconsul.records.acl.objects import ACLPolicy

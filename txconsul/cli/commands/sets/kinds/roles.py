@@ -10,12 +10,12 @@ from msgspec.structs import replace
 from txconsul.acl.name_validation import is_role
 from txconsul.api.methods.acl.validation import merge_service_identities, normalize_role
 from txconsul.cli.command_call import Failed
-from txconsul.cli.commands.sets.cluster import ClusterClient, DatacenterClient
 from txconsul.cli.commands.sets.fields import content_of, in_order
 from txconsul.cli.commands.sets.kinds.acl_objects import ACLKind
 from txconsul.cli.commands.sets.kinds.text_files import decode_fields, json_file, parsed, take_field
 from txconsul.cli.commands.sets.marks import split_mark
 from txconsul.cli.commands.sets.objects import ObjectID, SetFile, SetObject, SetScope
+from txconsul.cli.objects.datacenter_client import ClusterClient, DatacenterClient
 from txconsul.records.acl.objects import ACLRole
 from txconsul.records.codec.json import from_json
 

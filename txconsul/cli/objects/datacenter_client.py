@@ -1,4 +1,4 @@
-"""The requests of a run: each goes to the datacenter that has its object."""
+"""Sends each request of C{apply}, C{export} and C{undo} to the datacenter that has its object."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from contextlib import suppress
 from itertools import batched
 from typing import Any, NamedTuple
 
-from txconsul.cli.api_client import APIClient, APIResponse, Content, StatusError
+from txconsul.cli.api_client import APIClient, APIResponse, RequestBody, StatusError
 
 #: The most permissions that an agent checks in one request.
 _PERMISSIONS_MAX = 64
@@ -43,7 +43,7 @@ class DatacenterClient:
         self.filtered: set[str] = set()
 
     def request(
-        self, method: str, path: str, body: Content = None, allowed: tuple[int, ...] = (200,), **params: str
+        self, method: str, path: str, body: RequestBody = None, allowed: tuple[int, ...] = (200,), **params: str
     ) -> APIResponse:
         """Make a request."""
         return self._client.call(method, path, self._params | params, body=body, allowed=allowed)
@@ -70,7 +70,7 @@ class DatacenterClient:
 
 class ClusterClient(NamedTuple):
     """
-    The datacenters of a run.
+    The datacenters of a command.
 
     @ivar local: the agent's datacenter, or that of C{-datacenter}. It has the auth methods and the keys.
     @ivar primary: it has the config entries, policies and roles. The indexes of their copies fail a check-and-set.

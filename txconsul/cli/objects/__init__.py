@@ -1,0 +1,1 @@
+"""What C{apply}, C{history} and C{undo} share: requests for objects in their datacenters, and their differences."""
