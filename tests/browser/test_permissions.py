@@ -10,6 +10,6 @@ class PermissionTests(MeshBrowserTestCase):
         permission = {"Action": "allow", "HTTP": {"PathExact": "/status"}}
         self.write("service-intentions", "db", Sources=[{"Name": "web", "Permissions": [permission]}])
         self.open("dc1/intentions/default:default:web:default:default:db")
-        self.sees("the request is denied if the caller's next intention is a plain deny")
+        self.sees("the default policy allows, the caller's next intention decides")
         self.choose("Decision", "Deny")
         self.sees("the default policy decides, even if another intention denies the caller")

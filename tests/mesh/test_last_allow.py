@@ -8,6 +8,9 @@ from tests.mesh.harness import MeshTestCase
 from tests.mesh.harness.pages import ROOT
 
 STATUS = {"Action": "allow", "HTTP": {"PathExact": "/status"}}
+ADMIN = {"Action": "allow", "HTTP": {"PathRegex": "/adm.*", "Methods": ["GET"]}}
+DENIAL = {**ADMIN, "Action": "deny"}
+BY_HEADER = {"Action": "allow", "HTTP": {"Header": [{"Name": "x-team", "Present": True}]}}
 ALLOWING = {"default_intention_policy": "allow"}
 
 
@@ -43,14 +46,21 @@ class LastAllowTests(MeshTestCase):
         self.assertOpen("web /status", "shop /status", "shop /admin")
         self.write("*", shop="deny")
         self.assertOpen("web /status", "web /admin", "shop /status")
+        self.write("*", all="deny")
+        self.write("api", web=[ADMIN], all=[STATUS])
+        self.assertOpen("web /status", "web /admin", "shop /status")
+        self.write("api", web=[BY_HEADER], shop=[ADMIN], all=[STATUS])
+        self.assertOpen("web /status", "shop /status", "shop /admin")
+        self.write("api", web=[STATUS], shop=[ADMIN], all=[DENIAL, {**STATUS, "Action": "deny"}])
+        self.assertOpen("web /status", "shop /admin")
 
     def test_sidecar(self):
-        """A sidecar denies the other paths to exactly those callers whose next intention is a deny."""
+        """A sidecar denies the other paths exactly where the caller's next intentions deny them."""
         self.open.service("api")
         self.check()
 
     def test_terminatingGateway(self):
-        """A terminating gateway denies the other paths to exactly those callers whose next intention is a deny."""
+        """A terminating gateway denies the other paths exactly where the caller's next intentions deny them."""
         self.open.external_service("api")
         self.open.write(Kind="terminating-gateway", Name="out", Services=[{"Name": "api"}])
         self.open.gateway("terminating-gateway", "out")
@@ -59,15 +69,25 @@ class LastAllowTests(MeshTestCase):
     def test_upgradeStep(self):
         """The upgrade step's command finds the intentions that change, and its permission opens the other paths."""
         needs("jq")
-        text = (ROOT / "docs" / "upgrading-older.md").read_text()
+        text = (ROOT / "docs" / "upgrading.md").read_text()
         program = re.search(r"intention list -format=json \| jq -r '(.*?)'", text, re.DOTALL)[1]
         self.open.service("api")
         self.callers = {"web": self.open.service("web", upstreams=["api"]).upstreams["api"]}
-        self.write("*", all="deny")
-        self.write("api", web=[STATUS], shop=[STATUS, {**STATUS, "Action": "deny"}], cart="allow")
-        listed = self.open.agent.command("intention", "list", "-format=json").out
-        found = subprocess.run(["jq", "-r", program], input=listed, capture_output=True, check=True)
-        self.assertEqual(found.stdout, b"web => api\n")
+        sources = {"web": [STATUS], "shop": [STATUS, DENIAL], "cart": "allow"}
+
+        def found():
+            listed = self.open.agent.command("intention", "list", "-format=json").out
+            return subprocess.run(["jq", "-r", program], input=listed, capture_output=True, check=True).stdout
+
+        self.write("*", all="allow", cart="deny")
+        self.write("other", all="deny")
+        self.write("api", **sources)
+        self.assertEqual(found(), b"")
+        self.write("api", all=[STATUS])
+        self.assertEqual(found(), b"* => api\n")
+        self.write("api", **sources, all=[DENIAL])
+        self.assertEqual(found(), b"web => api\n")
+        self.assertOpen("web /status")
         self.assertIn('{ Action = "allow", HTTP { PathPrefix = "/" } }', text)
-        self.write("api", web=[STATUS, {"Action": "allow", "HTTP": {"PathPrefix": "/"}}])
+        self.write("api", web=[STATUS, {"Action": "allow", "HTTP": {"PathPrefix": "/"}}], all=[DENIAL])
         self.assertOpen("web /status", "web /admin")

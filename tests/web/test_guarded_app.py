@@ -118,7 +118,7 @@ class GuardedAppTests(SynchronousTestCase):
         """
         compiling = Mock(wraps=request_matchers._whole_text_pattern)
         self.patch(request_matchers, "_whole_text_pattern", compiling)
-        self.set_patterns([f"/{number}" for number in range(20)])
+        self.set_patterns([*(f"/{number}" for number in range(19)), "/.*"])
         asyncio.run(self.request("http"))
         self.assertEqual(compiling.call_count, 2 * 20)  # for the path as it is sent, and decoded
 

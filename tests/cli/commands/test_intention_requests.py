@@ -1,9 +1,17 @@
 """C{intention check} for one request, and C{intention create -replace}, with intentions of a config entry."""
 
 import json
+from itertools import product
+from random import Random
 
+from tests import seeds, slow
 from tests.agent.cluster.one_server import HTTP, OneServerTestCase
 from tests.agent.doctor.faults import ACL
+from tests.connect.envoy.random_intentions import CALLERS, REQUESTS, random_intentions, sources_for
+from tests.connect.envoy.rbac_evaluation import TRUST, lets_in
+from txconsul.connect.envoy.builders.rbac import rbac_rules
+from txconsul.records.codec.json import from_json
+from txconsul.records.mesh.intentions import Intention
 from txconsul.testing import MemoryCluster
 
 PERMISSIONS = [
@@ -11,6 +19,7 @@ PERMISSIONS = [
     {"Action": "allow", "HTTP": {"PathPrefix": "/v1/", "Methods": ["GET"]}},
     {"Action": "allow", "HTTP": {"Header": [{"Name": "X-Team", "Exact": "a=b"}]}},
 ]
+HEALTH = {"Action": "allow", "HTTP": {"PathExact": "/health"}}
 JWT = {"Providers": [{"Name": "login"}]}
 
 
@@ -64,11 +73,58 @@ class CheckTests(EntryTestCase):
         self.assertChecks(["-path=/v1/admin"], 0, "The intention shop => api", "shop")
 
     def test_nextIntention(self):
-        """A request that matches no permission gets the default, until a plain deny follows the last C{allow}."""
+        """A request that matches no permission gets the default, until an intention follows the last C{allow}."""
         self.begin()
         self.assertChecks(["-path=/other"], 0, "the default policy decides")
         self.write("*", {"Name": "*", "Action": "deny"})
-        self.assertChecks(["-path=/other"], 1, "the intention * => * decides")
+        self.assertChecks(["-path=/other"], 1, "No permission of web => api matches. The intention * => * decides")
+
+    def test_permissionOfNextIntention(self):
+        """A permission of the next intention is named if it decides, and so is each intention that was passed."""
+        self.begin()
+        self.write("api", {"Name": "web", "Permissions": PERMISSIONS}, {"Name": "*", "Permissions": [HEALTH]})
+        self.write("*", {"Name": "*", "Action": "deny"})
+        self.assertChecks(["-path=/health"], 0, "Permission 1 of * => api decides")
+        self.assertChecks(["-path=/other"], 1, "No permission of web => api or * => api matches. The intention * => *")
+
+    def test_nextIntentionIfDefaultDenies(self):
+        """Where the default denies, the next intention gets no request."""
+        self.begin(configuration={"default_intention_policy": "deny"})
+        self.write("*", {"Name": "*", "Action": "allow"})
+        self.assertChecks(["-path=/other"], 1, "the default policy decides")
+
+    def test_jwtOfNextIntention(self):
+        """A later intention's JWT makes the check fail only for the requests that this intention gets."""
+        self.begin()
+        self.write("*", {"Name": "*", "Action": "allow"}, JWT=JWT)
+        self.assertChecks(["-path=/other"], 2, "* => * allows the request only with a valid JWT")
+        self.assertChecks(["-path=/v1/x"], 0, "Permission 2 of web => api")
+
+    @slow
+    def test_agreesWithEnvoy(self):
+        """For random intentions, the verdict is that of Envoy's rules."""
+        self.begin()
+        for seed in seeds("intention check agrees with Envoy", 6):
+            random = Random(seed)
+            intentions = random_intentions(random)
+            for destination in ("api", "*"):
+                self.write(destination, *sources_for(intentions, destination))
+            records = [from_json(Intention, one) for one in intentions]
+            rules = rbac_rules(records, TRUST, default_allow=True, is_http=True)
+            for caller, (method, path) in random.sample([*product(CALLERS, REQUESTS)], 8):
+                is_allowed = lets_in(rules, caller, {":method": method, ":path": path})
+                self.assertChecks([f"-method={method}", f"-path={path}"], 0 if is_allowed else 1, "decides", caller)
+
+    def test_pythonDeniesDecodedPath(self):
+        """The verdict is Envoy's, and standard error says that a Python service denies the decoded path."""
+        self.begin([{"Action": "deny", "HTTP": {"PathRegex": "/v1/admin.*"}}])
+        self.assertChecks(["-path=/v1%2Fadmin"], 0, "A Python service without a sidecar denies the request")
+        self.assertNotIn("Python", self.command("intention", "check", "-path=/v1%2Fitems", "web", "api").err)
+
+    def test_pythonChecksNoJwt(self):
+        """Standard error says that a Python service denies all requests of a caller whose intention has a JWT."""
+        self.begin([{**PERMISSIONS[1], "JWT": JWT}, HEALTH])
+        self.assertChecks(["-path=/health"], 0, "denies the request, because its intention asks for a token")
 
     def test_defaultIntentionPolicy(self):
         """The setting C{default_intention_policy} decides if nothing matches."""

@@ -32,7 +32,7 @@ def _is(principal: dict[str, Any], uri: str, request: Request) -> bool:
         return all(_is(one, uri, request) for one in value["ids"])
     if kind == "or_ids":
         return any(_is(one, uri, request) for one in value["ids"])
-    if kind in ("any", "metadata", "header"):
+    if kind in ("any", "metadata", "header", "url_path"):
         return _permitted(principal, request)
     if kind == "not_id":
         return not _is(value, uri, request)

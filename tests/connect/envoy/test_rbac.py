@@ -38,7 +38,7 @@ def is_allowed(intentions: list[Intention], source: str, request: Request | None
 
     @param request: None if only a connection is known.
     """
-    for position, one in enumerate(intentions):
+    for one in intentions:
         if one.source_name in (source, ANY):
             if _lacks_token(one.jwt, request) or (one.permissions and request is None):
                 return False
@@ -52,8 +52,8 @@ def is_allowed(intentions: list[Intention], source: str, request: Request | None
                 judged = request if allows else merged
                 if permission.http is None or _is_meant(permission.http, judged, permission.action):
                     return allows
-            later = [other.action for other in intentions[position + 1 :] if other.source_name in (source, ANY)]
-            return default and not (one.permissions[-1].action == "allow" and later[:1] == ["deny"])
+            if not default or one.permissions[-1].action == "deny":
+                break
     return default
 
 
@@ -243,8 +243,8 @@ class RulesTests(SynchronousTestCase):
         """After a last C{deny}, the default decides about the other paths."""
         self.assertEqual(self.unmatched(("web", ""), (ANY, "deny"), last="deny"), ["web"])
 
-    def test_onlyNextIntention(self):
-        """A deny that is not the caller's next intention closes no path."""
+    def test_plainAllowBeforeDeny(self):
+        """A deny behind a plain allow closes no path."""
         self.assertEqual(self.unmatched(("web", ""), ("web", "allow"), (ANY, "deny")), ["web"])
 
     def test_callersOfWildcard(self):

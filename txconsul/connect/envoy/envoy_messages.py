@@ -171,7 +171,8 @@ Policy: 1 permissions Permission*, 2 principals Principal*
 Permission: 1 and_rules Permissions, 2 or_rules Permissions, 3 any bool, 4 header HeaderMatcher, 8 not_rule Permission,
     10 url_path PathMatcher
 Permissions: 1 rules Permission*
-Principal: 1 and_ids Principals, 2 or_ids Principals, 3 any bool, 4 authenticated Authenticated, 8 not_id Principal
+Principal: 1 and_ids Principals, 2 or_ids Principals, 3 any bool, 4 authenticated Authenticated,
+    6 header HeaderMatcher, 8 not_id Principal, 9 url_path PathMatcher
 Principals: 1 ids Principal*
 Authenticated: 2 principal_name StringMatcher
 """

@@ -15,7 +15,6 @@ from txconsul.connect.envoy.envoy_protobuf import Message, declare
 
 declare(
     """
-Principal: 6 header HeaderMatcher
 HeaderMutation = envoy.extensions.filters.http.header_mutation.v3.HeaderMutation: 1 mutations Mutations
 Mutations: 1 request_mutations HeaderMutationRule*
 HeaderMutationRule: 1 remove

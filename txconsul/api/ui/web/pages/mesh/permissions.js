@@ -82,7 +82,7 @@ function Permission({ permission, number, onChange, onRemove, onMoveUp }) {
 
 const withoutMatch = (permissions) =>
   permissions.at(-1)?.Action === "allow"
-    ? "If none fits, the request is denied if the caller's next intention is a plain deny, such as one for all" +
+    ? "If none fits and the default policy allows, the caller's next intention decides, such as one for all" +
       " services. Otherwise the default policy decides."
     : "If none fits, the default policy decides, even if another intention denies the caller.";
 
