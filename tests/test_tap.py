@@ -3,8 +3,11 @@
 import os
 import re
 from contextlib import chdir
-from functools import reduce
+from functools import partial, reduce
+from ipaddress import ip_interface
+from itertools import product
 from pathlib import Path
+from random import Random
 from unittest.mock import Mock
 
 from twisted.application.service import IServiceMaker
@@ -17,11 +20,13 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.net.tls.issued import CA, certificate_pem
 from txconsul import tap
-from txconsul.agent.lifecycle import loopback_mark
+from txconsul.agent.lifecycle import loopback_mark, startup_validation
 from txconsul.agent.listeners.http import ui_url
-from txconsul.configuration import AGENT_FLAGS, AgentConfiguration, agent_flags
+from txconsul.configuration import AGENT_FLAGS, AgentConfiguration, HostInfo, agent_flags, load
 from txconsul.configuration.decode import decode
+from txconsul.configuration.secured import is_loopback
 from txconsul.storage.disk_thread import Inline
+from txconsul.system.network_interfaces import Interface
 from txconsul.tap import Options
 
 
@@ -200,18 +205,30 @@ class LoopbackTests(SynchronousTestCase):
         self.patch(tap, "process_status", Mock())
         self.patch(tap, "DiskThread", lambda reactor, name: Inline())
         self.patch(tap._AgentProcess, "_add_agent", Mock())
+        interfaces = [
+            Interface("eth0", ip_interface("10.0.0.1/24"), default=True),
+            Interface("docker0", ip_interface("172.17.0.1/16")),
+        ]
+        self.patch(loopback_mark, "read_interfaces", lambda: interfaces)
+        self.patch(startup_validation, "load", partial(load, host=HostInfo(interfaces=lambda: interfaces)))
 
     def start(self, *arguments: str, listens: bool = True) -> AgentConfiguration:
         """Start a server up to the point where it would open its data, and return the configuration of a reload."""
         options = Options()
         options.parseOptions(["--server", f"--data-dir={self.directory}", *arguments])
-        self.service = service = tap._AgentProcess(options, Mock())
+        service = tap._AgentProcess(options, Mock())
         service.startService()
         if listens:
             service._on_listening()
         (self.directory / "node-id").touch()
         self.assertEqual(options.reread().rpc_bind, options.configuration.rpc_bind)
         return options.reread()
+
+    def listening(self, **hosts: str) -> str:
+        return "--hcl=addresses { " + ", ".join(f'{name} = "{host}"' for name, host in hosts.items()) + " }"
+
+    def is_closed(self, one: AgentConfiguration) -> bool:
+        return all(is_loopback(address.host) for address in (one.rpc_bind, one.serf_lan_bind, one.serf_wan_bind))
 
     def add_files(self, *names: str) -> None:
         self.directory = Path(self.mktemp())
@@ -261,6 +278,7 @@ class LoopbackTests(SynchronousTestCase):
         advertise = "--advertise=10.0.0.1"
         for argument in (
             *("--bind=10.0.0.1", "--serf-lan-bind=10.0.0.1", "--serf-wan-bind=10.0.0.1", advertise),
+            *('--hcl=advertise_addr_ipv4 = "10.0.0.1"', '--hcl=advertise_addr_wan_ipv6 = "fd00::1"'),
             *("--advertise-wan=10.0.0.1", "--bootstrap-expect=1", "--read-replica", "--transport=wan=twisted"),
             *(f"--config-file={file}", "--hcl=bootstrap_expect = 1", "--secure", "--encrypt=" + "A" * 43 + "="),
         ):
@@ -272,7 +290,7 @@ class LoopbackTests(SynchronousTestCase):
     def test_joining(self) -> None:
         """A flag for joining is meant for a cluster."""
         for flag in ("--join", "--retry-join", "--join-wan", "--retry-join-wan"):
-            self.assertFalse(self.start(flag, "10.0.0.1", listens=False).is_loopback_only, flag)
+            self.assertFalse(self.start(flag, "10.0.0.1", "--bind=127.0.0.1", listens=False).is_loopback_only, flag)
 
     def test_clusterKeys(self) -> None:
         """Each key that counts as about other agents is a setting."""
@@ -294,31 +312,61 @@ class LoopbackTests(SynchronousTestCase):
             for arguments in ([argument], [], [argument], []):
                 self.assertEqual(self.start(*arguments).rpc_bind.host, "127.0.0.1", argument)
 
-    def test_servesOtherMachines(self) -> None:
-        """With HTTP or DNS beyond loopback, only that start listens on the network."""
-        for argument in ("--client=0.0.0.0", '--hcl=addresses { dns = "10.0.0.1" }', '--hcl=addresses { http = "::" }'):
+    def test_loopbackAddresses(self) -> None:
+        """An address for other agents that is on loopback opens no port, in that start or the next."""
+        for flag in ("--bind", "--advertise", "--advertise-wan", "--serf-lan-bind", "--serf-wan-bind"):
             self.add_files()
-            self.assertEqual([self.start(*one).rpc_bind.host for one in ([argument], [])], ["0.0.0.0", "127.0.0.1"])
+            started = [self.start(f"{flag}=127.0.0.5"), self.start()]
+            self.assertEqual([self.is_closed(one) for one in started], [True, True], flag)
+
+    def test_loopbackAsGiven(self) -> None:
+        """A server listens on the loopback address that it was given and advertises it, whatever else it serves."""
+        for argument, host in product(("--bind", "--advertise"), ("127.0.0.5", "::1")):
+            one = self.start(f"{argument}={host}", "--client=0.0.0.0")
+            self.assertEqual((one.rpc_bind.host, one.advertise_address, one.refuses_joins), (host, host, False))
+
+    def test_anyListeners(self) -> None:
+        """With any hosts for gRPC, HTTP and DNS, RPC and gossip are closed, and a listener has the advertised one."""
+        random, hosts = Random(1), ("127.0.0.1", "0.0.0.0", "::", "10.0.0.1", "172.17.0.1", "192.0.2.1")
+        for _ in range(20):
+            chosen = {name: random.choice(hosts) for name in ("grpc_tls", "http", "dns")}
+            one = self.start(self.listening(**chosen))
+            served = {"10.0.0.1" if host in ("0.0.0.0", "::") else host for host in chosen.values()} - {"127.0.0.1"}
+            self.assertTrue(self.is_closed(one), chosen)
+            self.assertIn(one.advertise_address, served or {"127.0.0.1"}, chosen)
+
+    def test_advertisedAddress(self) -> None:
+        """The usual address is advertised if a listener covers it, and otherwise that of gRPC, HTTP or DNS."""
+        for hosts, expected in (
+            ({"grpc_tls": "192.0.2.1", "dns": "0.0.0.0"}, "10.0.0.1"),
+            ({"grpc_tls": "192.0.2.1", "dns": "10.0.0.1"}, "10.0.0.1"),
+            ({"grpc_tls": "192.0.2.1", "http": "192.0.2.2", "dns": "192.0.2.3"}, "192.0.2.1"),
+            ({"http": "192.0.2.2", "dns": "192.0.2.3"}, "192.0.2.2"),
+            ({"dns": "192.0.2.3"}, "192.0.2.3"),
+        ):
+            self.assertEqual(self.start(self.listening(**hosts)).advertise_address, expected, hosts)
+
+    def test_refusesJoins(self) -> None:
+        """Only a server that advertises an address on which its gossip does not listen refuses joins."""
+        started = [self.start(*arguments) for arguments in ([], ["--client=0.0.0.0"])]
+        self.assertEqual([one.refuses_joins for one in started], [False, True])
+
+    def test_adviceOnSeveralAddresses(self) -> None:
+        """The flags that the warning about several addresses advises choose one, and open no port."""
+        (warning,) = [one for one in self.start("--client=0.0.0.0").warnings if "several private" in one]
+        advice = warning.partition("start it with ")[2].replace("ADDRESS", "172.17.0.1").split()
+        advised = self.start("--client=0.0.0.0", *advice)
+        self.assertEqual(advised.advertise_address, "172.17.0.1")
+        self.assertEqual([self.is_closed(advised), self.is_closed(self.start())], [True, True])
+
+    def test_noAdviceWithoutChoice(self) -> None:
+        """A server that serves no or one address has no warning about the machine's other addresses."""
+        for arguments in ([], ["--client=172.17.0.1"]):
+            self.assertNotIn("several private", "".join(self.start(*arguments).warnings))
 
     def test_unixSocket(self) -> None:
         """HTTP at a Unix socket serves no other machine."""
-        self.assertTrue(self.start('--hcl=addresses { http = "unix:///run/agent.sock" }').is_loopback_only)
-
-    def host_after_members(self, count: int, *arguments: str) -> str:
-        """Return where a start without flags listens, after one whose gossip pool had so many members."""
-        self.start(*arguments)
-        self.service._on_gossip_event(Mock(core=Mock(members=range(count))), Mock())
-        return self.start().rpc_bind.host
-
-    def test_joined(self) -> None:
-        """A server that serves other machines stays on the network once another agent has joined."""
-        self.assertEqual(
-            [self.host_after_members(count, "--client=0.0.0.0") for count in (1, 2)], ["127.0.0.1", "0.0.0.0"]
-        )
-
-    def test_joinedOnLoopback(self) -> None:
-        """An agent that joins on loopback leaves the mark."""
-        self.assertEqual(self.host_after_members(2), "127.0.0.1")
+        self.assertEqual(self.start(self.listening(http="unix:///run/agent.sock")).advertise_address, "127.0.0.1")
 
     def test_failedStart(self) -> None:
         """A start with C{--bind} that does not open its ports leaves the mark."""

@@ -153,6 +153,16 @@ class ShellTests(SynchronousTestCase):
         self.check("txconsul kv get greeting", "hello")
         self.check("sleep 1; test -e txconsul-data/loopback-only")  # RPC has not left loopback
 
+    def test_servesOthersOnly(self) -> None:
+        """A first server that advertises the address of its DNS refuses even a local agent, and names C{--bind}."""
+        self.check("ip address add 10.9.8.7/32 dev lo")
+        self.check("""twist txconsul --server --hcl 'addresses { dns = "10.9.8.7" }' >first.log &""")
+        self.check("sleep 1; txconsul kv put greeting hello", "Success!...")
+        self.check("txconsul agent -node=b -bind=127.0.0.2 -client=127.0.0.2 -data-dir=b >second.log &")
+        for address, target in (("127.0.0.2", "127.0.0.1"), ("127.0.0.1", "127.0.0.2")):
+            self.check(f"sleep 1; txconsul join -http-addr={address}:8500 {target} 2>&1 | grep -q -e '--bind ADDRESS'")
+        self.check("txconsul members -http-addr=127.0.0.2:8500", "Node...", "b ...")
+
     def test_datacenter(self) -> None:
         """The datacenter of Getting started survives its leader, and its last step leaves no process and no file."""
         self.check("mkdir scratch && cd scratch")

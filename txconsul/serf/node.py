@@ -384,6 +384,8 @@ class SerfNode:
 
     def member_refusal(self, member: SwimMember) -> str:
         """Why to refuse one member; empty to accept it."""
+        if self.settings.closed_because and member.name != self.name:
+            return self.settings.closed_because
         if self._allows is not None and member.name != self.name and not self._allows(member.addr):
             return f"{ip_address(member.addr)} is not allowed"
         return "" if self._refuse is None else self._refuse([self._member(member)])

@@ -24,6 +24,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     @ivar coordinates: whether to compute network coordinates.
     @ivar resolves_conflicts: if two nodes have the same name, whether the pool votes on which one must stop.
     @ivar serves_key_queries: whether other members may list and change this node's keys.
+    @ivar closed_because: why this node refuses all other members; empty if it accepts them.
     @ivar reconnect_timeout: how long a failed member is retried and kept.
     @ivar tombstone_timeout: how long a member that left is kept.
     @ivar leave_propagate_delay: how long a leaving node keeps running, so that its messages arrive.
@@ -38,6 +39,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     coordinates: bool = True
     resolves_conflicts: bool = True
     serves_key_queries: bool = True
+    closed_because: str = ""
     reap_interval: float = 15.0
     reconnect_interval: float = 30.0
     reconnect_timeout: float = 24 * 3600.0

@@ -83,6 +83,9 @@ class SwimDelegate(SwimHooks):
     def has_broadcasts(self) -> bool:
         return any(map(len, self._node.queues))
 
+    def refuse_push_pull(self) -> str:
+        return self._node.settings.closed_because
+
     def refuse_alive(self, member: SwimMember) -> str:
         return self._node.member_refusal(member)
 

@@ -35,6 +35,10 @@ class SwimHooks:
         """Whether L{broadcasts} would return any message if there were room."""
         return False
 
+    def refuse_push_pull(self) -> str:
+        """Why to show the pool to nobody; empty to respond. The other node gets this text as an error."""
+        return ""
+
     def refuse_alive(self, member: SwimMember) -> str:
         """Why to refuse a member; empty to accept it."""
         return ""
