@@ -20,7 +20,7 @@ from txconsul.door.overload import bounds
 from txconsul.door.pending_writes import RECORDED, PendingWrite
 from txconsul.door.retries import Hold, Retry, RouteAgain
 from txconsul.door.server_context import ServerContext
-from txconsul.errors import InvalidRequest, NoLeader, NoSpaceAtOthers, RequestRefused
+from txconsul.errors import ACLWriteDuringRestore, InvalidRequest, NoLeader, NoSpaceAtOthers, RequestRefused
 from txconsul.metrics.instruments import Sample
 from txconsul.records.base import Record
 from txconsul.records.command import Command
@@ -275,6 +275,8 @@ class _Write(msgspec.Struct, eq=False):
         """
         if failure.check(NoLeader):  # it was not proposed, so it is safe to repeat
             return self.writes.hold(self.method, self.request, self.context, self.retry, failure)
+        if failure.check(ACLWriteDuringRestore):  # like other writes, it waits for as long as the restore takes
+            return self.writes.hold(self.method, self.request, self.context, None, failure)
         if self.method.refusal and isinstance(failure.value, RequestRefused):
             raise InvalidRequest(f"{self.method.refusal}: {failure.value}")
         return failure

@@ -6,13 +6,14 @@ from tests.api.methods.serving import Served
 from tests.leader.secure.founded import id_of
 from txconsul.basics.steps import finish
 from txconsul.language.go.time import pack_time
+from txconsul.leader.secure.last_restore import Descent
 from txconsul.leader.secure.management_tokens import DROPPED, FORGOTTEN, Circumstances, choose_management_tokens
 from txconsul.leader.secure.saved_contents import SavedContents
 from txconsul.records.acl.builtin_policies import MANAGEMENT
 from txconsul.records.acl.objects import ACLLink, ACLRole, ACLToken
 from txconsul.records.operator.autopilot import SystemMetadataEntry
 from txconsul.records.raft.log import NO_TIME
-from txconsul.state.acl.deletion_notes import DROPPED_KEY, note_key
+from txconsul.state.acl.deletion_notes import DROPPED_KEY, LAST_RESTORE_KEY, note_key
 from txconsul.state.db.uuid_keys import digits
 
 
@@ -43,8 +44,16 @@ class TokenTests(SynchronousTestCase):
         self.running.metadata.put(note.key, note)
         return note
 
-    def choose(self, is_same_cluster=True, **fields):
-        return finish(choose_management_tokens(self.running, self.saved, Circumstances(is_same_cluster, **fields)))
+    def choose(self, is_same_cluster=True, known_index=-1, **fields):
+        self.saved.notes[LAST_RESTORE_KEY] = SystemMetadataEntry(key=LAST_RESTORE_KEY, value="line")
+        circumstances = Circumstances(is_same_cluster, Descent({"line": known_index}), **fields)
+        return finish(choose_management_tokens(self.running, self.saved, circumstances))
+
+    def test_knownInPart(self):
+        """Of a snapshot that is later than every known state, only the tokens that a known state had are deleted."""
+        known = self.save(token("a", create_index=10))
+        self.save(token("b", create_index=11))
+        self.assertEqual(self.choose(known_index=10).left_out, [known])
 
     def test_createdAgain(self):
         """A token that was deleted after the snapshot and exists again is not left out."""
@@ -91,13 +100,13 @@ class TokenTests(SynchronousTestCase):
     def test_expired(self):
         """A token that has expired since the snapshot does not count as deleted."""
         self.save(token("brief", expiration_time=pack_time(10**18)))
-        left_out = [len(self.choose(is_continued=True, now=now).left_out) for now in (10**18 - 1, 10**18)]
+        left_out = [len(self.choose(known_index=20, now=now).left_out) for now in (10**18 - 1, 10**18)]
         self.assertEqual(left_out, [1, 0])
 
     def test_zeroTime(self):
         """A deleted token is left out if its expiration time is Go's zero time, which means that it never expires."""
         deleted = self.save(token("a", expiration_time=NO_TIME))
-        self.assertEqual(self.choose(is_continued=True).left_out, [deleted])
+        self.assertEqual(self.choose(known_index=20).left_out, [deleted])
 
     def test_createdAgainBeforeSnapshot(self):
         """The caller's token is kept if the snapshot has both the token and a note of its earlier deletion."""
@@ -122,5 +131,5 @@ class TokenTests(SynchronousTestCase):
     def test_forgottenDeletions(self):
         """A dropped note causes a warning only if the snapshot is the cluster's own and a restore lies in between."""
         self.running.metadata.put(DROPPED_KEY, SystemMetadataEntry(key=DROPPED_KEY, value="30"))
-        choices = self.choose(), self.choose(is_continued=True), self.choose(is_same_cluster=False)
+        choices = self.choose(), self.choose(known_index=20), self.choose(is_same_cluster=False)
         self.assertEqual([choice.notices for choice in choices], [[FORGOTTEN], [], []])

@@ -1,17 +1,50 @@
 """
-Decides which management tokens a secured cluster has after a restore.
+Decides which tokens with C{acl:write} a secured cluster has after a restore.
 
 A token that was deleted may have leaked, so it must not come back. But a restore must also undo mistakes, such as
 rights that a script or a leaked token has given. So present tokens stay only where the operator may have no other.
+A token is I{lasting} if it has no expiry. In each table, the first row that applies decides.
+
+Whether a token of the snapshot counts as deleted::
+
+    the token                                                        deleted
+    has expired                                                      no
+    exists now                                                       if a restore has brought it back after its
+                                                                     deletion, and it lacks acl:write now
+    is a global one that this secondary lacks, or has a note         yes
+    was taken away by a restore                                      no
+    existed in a state that the cluster knows (see last_restore.py)  yes
+    any other                                                        no
+
+What becomes of a token of the snapshot::
+
+    the token                                                        outcome    notice
+    is a deleted, lasting management token, and no other would stay  restored   REVIVED
+    is deleted, and has acl:write in the snapshot                    left out   LEFT_OUT
+    is deleted                                                       restored   RETURNED counts it
+    has acl:write in the snapshot, and not now                       restored   REGAINED
+    any other                                                        restored
+
+Which present management tokens stay although the snapshot lacks them (KEPT), or their rights (KEPT_RIGHTS). All others
+go (DROPPED, DROPPED_RIGHTS)::
+
+    the situation                                                    these stay
+    the snapshot is of another cluster                               all
+    none of its management tokens is deleted                         none
+    the operator may have no lasting token, and the caller has none  all
+    any other                                                        the caller's, and a secondary's global ones
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Iterator
+from itertools import batched
 from typing import NamedTuple
 
+from txconsul.api.methods.acl.acl_writers import ACLWriters
 from txconsul.basics.steps import Steps
 from txconsul.language.go.time import unpack_time
+from txconsul.leader.secure.last_restore import Descent, known_index, mark_of
 from txconsul.leader.secure.saved_contents import SavedContents
 from txconsul.records.acl.builtin_policies import MANAGEMENT
 from txconsul.records.acl.objects import ACLToken, expires
@@ -25,13 +58,16 @@ ACCESSORS_MAX = 200
 REVIVED = (
     "Warning: these deleted management tokens work again, because no other one without an expiry is left. Replace them"
 )
-LEFT_OUT = "Left out these management tokens, which were deleted after the snapshot"
+LEFT_OUT = "Left out these tokens with acl:write, which were deleted after the snapshot"
+REGAINED = "These tokens have acl:write again, as in the snapshot"
+RETURNED = "Deleted tokens without acl:write that work again"
+HOW_TO_LIST = "The leader's log lists them, and 'txconsul history token' shows who has deleted a token."
 KEPT = "Kept these present management tokens, which the snapshot lacks"
 KEPT_RIGHTS = "Kept the management rights of these tokens, which the snapshot has without them"
 DROPPED = "Dropped these management tokens, which the snapshot lacks"
 DROPPED_RIGHTS = "Took the management rights from these tokens, which the snapshot has without them"
 FORGOTTEN = (
-    f"Warning: the cluster remembers only {NOTES_MAX:,} deleted management tokens, and has forgotten some that were"
+    f"Warning: the cluster remembers only {NOTES_MAX:,} deleted tokens with acl:write, and has forgotten some that were"
     " deleted after the snapshot. They may work again: check them with 'txconsul acl token list'."
 )
 
@@ -41,75 +77,122 @@ class Circumstances(NamedTuple):
     What the choice depends on, besides the two states.
 
     @ivar is_same_cluster: the running cluster has saved the snapshot.
-    @ivar is_continued: the running state follows from the snapshot by writes alone, so what it lacks was deleted.
+    @ivar descent: what the running state knows of earlier ones.
     @ivar copies_global: the global tokens of both sides are copies from the primary, where the notes are.
     @ivar caller: the accessor ID of the token that has asked for the restore.
     @ivar now: the time of day, in ns since 1970.
     @ivar own_accessors: those of the tokens of the agents and of the cluster itself, which a restore always keeps.
+    @ivar dropped_accessors: those of the snapshot's tokens that the restore leaves out for other reasons.
     """
 
     is_same_cluster: bool
-    is_continued: bool = False
+    descent: Descent = Descent()
     copies_global: bool = False
     caller: str = ""
     now: int = 0
     own_accessors: Collection[str] = ()
+    dropped_accessors: Collection[str] = ()
 
 
 class ManagementTokens(NamedTuple):
     """
-    The changes that a restore makes to a snapshot's management tokens.
+    The changes that a restore makes to a snapshot's tokens.
 
     @ivar kept: the running cluster's tokens that are added to the snapshot.
     @ivar left_out: the snapshot's tokens that are not restored.
     @ivar to_note: those of C{left_out} that have no note yet. The next restore needs one to leave them out too.
+    @ivar returned: the deleted tokens without C{acl:write}, which are restored.
     @ivar notices: what the operator must know about them.
     """
 
     kept: list[ACLToken]
     left_out: list[ACLToken]
     to_note: list[ACLToken]
+    returned: list[ACLToken]
     notices: list[str]
 
 
 def choose_management_tokens(
     running: Tables, saved: SavedContents, circumstances: Circumstances
 ) -> Steps[ManagementTokens]:
-    """Choose the management tokens for the state after a restore."""
+    """Choose the tokens with C{acl:write} for the state after a restore."""
     return _Choice(running, saved, circumstances).make()
 
 
+def accessor_lines(text: str, tokens: list[ACLToken]) -> Iterator[str]:
+    """Yield lines that together name all of these tokens."""
+    for batch in batched(tokens, ACCESSORS_MAX, strict=False):
+        yield from _notice(text, [*batch])
+
+
 class _Choice:
-    """The decisions about the management tokens of one restore. A token is I{lasting} if it has no expiry."""
+    """The decisions about the tokens of one restore."""
 
     def __init__(self, running: Tables, saved: SavedContents, circumstances: Circumstances) -> None:
         self._running, self._saved, self._circumstances = running, saved, circumstances
+        self._writers_now = ACLWriters(running.acl.roles.rows, running.acl.policies.rows)
+        self._saved_writers = ACLWriters(saved.roles, saved.policies)
+        descent = circumstances.descent
+        self._known_index = known_index(descent, saved)
+        self._taken_away, self._returned = set(descent.taken_away), set(descent.returned)
 
     def make(self) -> Steps[ManagementTokens]:
         """Make all decisions."""
         deleted, restored = yield from _divide(self._saved.management, self._is_deleted)
-        noted, not_noted = yield from _divide(deleted, self._is_deletion_recorded)
         present = yield from self._present_tokens()
-        candidates, _ = yield from _divide(present, self._can_stay)
-        # A token that had its rights by a role is usually a person's, and its deletion replaces no operator's token.
-        replaced, _ = yield from _divide(noted, lambda token: is_management(token) or self._is_copy(token))
-        needs_successor = _has_lasting(replaced) or not _has_lasting(restored)
-        kept = self._tokens_to_keep(candidates, deleted, needs_successor=needs_successor)
+        kept = yield from self._tokens_to_keep(present, deleted, restored)
         revived = [] if _has_lasting([*restored, *kept]) else [token for token in deleted if not expires(token)]
-        kept, left_out = _without(kept, revived), _without(deleted, revived)
-        notices = [*_notice(REVIVED, revived), *_notice(LEFT_OUT, left_out)]
+        kept = _without(kept, revived)
+
+        _, others = yield from _divide(self._saved.other_tokens, self._is_settled)
+        deleted_others, restored_others = yield from _divide(others, self._is_deleted)
+        deleted_writers, deleted_others = yield from _divide(deleted_others, self._saved_writers.__contains__)
+        left_out = [*_without(deleted, revived), *deleted_writers]
+        _, to_note = yield from _divide(left_out, self._is_deletion_recorded)
+        _, returned = yield from _divide(deleted_others, self._exists)
+        regained, _ = yield from _divide([*restored, *restored_others], self._regains_rights)
+
+        notices = [*_notice(REVIVED, revived), *_notice(LEFT_OUT, left_out), *_notice(REGAINED, regained)]
         notices += yield from self._describe_present(present, kept, restored)
+        if returned:
+            notices.append(f"{RETURNED}: {len(returned):,}. {HOW_TO_LIST}")
         if self._has_forgotten_deletions():
             notices.append(FORGOTTEN)
-        return ManagementTokens(kept, left_out, _without(not_noted, revived), notices)
+        return ManagementTokens(kept, left_out, to_note, returned, notices)
 
     # ---- the snapshot's tokens ----
 
     def _is_deleted(self, token: ACLToken) -> bool:
-        """Return whether a snapshot's token was deleted since, and would work again."""
-        if token.secret_id in self._running.acl.tokens.rows or self._has_expired(token):
+        """Return whether a snapshot's token counts as deleted."""
+        if self._has_expired(token):
             return False
-        return self._circumstances.is_continued or self._is_deletion_recorded(token)
+        if self._exists(token):
+            return mark_of(token.secret_id) in self._returned and not self._writes_acls_now(token)
+        if self._is_deletion_recorded(token):
+            return True
+        if mark_of(token.secret_id) in self._taken_away:
+            return False
+        # A token has been in each state of the snapshot's line since its creation.
+        return min(self._saved.index, token.create_index) <= self._known_index
+
+    def _regains_rights(self, token: ACLToken) -> bool:
+        """Return whether a token gets C{acl:write} by the restore. The tokens of an unrelated cluster do not count."""
+        is_related = self._circumstances.is_same_cluster or self._known_index >= 0 or self._exists(token)
+        if not is_related or self._has_expired(token) or self._is_settled(token):
+            return False
+        return token in self._saved_writers and not self._writes_acls_now(token)
+
+    def _is_settled(self, token: ACLToken) -> bool:
+        """Return whether the restore replaces or drops a token in any case."""
+        circumstances = self._circumstances
+        return token.accessor_id in circumstances.own_accessors or token.accessor_id in circumstances.dropped_accessors
+
+    def _exists(self, token: ACLToken) -> bool:
+        return token.secret_id in self._running.acl.tokens.rows
+
+    def _writes_acls_now(self, token: ACLToken) -> bool:
+        present = self._running.acl.tokens.rows.get(token.secret_id)
+        return present is not None and present in self._writers_now
 
     def _is_deletion_recorded(self, token: ACLToken) -> bool:
         """Return whether a missing token is known to be deleted even after another restore."""
@@ -124,7 +207,7 @@ class _Choice:
 
     def _has_forgotten_deletions(self) -> bool:
         """Return whether the choice needs a note that was dropped."""
-        needs_notes = self._circumstances.is_same_cluster and not self._circumstances.is_continued
+        needs_notes = self._circumstances.is_same_cluster and self._saved.index > self._known_index
         return needs_notes and self._saved.index < dropped_index(self._running.metadata.rows)
 
     # ---- the running cluster's tokens ----
@@ -146,18 +229,19 @@ class _Choice:
         return self._saved.gives_management(token) and not was_deleted
 
     def _tokens_to_keep(
-        self, candidates: list[ACLToken], deleted: list[ACLToken], *, needs_successor: bool
-    ) -> list[ACLToken]:
-        """
-        Return the present tokens that stay.
-
-        @param needs_successor: whether the operator may have no lasting token unless a present one stays.
-        """
+        self, present: list[ACLToken], deleted: list[ACLToken], restored: list[ACLToken]
+    ) -> Steps[list[ACLToken]]:
+        """Return the present management tokens that stay, given the snapshot's deleted and other ones."""
         circumstances = self._circumstances
+        candidates, _ = yield from _divide(present, self._can_stay)
         if not circumstances.is_same_cluster:  # the operator may have no token of the snapshot
             return candidates
         if not deleted:
             return []
+        noted, _ = yield from _divide(deleted, self._is_deletion_recorded)
+        # A token that had its rights by a role is usually a person's, and its deletion replaces no operator's token.
+        replaced, _ = yield from _divide(noted, lambda token: is_management(token) or self._is_copy(token))
+        needs_successor = _has_lasting(replaced) or not _has_lasting(restored)
         caller = [token for token in candidates if digits(token.accessor_id) == digits(circumstances.caller)]
         if needs_successor and not _has_lasting(caller):
             return candidates

@@ -9,7 +9,15 @@ from typing import Any, BinaryIO
 from twisted.internet.defer import Deferred, fail
 from twisted.python.failure import Failure
 
-from txconsul.errors import DiskFull, LeadershipLost, NoLeader, NoSpaceAtOthers, TxconsulError, Unavailable
+from txconsul.errors import (
+    ACLWriteDuringRestore,
+    DiskFull,
+    LeadershipLost,
+    NoLeader,
+    NoSpaceAtOthers,
+    TxconsulError,
+    Unavailable,
+)
 from txconsul.raft.runner.runner import RaftRunner
 from txconsul.raft.runner.snapshots import SnapshotPolicy
 from txconsul.raft.runner.user_snapshot_restore import UserRestore
@@ -18,11 +26,13 @@ from txconsul.records.operator.snapshot import SnapshotMeta
 from txconsul.records.raft.log import EntryType
 from txconsul.system.scheduling.core_driver import Waiter
 
-#: The commands that give rights. They do not wait for a restore, which may drop the token that has permitted them.
-_GRANTS = frozenset(
+#: The commands that change ACL objects. A restore refuses them, since it may drop the token that has permitted them.
+_ACL_WRITES = frozenset(
     (
         *(Command.ACL_TOKEN_SET, Command.ACL_POLICY_SET, Command.ACL_ROLE_SET),
-        *(Command.ACL_AUTH_METHOD_SET, Command.ACL_BINDING_RULE_SET),
+        *(Command.ACL_TOKEN_DELETE, Command.ACL_POLICY_DELETE, Command.ACL_ROLE_DELETE),
+        *(Command.ACL_AUTH_METHOD_SET, Command.ACL_BINDING_RULE_SET, Command.ACL_BOOTSTRAP),
+        *(Command.ACL_AUTH_METHOD_DELETE, Command.ACL_BINDING_RULE_DELETE),
     )
 )
 
@@ -53,8 +63,8 @@ class Consensus(RaftRunner):
 
     def submit(self, data: bytes, record: object, waiter: Waiter) -> None:
         """Like L{propose}, but C{waiter} gets the outcome. A refusal may come before this returns."""
-        if data[0] in _GRANTS and self.is_restoring:
-            waiter.errback(Unavailable("a snapshot is being restored"))
+        if data[0] in _ACL_WRITES and self.is_restoring:
+            waiter.errback(ACLWriteDuringRestore())
         elif self._restoring.holds_writes:
             self._restoring.write(data, record, waiter)
         elif self.is_leader:

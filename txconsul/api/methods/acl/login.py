@@ -30,6 +30,7 @@ from txconsul.api.methods.acl.tokens import call_in_primary, propose, propose_de
 from txconsul.api.methods.unapplied_writes import is_being_deleted
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.method_registry import Rule, server
+from txconsul.door.server_context import Term
 from txconsul.door.token_resolver import ACLNotFound
 from txconsul.errors import InvalidRequest, NotYetUpgraded, PermissionDenied, ProviderFailed, TxconsulError, invalid_as
 from txconsul.language.go.quote import quote
@@ -74,7 +75,7 @@ async def set_rule(server: ServerContext, request: ACLBindingRuleSetRequest, aut
     )
 
     authorizer.require("write", "acl")
-    rule, logins = request.binding_rule, server.store.acl_logins
+    rule, logins, term = request.binding_rule, server.store.acl_logins, Term(server)
     if not rule.id:
         rule = replace(rule, id=server.leader.fresh_id(lambda id: logins.rule(id)[1] is not None))
     else:
@@ -92,6 +93,7 @@ async def set_rule(server: ServerContext, request: ACLBindingRuleSetRequest, aut
     if method is None:
         raise InvalidRequest(f"cannot find auth method with name {quote(rule.auth_method)}")
     validate_binding_rule(rule, await server.acl.methods.empty_identity(method))
+    term.hold_for_restore()
     is_gone = server.store.acl_logins.rule(rule.id)[1] is None or is_being_deleted(server.leader, rule.id)
     if request.binding_rule.id and is_gone and not request.undelete:
         raise InvalidRequest(f"cannot find binding rule {rule.id}")
@@ -117,7 +119,8 @@ async def set_rule(server: ServerContext, request: ACLBindingRuleSetRequest, aut
 async def set_method(server: ServerContext, request: ACLAuthMethodSetRequest, authorizer: Authorizer) -> ACLAuthMethod:
     """Write an auth method. Its provider may contact the identity provider first."""
     authorizer.require("write", "acl")
-    method = request.auth_method
+    method, term = request.auth_method, Term(server)
+    term.hold_for_restore()
     check_method_name(method.name)
     existing = server.store.acl_logins.method(method.name)[1]
     if existing is not None:
@@ -137,6 +140,7 @@ async def set_method(server: ServerContext, request: ACLAuthMethodSetRequest, au
         check_token_name_format(method, (await auth_methods.empty_identity(method)).variables)
     if method.type == OIDC:
         await ensure_key(server)
+    term.hold_for_restore()
     command = ACLAuthMethodBatchSetRequest(auth_methods=(method,))
     action = "auth method upsert"
     written: ACLAuthMethod = (await propose(server, Command.ACL_AUTH_METHOD_SET, command, action, authorizer.author))[0]
@@ -171,11 +175,15 @@ async def login(server: ServerContext, request: ACLLoginRequest, authorizer: Aut
         raise InvalidRequest("Invalid Login request: Missing auth parameters")
     if request.token:
         raise InvalidRequest("do not provide a token when logging in")
+    term = Term(server)
+    term.hold_for_restore()
     method = find_method(server, auth.auth_method)
     require_settled_promotion(server, method)
     identifying = server.acl.methods.identify(method, auth.bearer_token)
     identity = await server.metrics.entrances[LOGINS].track(identifying, _cause_of_login)
-    return await store_token(server, await token_for(server, method, identity, "token created via login", auth.meta))
+    token = await token_for(server, method, identity, "token created via login", auth.meta)
+    term.hold_for_restore()
+    return await store_token(server, token)
 
 
 def _cause_of_login(error: TxconsulError) -> str:

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 
 from txconsul.acl.token_policies import synthetic_policy, templated_policies
+from txconsul.api.methods.acl.acl_writers import ACLWriters
 from txconsul.api.methods.acl.objects import stubs_of
 from txconsul.api.methods.acl.redirects import is_for_here, redirect_resolution, redirect_to_tokens, require_acls
 from txconsul.api.methods.acl.token_preparation import fresh_token_id, has_expired, prepare_create, prepare_update
@@ -22,6 +23,7 @@ from txconsul.door import long_reads
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.method_registry import Method, Rows, Rule, call_method, read, server, write
 from txconsul.door.read_responses import ReadResponse
+from txconsul.door.server_context import Term
 from txconsul.door.token_resolver import ACLNotFound, require_initial_objects
 from txconsul.errors import ACLDisabled, InvalidRequest, RequestRefused, TxconsulError
 from txconsul.language.go.time import pack_time
@@ -55,7 +57,7 @@ from txconsul.records.integer_ranges import check_integers_and_times
 from txconsul.records.query import Context, WriteRequest
 from txconsul.records.secrets import same_secret
 from txconsul.remedies.membership import removal_command
-from txconsul.state.acl.deletion_notes import needs_note, note_writes
+from txconsul.state.acl.deletion_notes import note_writes
 from txconsul.state.acl.hashes import policy_hash, token_hash
 from txconsul.state.db.uuid_keys import digits
 from txconsul.state.db.watches import GLOBAL_TOKENS, LINKED_NAMES, Key, acl_token_key, table
@@ -117,6 +119,7 @@ def bootstrap(
         raise InvalidRequest(f"{BOOTSTRAP_REFUSED}: this datacenter was a secondary one")
     if server.secure is not None and not server.store.acl_tokens.bootstrap_index:
         raise InvalidRequest(f"{BOOTSTRAP_REFUSED}: the first server writes the token to management.token")
+    Term(server).hold_for_restore()  # before the file for a reset is used up
     require_initial_objects(server.store)  # outside of the coroutine, so that the door holds the request
     return Deferred.fromCoroutine(_bootstrap(server, request))
 
@@ -370,16 +373,21 @@ async def delete_token(server: ServerContext, request: ACLTokenDeleteRequest, au
     return accessor + MAY_RETURN if _may_return(server, stored) else accessor
 
 
+def needs_note(store: Store, token: ACLToken) -> bool:
+    """Return whether a token has C{acl:write}."""
+    return token in ACLWriters(store.tables.acl.roles.rows, store.tables.acl.policies.rows)
+
+
 async def propose_deletion(server: ServerContext, token: ACLToken, author: ChangeAuthor = LEADER) -> None:
-    """Delete a token through Raft. A secured cluster first notes a management token, so that no restore revives it."""
+    """Delete a token through Raft. A secured cluster first notes one with C{acl:write}, so that it stays deleted."""
     command = ACLTokenBatchDeleteRequest(token_ids=(token.accessor_id,))
-    roles = filter(None, (server.store.tables.acl.roles.rows.get(digits(link.id)) for link in token.roles or ()))
-    if server.secure is None or not needs_note(token, roles):
+    if server.secure is None or not needs_note(server.store, token):
         await propose(server, Command.ACL_TOKEN_DELETE, command, "token delete", author)
         return
-    term = server.term  # a restore that comes first may have dropped the caller's token, the last other one
+    term = Term(server)  # a restore that comes first may have dropped the caller's token, the last other one
 
     async def note_and_delete() -> None:
+        term.hold_for_restore()
         for request in note_writes(server.store.tables.metadata.rows, token, server.leader.wall()):
             await term.propose(Command.SYSTEM_METADATA, request)
         await term.propose(Command.ACL_TOKEN_DELETE, command, author)

@@ -1,0 +1,103 @@
+"""No sequence of saves, deletions and restores brings back a deleted token with C{acl:write}."""
+
+from random import Random
+
+from tests import SEED_BASE, slow, tries
+from tests.agent.secure.operator_steps import OneServerTestCase
+from txconsul.leader.secure import restore
+from txconsul.leader.secure.management_tokens import REGAINED
+
+#: The ways in which a token gets C{acl:write}, and one without it.
+RIGHTS = (
+    {"Policies": [{"Name": "global-management"}]},
+    {"Policies": [{"Name": "deploy"}]},
+    {"Policies": [], "Roles": [{"Name": "deployers"}]},
+    {"Policies": [], "TemplatedPolicies": [{"TemplateName": "builtin/nomad-server"}]},
+    {"Policies": [{"Name": "builtin/global-read-only"}]},
+)
+NO_LINKS = {"Roles": [], "TemplatedPolicies": []}
+
+
+class SequenceTests(OneServerTestCase):
+    def setUp(self):
+        super().setUp()
+        self.call("PUT", "acl/policy", {"Name": "deploy", "Rules": '{"\\u0061cl": "write"}'})
+        self.call("PUT", "acl/role", {"Name": "deployers", "Policies": [{"Name": "deploy"}]})
+
+    def writers(self, secrets):
+        """Return those of some tokens that have C{acl:write}."""
+        question, headers = [{"Resource": "acl", "Access": "write"}], lambda one: {"X-Consul-Token": one}
+        responses = {
+            one: self.agent.ask("POST", "/v1/internal/acl/authorize", question, headers(one)) for one in secrets
+        }
+        return {one for one, response in responses.items() if response.status == 200 and response.json()[0]["Allow"]}
+
+    def existing(self, secrets):
+        return [one["SecretID"] for one in self.call("GET", "acl/tokens").json() if one["SecretID"] in secrets]
+
+    def change(self, secret, rights):
+        present = self.call("GET", "acl/token/self", token=secret).json()
+        self.call("PUT", f"acl/token/{present['AccessorID']}", present | NO_LINKS | rights)
+
+    @slow
+    def test_anySequence(self):
+        """After a restore, exactly the snapshot's tokens with C{acl:write} that were never deleted have it."""
+        for seed in range(SEED_BASE, SEED_BASE + tries(10)):
+            self.follow(Random(seed), seed)
+
+    def follow(self, random, seed):
+        secrets, deleted, saved = set(), set(), [(self.save(), set())]
+        for step in random.choices(["create", "change", "delete", "save", "restore"], [3, 2, 2, 3, 3], k=50):
+            present = sorted(self.existing(secrets))
+            if step == "create":
+                secrets.add(self.create(**random.choice(RIGHTS), **random.choice([{}, {"ExpirationTTL": "20h"}])))
+            elif step == "change" and (never_deleted := [one for one in present if one not in deleted]):
+                self.change(random.choice(never_deleted), random.choice(RIGHTS))
+            elif step == "delete" and present:
+                self.delete(secret := random.choice(present))
+                deleted.add(secret)
+            elif step == "save":
+                saved.append((self.save(), self.writers(present)))
+            elif step == "restore":
+                before, (archive, writers) = self.writers(present), random.choice(saved)
+                notices = self.restore(archive)
+                self.assertEqual(self.writers(secrets), writers - deleted, seed)
+                regained = writers - deleted - before
+                expected = [self.notice(REGAINED, *regained)] if regained else []
+                self.assertEqual([one for one in notices if one.startswith(REGAINED)], expected, seed)
+
+    def test_eachKindOfRights(self):
+        """A deleted token stays deleted if it has C{acl:write} by any policy, role or template."""
+        secrets, archive = [self.create(**rights) for rights in RIGHTS], self.save()
+        for secret in secrets:
+            self.delete(secret)
+        self.restore(archive)
+        self.assertEqual(self.existing(secrets), secrets[-1:])
+
+    def test_deniedRights(self):
+        """A deleted token comes back if another of its policies denies C{acl}."""
+        self.call("PUT", "acl/policy", {"Name": "never", "Rules": 'acl = "deny"'})
+        secret, archive = self.create(Policies=[{"Name": "deploy"}, {"Name": "never"}]), self.save()
+        self.delete(secret)
+        self.restore(archive)
+        self.assertEqual(self.existing([secret]), [secret])
+
+    def test_newServer(self):
+        """A new server that restores the newest backup and then the one before knows of a deletion without a note."""
+        secret, older = self.create(**RIGHTS[1]), self.save()
+        self.change(secret, RIGHTS[-1])
+        self.delete(secret)
+        newest = self.save()
+        self.found_again()
+        self.restore(newest)
+        self.restore(older)
+        self.assertEqual(self.existing([secret]), [])
+
+    def test_note(self):
+        """A token that expires stays deleted by its note after a restore by 0.16.0, which stores no descent."""
+        first, secret, with_token = self.save(), self.create(**RIGHTS[1], ExpirationTTL="20h"), self.save()
+        self.delete(secret)
+        self.patch(restore, "restored_descent", lambda *_: restore.Descent())
+        self.restore(first)
+        self.restore(with_token)
+        self.assertEqual(self.existing([secret]), [])
