@@ -6,6 +6,7 @@ import tarfile
 import zlib
 from collections.abc import Sequence
 from io import BytesIO
+from itertools import product
 from random import Random
 
 from hypothesis import given
@@ -154,6 +155,12 @@ class BadArchiveTests(SynchronousTestCase):
         """Links, directories and extended headers are refused."""
         for kind in (tarfile.SYMTYPE, tarfile.DIRTYPE, tarfile.XHDTYPE, tarfile.GNUTYPE_LONGNAME):
             self.refused(tar([("meta.json", b"")], kind=kind), "unexpected member")
+
+    def test_gzipMembers(self) -> None:
+        """An archive may consist of several gzip members, wherever they are divided."""
+        plain = gzip.decompress(archive())
+        for at, piece in product((0, 700, len(plain) - 10, len(plain)), (1, 1 << 16)):
+            self.assertEqual(read(gzip.compress(plain[:at]) + gzip.compress(plain[at:]), piece), read(archive()))
 
     def test_tails(self) -> None:
         """Only zeros may follow the last member, and their number is limited."""

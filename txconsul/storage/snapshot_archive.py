@@ -45,6 +45,7 @@ _PIECE_BYTES = 256 * 1024
 _FILLING_BYTES_MAX = 64 * 1024
 _BLOCK = 512
 _GZIP = 31  # zlib's code for a window of 32 KiB, with gzip header and trailer
+_GZIP_START = b"\x1f"
 _MEMBERS = (META_NAME, STATE_NAME, SUMS_NAME)
 _SUM_LINE = re.compile(r"([0-9a-fA-F]{64}) [ *](\S+)")
 
@@ -136,8 +137,10 @@ class ArchiveReader:
         @raise OSError: the spool cannot be written.
         """
         while data:
-            if self._unpacker.eof:
-                raise Corrupt("snapshot archive: extra data after the end")
+            if self._unpacker.eof:  # a gzip file may have several parts, as bgzip and appending make them
+                if self._ended and not data.startswith(_GZIP_START):
+                    raise Corrupt("snapshot archive: extra data after the end")
+                self._unpacker = zlib.decompressobj(_GZIP)
             try:
                 plain = self._unpacker.decompress(data, _PIECE_BYTES)
             except zlib.error as error:
