@@ -275,11 +275,13 @@ class SecuredTests(ChangedServers, SecuredFaultTestCase):
 
     @follows(invitations.join_or_stop_servers)
     def test_emptyFounderFounds(self):
-        """A founder that has lost its disk founds a new cluster once the old servers are stopped."""
+        """A founder that has lost its disk founds a new cluster once the old servers and the named file are gone."""
         founder, _, text = self.refusal_of_empty_founder()
         self.assertIn("stop the old servers", text)
         for server in self.cluster.servers:
             server.kill()
+        (name,) = [name for name in founder.files if text.endswith(name)]
+        del founder.files[name]
         founder.start()
         self.cluster.until(lambda: MANAGEMENT_TOKEN_FILE in founder.files)
         self.assertTrue(founder.leads)

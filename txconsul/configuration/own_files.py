@@ -11,6 +11,8 @@ from pathlib import Path
 SECURED_AGENT_FILE, MANAGEMENT_TOKEN_FILE = "secure/agent.json", "management.token"
 #: A secured agent's trusted roots, and the addresses of its listeners for C{txconsul env}. Neither has a secret.
 ROOTS_FILE, LISTENERS_FILE = "secure/ca.pem", "secure/env.json"
+#: The addresses of the running servers because of which a first server has refused to found a cluster.
+FOUND_SERVERS_FILE = "secure/found-servers"
 #: What was in effect at earlier starts. It has no extension, so that no release reads it as configuration.
 PROTECTION_FILE = "protection"
 #: An empty file that keeps a server under C{twist} on loopback.

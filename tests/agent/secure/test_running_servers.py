@@ -31,6 +31,13 @@ class FirstServerTests(InvitedTestCase):
         for entry in ("server1", f"{self.server.address}:8301"):
             self.assertIn(f"server at {self.server.address}:8300.", self.refusal(self.founder, retry_join=[entry]))
 
+    def test_retry(self):
+        """The refusal holds at later starts, while the old servers are down and without C{retry_join}."""
+        self.refusal(self.founder, retry_join=["server1"])
+        self.server.kill()
+        for entries in (["server1"], []):
+            self.assertIn("second cluster", self.refusal(self.founder, retry_join=entries))
+
     def test_nothingStored(self):
         """The refused server stores no credentials, so that it can be invited."""
         self.refusal(self.founder, retry_join=["server1"])

@@ -26,7 +26,7 @@ from txconsul.agent.secure.server_calls import SetupCalls, configured_servers, w
 from txconsul.agent.server.stores import Stores
 from txconsul.basics.backoff import Backoff
 from txconsul.configuration.agent_configuration import AgentConfiguration
-from txconsul.configuration.own_files import SECURED_AGENT_FILE
+from txconsul.configuration.own_files import FOUND_SERVERS_FILE, SECURED_AGENT_FILE
 from txconsul.connect.ca.agents_authority import credentials_for, new_founding, new_private_key
 from txconsul.connect.ca.known_datacenters import as_secondary
 from txconsul.errors import DiskFailed, DiskFull, TxconsulError
@@ -162,20 +162,32 @@ class SecuredStart:
         """
         Check that founding would not create a second cluster.
 
-        @raise CannotSetUp: a secured server runs at a host of C{retry_join}.
+        @raise CannotSetUp: a secured server runs at a host of C{retry_join}, or did so at an earlier start. A service
+            manager repeats the start, perhaps while those servers are down.
         """
+        configuration, stores = self._configuration, self._stores
+        found = await stores.files.run(stores.named_files.read, FOUND_SERVERS_FILE)
+        if found is None and (servers := await self._find_running_servers(file)):
+            found = ", ".join(servers).encode()
+            await stores.files.run(stores.named_files.write, FOUND_SERVERS_FILE, found)
+        if found is not None:
+            path = os.path.join(configuration.data_dir, FOUND_SERVERS_FILE)
+            raise CannotSetUp(
+                "this server has -secure and no data, so it would found a second cluster: retry_join has led to a"
+                f" secured server at {found.decode(errors='replace')}."
+                f" {invitations.join_or_stop_servers(file.node_name, path)}"
+            )
+
+    async def _find_running_servers(self, file: AgentFile) -> list[str]:
+        """Return the addresses of the secured servers at the hosts of C{retry_join}."""
         configuration, network = self._configuration, self._network
         if not configuration.retry_join:
-            return
+            return []
         tls = InternalTLS(configuration)
         link = make_links(configuration, network, tls, Metrics(), services=self.services).rpc
         await self.services.start(link)
         calls = SetupCalls(link, file.private_key, configuration, self._environment, tls)
-        if servers := await find_secured_servers(configuration, network, calls):
-            raise CannotSetUp(
-                "this server has -secure and no data, so it would found a second cluster: retry_join leads to a secured"
-                f" server at {', '.join(servers)}. {invitations.join_or_stop_servers(configuration.node_name)}"
-            )
+        return await find_secured_servers(configuration, network, calls)
 
     def _new_founding(self, file: AgentFile, datacenter: str, domain: str) -> Founding:
         now, entropy = self._environment.now_utc(), self._environment.random.randbytes
