@@ -3,9 +3,12 @@
 import json
 from zlib import crc32
 
+from twisted.internet.testing import MemoryReactorClock
 from twisted.trial.unittest import SynchronousTestCase
 
+from txconsul.agent.lifecycle.startup_validation import load_and_validate
 from txconsul.api.methods import new_capitals
+from txconsul.configuration import agent_flags
 from txconsul.errors import InvalidRequest
 from txconsul.testing import MemoryCluster
 
@@ -19,6 +22,11 @@ WRITES = [
     ("PUT", "txn", [{"Node": {"Verb": "set", "Node": NODE | {"Node": f"t{NEW}"}}}]),
     ("PUT", "txn", [{"Service": {"Verb": "set", "Node": "n", "Service": {"ID": f"t{NEW}", "Service": "a"}}}]),
     ("PUT", "txn", [{"Check": {"Verb": "set", "Check": {"Node": "n", "CheckID": f"t{NEW}", "Name": "a"}}}]),
+    ("PUT", "agent/service/register", {"ID": "b", "Name": f"b{NEW}"}),
+    ("PUT", "agent/service/register", {"ID": f"c{NEW}", "Name": "c", "Check": {"TTL": "1m"}}),
+    ("PUT", "agent/service/register", {"Name": "d", "Check": {"CheckID": f"d{NEW}", "TTL": "1m"}}),
+    ("PUT", "agent/service/register", {"Name": "e", "Port": 1, "Connect": {"SidecarService": {"Name": f"e{NEW}"}}}),
+    ("PUT", "agent/check/register", {"Name": f"f{NEW}", "TTL": "1m"}),
     ("PUT", "config", {"Kind": "service-defaults", "Name": NEW}),
     ("PUT", "connect/intentions/exact?source=a&destination=a%EA%9F%8B", {"Action": "allow"}),
     ("POST", "query", {"Name": NEW, "Service": {"Service": "a"}}),
@@ -39,6 +47,13 @@ class RuleTests(SynchronousTestCase):
     def test_unassigned(self):
         """A character that Unicode has not assigned is refused, since a later Python may know it as a capital."""
         self.assertRaises(InvalidRequest, new_capitals.refuse_new_capitals, "a\U000e0fff")
+
+    def test_configuration(self):
+        """A node, a service and a check of the configuration each get a warning."""
+        text = f'service {{ name = "s{NEW}" }}\ncheck {{ name = "c{NEW}", ttl = "1m" }}'
+        flags = agent_flags(["-dev", f"-node=n{NEW}", f"-hcl={text}"])
+        warnings = load_and_validate(flags, MemoryReactorClock()).warnings
+        self.assertEqual(sum("U+A7CB" in warning for warning in warnings), 3)
 
 
 class WriteTests(SynchronousTestCase):

@@ -26,11 +26,13 @@ from txconsul.agent.listeners.ports import default_mode_warning
 from txconsul.agent.local.check_settings import check_environment, check_limits
 from txconsul.agent.local.config_file_definitions import convert_definitions as configured_definitions
 from txconsul.agent.local.persistence import DefinitionFiles
+from txconsul.agent.local.registration_rules import catalog_names
 from txconsul.agent.local.running_checks import validate_check
 from txconsul.agent.monitoring.metric_sinks import sinks_for
 from txconsul.agent.unsupported_settings import check
 from txconsul.agent.watches.watch_definitions import configured_watches
 from txconsul.api.dns.message import make_name
+from txconsul.api.methods.new_capitals import new_capital_problem
 from txconsul.configuration import AgentConfiguration, HostInfo, load
 from txconsul.configuration.flags import AgentFlags
 from txconsul.configuration.merged_values import MergedValues
@@ -166,13 +168,25 @@ def _check_definitions(configuration: AgentConfiguration, network: INetwork, war
     registered = files.services() if configuration.checks else []
     environment = check_environment(configuration, network)._replace(tls=OutgoingTLS())
     limits = check_limits(configuration)
-    configured_definitions(
+    definitions = configured_definitions(
         configuration.services,
         configuration.checks,
         {stored.service.id for stored in registered},
         lambda check: validate_check(check, environment, limits, configured=True),
         warn,
     )
+    names = [name for service in definitions.services for name in catalog_names(service)]
+    _warn_of_new_capitals([*names, *(check.id or check.name for check in definitions.checks)], warn)
+
+
+def _check_node_name(configuration: AgentConfiguration, _: INetwork, warn: Callable[[str], object]) -> None:
+    _warn_of_new_capitals([configuration.node_name], warn)
+
+
+def _warn_of_new_capitals(names: list[str], warn: Callable[[str], object]) -> None:
+    """Warn, and do not refuse: a name that the catalog has from an earlier release still works."""
+    for problem in filter(None, map(new_capital_problem, dict.fromkeys(names))):
+        warn(f"{problem}. The catalog refuses it, unless it has that name already")
 
 
 def _check_metric_sinks(configuration: AgentConfiguration, network: INetwork, *_: object) -> None:
@@ -267,6 +281,7 @@ def _check_invitation(configuration: AgentConfiguration, *_: object) -> None:
 _RULES: Rules = (
     (("auto_config.authorization.enabled",), _check_auto_config_authorizer),
     (("domain", "alt_domain"), _check_domains),
+    (("node_name",), _check_node_name),
     (("recursors",), _check_dns),
     (("watches",), lambda configuration, *_: configured_watches(configuration.watches)),
     (("services", "checks"), _check_definitions),

@@ -6,7 +6,7 @@ Source: Consul's documentation of the agent's HTTP API, service registration.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from ipaddress import ip_address
 
 import msgspec
@@ -49,6 +49,12 @@ def validate_service(registration: ServicePlan, dual_stack: bool) -> None:
             "Failed Validation",
             service_problem(sidecar.service, complete=False) or port_problem(sidecar.service, dual_stack),
         )
+
+
+def catalog_names(registration: ServicePlan) -> Iterator[str]:
+    """Yield the names and IDs by which the catalog will find a service, its sidecar and their checks."""
+    for plan in filter(None, (registration, registration.sidecar)):
+        yield from (plan.service.id, plan.service.service, *(check.check_id for check in plan.checks))
 
 
 def _refuse(prefix: str, problem: str) -> None:

@@ -21,10 +21,11 @@ from txconsul.agent.local.maintenance import maintenance_check, maintenance_id
 from txconsul.agent.local.permissions import Permissions
 from txconsul.agent.local.persistence import DefinitionFiles
 from txconsul.agent.local.registration_limits import refuse_long_id, refuse_oversized
-from txconsul.agent.local.registration_rules import STATUSES, validate_service
+from txconsul.agent.local.registration_rules import STATUSES, catalog_names, validate_service
 from txconsul.agent.local.registration_table import RegisteredCheck, RegistrationTable
 from txconsul.agent.local.running_checks import RunningChecks
 from txconsul.agent.local.stored_changes import StoredChanges
+from txconsul.api.methods.new_capitals import new_capital_problem
 from txconsul.configuration.definition_validation import check_problem
 from txconsul.configuration.definitions.conversion import to_configuration
 from txconsul.configuration.definitions.plan import plan_registration
@@ -151,9 +152,19 @@ class Registrations(PeriodicService):
         validate_service(registration, self._table.dual_stack)
         for plan in (registration,) if registration.sidecar is None else (registration, registration.sidecar):
             refuse_oversized(plan, self._local)
+        self._refuse_new_capitals(catalog_names(registration))
         return self._changes.make_or_undo(
             lambda: self._table.register(registration, token, replace_checks, configured=False)
         )
+
+    def _refuse_new_capitals(self, names: Iterable[str]) -> None:
+        """Refuse names that the servers would refuse. Those that are registered can be registered again."""
+        for name in names:
+            if (problem := new_capital_problem(name)) and not (self._local.check(name) or self._has_service(name)):
+                raise BadRequest(problem)
+
+    def _has_service(self, name: str) -> bool:
+        return any(name in (service.id, service.service) for service in self.services().values())
 
     def deregister_service(self, id: str) -> Stored:
         """
@@ -196,6 +207,7 @@ class Registrations(PeriodicService):
             raise BadRequest(f"Invalid check: {problem}")
         if self._local.check(id := definition.id or definition.name) is None:
             refuse_long_id("check", id)
+            self._refuse_new_capitals([id])
         return self._changes.make_or_undo(
             lambda: self._table.register_check(definition, token, configured=False, type=kind_of(definition))
         )

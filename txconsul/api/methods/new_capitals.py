@@ -29,19 +29,21 @@ _SETTLED = re.compile(
 )
 
 
-def refuse_new_capitals(*names: str) -> None:
-    """
-    Check the names of an object that is not stored yet.
+def new_capital_problem(name: str) -> str:
+    """Describe a name's capital that is newer than Unicode 15, or its character that may become one; empty for none."""
+    for letter in () if name.isascii() else dict.fromkeys(_SETTLED.sub("", name)):
+        if letter.lower() != letter or category(letter) == "Cn":
+            return (
+                f"The name {quote(name[:100])} has the character U+{ord(letter):04X}, which is so new in Unicode"
+                " that servers can disagree about its lower case. Use another one"
+            )
+    return ""
 
-    @raise InvalidRequest: one has a capital that is newer than Unicode 15, or a character that may become a capital.
-    """
-    for name in names:
-        for letter in () if name.isascii() else dict.fromkeys(_SETTLED.sub("", name)):
-            if letter.lower() != letter or category(letter) == "Cn":
-                raise InvalidRequest(
-                    f"The name {quote(name[:100])} has the character U+{ord(letter):04X}, which is so new in Unicode"
-                    " that servers can disagree about its lower case. Use another one"
-                )
+
+def refuse_new_capitals(*names: str) -> None:
+    """Raise L{InvalidRequest} if a name of an object that is not stored yet has a L{new_capital_problem}."""
+    for problem in filter(None, map(new_capital_problem, names)):
+        raise InvalidRequest(problem)
 
 
 def validate_new_names(
