@@ -19,6 +19,12 @@ class LimitTests(OneServerTestCase):
         self.assertIn('Deny the source "*" instead', self.write(*DENIED, status=400).text)
         self.write(*DENIED, {"Name": "*", "Action": "deny"}, {"Name": "web", "Action": "allow"})
 
+    def test_escapedNames(self):
+        """A name counts as it is escaped in a certificate, where C{é} has six characters."""
+        self.start()
+        self.write({"Name": "éaaaa", "Action": "deny"})
+        self.assertIn("12 characters", self.write({"Name": "éé", "Action": "deny"}, status=400).text)
+
     def test_clientAgent(self):
         """The refusal keeps its status through a client agent."""
         self.start(clients=1)

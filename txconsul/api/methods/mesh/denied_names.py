@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
+from txconsul.connect.ca.spiffe import escape_name
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.leader_context import LeaderContext
 from txconsul.errors import BadRequest
@@ -21,7 +22,7 @@ from txconsul.records.mesh.intentions import ANY
 if TYPE_CHECKING:
     from txconsul.state.store import Store
 
-#: The most characters in all such names of one destination.
+#: The most characters in all such names of one destination, as they are escaped in a SPIFFE ID.
 DENIED_LENGTH_MAX = 20_000
 
 type _Sources = Iterable[SourceIntention | None] | None
@@ -38,15 +39,16 @@ def require_room_for_denials(
     default_allow = leader.intention_policy == "allow" if leader.intention_policy else authorizer.default
     later = () if destination == ANY else stored_sources(store, ANY)
     denied = _exceptions(sources, later, default_allow=default_allow)
-    length = sum(len(name) for _, name in denied)
+    length = sum(len(escape_name(name)) for _, name in denied)
     if length <= DENIED_LENGTH_MAX:
         return
     stored = {(one.peer, one.name) for one in stored_sources(store, destination) if one.action == "deny"}
     if denied <= stored or (destination != ANY and store.tables.gateways.protocol(destination) in HTTP_LIKE):
         return
     raise BadRequest(
-        f"The names of the sources that {quote(destination)} denies would have {length} characters, but the limit is"
-        f' {DENIED_LENGTH_MAX}. Deny the source "*" instead, and list the allowed sources'
+        f"The names of the sources that {quote(destination)} denies would have {length} characters as they are"
+        f' escaped in a URI, but the limit is {DENIED_LENGTH_MAX}. Deny the source "*" instead, and list the allowed'
+        " sources"
     )
 
 
