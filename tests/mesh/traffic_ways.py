@@ -212,7 +212,7 @@ class ServiceWays:
         environment = {**home.agent.environment(token), "PYTHONPATH": str(ROOT)}
         ports = home.service("shop", upstreams=["db", _QUERY], envoy=False).upstreams
         home.start_program("proxy", *COMMAND, "connect", "proxy", "-sidecar-for=shop", env=environment)
-        self.ways["the built-in proxy"] = Way(_UNROUTED, _through(ports["db"]))
+        self.ways["the built-in proxy"] = Way(_ROUTED_BY_ENTRIES, _through(ports["db"]))
         rules = _LISTED._replace(sidecars=True)
         self.ways["the built-in proxy with a prepared query"] = Way(rules, _through(ports["any"]))
 

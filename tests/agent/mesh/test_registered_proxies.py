@@ -249,6 +249,25 @@ class WithoutEnvoyTests(ProxiesTestCase):
         ):
             self.ask("GET", f"{path}cached", status=status)
 
+    def test_routesOfBuiltinProxy(self) -> None:
+        """An upstream's chain and the instances of its targets are answered after a restart without servers."""
+        self.start(ports={"grpc": -1})
+        subsets = {"new": {"Filter": "Service.Port == 2"}, "old": {"OnlyPassing": True}}
+        self.write("service-resolver", "other", Subsets=subsets, DefaultSubset="old")
+        failover = {"*": {"Service": "other", "ServiceSubset": "old"}}
+        self.write("service-resolver", "db", Subsets=subsets, DefaultSubset="new", Failover=failover)
+        self.sidecar("db")
+        self.ask("GET", "agent/connect/ca/leaf/web?proxy-id=web-sidecar-proxy")
+        self.cluster.advance(8)
+        self.stop_server()
+        self.restart_client()
+        for path in (
+            "discovery-chain/db?",
+            "health/connect/db?filter=Service.Port+%3D%3D+2&",
+            "health/connect/other?passing=1&",
+        ):
+            self.ask("GET", f"{path}cached")
+
 
 class WithoutAuthorityTests(ProxiesTestCase):
     """The agent has no certificates, as after a restart without stored ones, and the authority does not sign."""

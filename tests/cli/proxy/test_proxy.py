@@ -113,6 +113,13 @@ class ProxyTests(SynchronousTestCase):
         self.cluster.advance(1)
         self.assertTrue(customer.lost)
 
+    def test_redirect(self) -> None:
+        """After a redirect, a connection reaches the target, and accepts the certificate of that service."""
+        self.run_proxy(self.db, BuiltinProxySettings("db", Public("10.9.0.1", 8443, ("127.0.0.1", 80))))
+        self.run_proxy(self.web, BuiltinProxySettings("web", None, (UpstreamPort("old", 8181),)))
+        self.write({"Kind": "service-resolver", "Name": "old", "Redirect": {"Service": "db"}})
+        self.assertEqual(self.visit(b"hello").heard, b"HELLO")
+
     def test_intentions(self) -> None:
         """A connection that an intention denies is closed without a response, and the log names the caller."""
         self.both()

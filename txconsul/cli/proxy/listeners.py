@@ -12,6 +12,7 @@ from math import inf
 from random import Random
 from typing import Any
 
+from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.interfaces import IAddress, IProtocol, IProtocolFactory
 from twisted.internet.protocol import Factory
 from zope.interface import implementer
@@ -34,6 +35,7 @@ from txconsul.net.dialing import CannotDial, DialTarget, dial
 from txconsul.net.factory_wrapper import FactoryWrapper
 from txconsul.net.tls.contexts import wrap
 from txconsul.records.codec.apipath import api_path
+from txconsul.records.mesh.subscriptions import MeshSubscription
 from txconsul.system.throttled_log import ThrottledLog
 
 #: The most instances that one connection tries.
@@ -107,7 +109,7 @@ class InboundForwarder:
 
 
 class OutboundForwarder:
-    """Forwards the program's connections to a healthy instance of an upstream."""
+    """Forwards the program's connections to a healthy instance of an upstream, by its resolver and splitter."""
 
     def __init__(
         self, agent: ProxyAgent, admission: CallerAdmission, traffic: Traffic, upstream: UpstreamPort, rng: Random
@@ -116,18 +118,35 @@ class OutboundForwarder:
         self._traffic = traffic
         self._admission = admission
         self._upstream = upstream
-        self._service = MeshUpstream(upstream.name, rng, datacenter=upstream.datacenter, routing=False)
+        self._service = MeshUpstream(upstream.name, rng, datacenter=upstream.datacenter, routing=None)
         self._subscriber = Subscriber(agent.connection, is_caller=False)
         self._rng = rng
         self._refresh_at = -inf
+        self._following: Deferred[None] | None = None
 
     def start(self) -> None:
         """Subscribe to the instances of a service. The result of a prepared query is read for each connection."""
-        self._subscriber.hold(() if self._upstream.is_query else self._service.keys)
+        if not self._upstream.is_query:
+            self._following = Deferred.fromCoroutine(self._follow_targets())
+            self._following.addErrback(lambda reason: reason.trap(CancelledError))
 
     def stop(self) -> None:
-        """End the subscription."""
+        """End the subscriptions."""
+        if self._following is not None:
+            self._following.cancel()
         self._subscriber.hold(())
+
+    async def _follow_targets(self) -> None:
+        """Stay subscribed to all targets of the service's chain, so that each is known while the agent is away."""
+        subscriber, service = self._subscriber, self._service
+        held: list[MeshSubscription] = []
+        subscriber.hold(service.keys)
+        while True:
+            state = subscriber.state()
+            if (targets := service.target_keys(subscriber.view())) != held:
+                held = targets
+                subscriber.hold([*service.keys, *targets])
+            await subscriber.change_of(state)
 
     def factory(self) -> IProtocolFactory:
         """Create the protocol factory for the port."""
@@ -143,9 +162,9 @@ class OutboundForwarder:
         if self._upstream.is_query:
             instances = InstanceGroup(rows_in(await self._execute_query())).at_random(self._rng, weighted=False)
         else:
-            destination = await subscriber.result(lambda view: service.destination(view, service.choose_targets(view)))
-            service.warn_of_ignored_entries(subscriber.view(), is_proxy=True)
-            instances = destination.group.at_random(self._rng, weighted=False)
+            targets = await subscriber.result(service.choose_targets)
+            instances = service.instances(await subscriber.result(lambda view: service.destination(view, targets)))
+            service.warn_of_ignored_entries(subscriber.view())
         failures, relay = [], RelayProtocol()
         for instance in islice(instances, ATTEMPTS):
             try:

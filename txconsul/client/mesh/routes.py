@@ -30,7 +30,6 @@ class Routes:
 
     A router needs requests, so a connection takes its default route.
 
-    @ivar entries: the kinds of the config entries that make the chain.
     @ivar is_plain: whether no resolver or splitter applies to a connection.
     @ivar unsupported: what only Envoy can obey, in words.
     @ivar warned: the warnings that were logged about this chain.
@@ -38,12 +37,9 @@ class Routes:
 
     def __init__(self, chain: Mapping[str, Any]) -> None:
         nodes, targets = chain["Nodes"], chain["Targets"].values()
-        self.entries = sorted({f"service-{node['Type']}" for node in nodes.values() if not _is_default(node)})
-        if not self.entries and not chain.get("Default"):  # a redirect leaves only the default resolver of its target
-            self.entries = ["service-resolver"]
         self.is_plain = _is_plain(chain)
         reasons = {
-            "its service-router": "service-router" in self.entries,
+            "its service-router": any(node["Type"] == "router" for node in nodes.values()),
             "its targets in cluster peers": any(target.get("Peer") for target in targets),
             "its mesh gateways": any(_needs_gateway(target, chain["Datacenter"]) for target in targets),
         }

@@ -104,11 +104,15 @@ class MeshUpstream:
 
     def subscribe(self, view: PlaneView, *, with_instances: bool = True) -> None:
         """Subscribe to all that any connection may need. So a failover also works while the agent is away."""
+        keys = self.target_keys(view)
+        for key in keys if with_instances and not view.plane.is_polling else ():
+            view.subscribe(key)
+
+    def target_keys(self, view: PlaneView) -> list[MeshSubscription]:
+        """Return the subscriptions to the instances that any connection may get, by the last known chain."""
         routes: Routes | None = view.last_value(self._chain)
-        if with_instances and not view.plane.is_polling:
-            targets = () if routes is None else routes.all_targets
-            for key in map(self._subscription, targets) if self._obeys(routes) else [self._instances]:
-                view.subscribe(key)
+        targets = () if routes is None else routes.all_targets
+        return [*map(self._subscription, targets)] if self._obeys(routes) else [self._instances]
 
     def _subscription(self, target: RouteTarget) -> MeshSubscription:
         return replace(
@@ -148,17 +152,12 @@ class MeshUpstream:
         )
         return (replace(instance, service=destination.service) for instance in ordered)
 
-    def warn_of_ignored_entries(self, view: PlaneView, *, is_proxy: bool = False) -> None:
-        """
-        Log once which config entries of the service have no effect, unless the caller has turned routing off.
-
-        @param is_proxy: the caller is the built-in proxy, which has no routing.
-        """
+    def warn_of_ignored_entries(self, view: PlaneView) -> None:
+        """Log once which config entries of the service have no effect, unless the caller has turned routing off."""
         routes: Routes | None = view.last_value(self._chain)
-        if routes is None or (self._routing is False and not is_proxy):
+        if routes is None or self._routing is False or not routes.unsupported:
             return
-        if ignored := [f"its {kind}" for kind in routes.entries] if is_proxy else routes.unsupported:
-            text = f"Connections to {self.service} ignore {' and '.join(ignored)}."
-            if text not in routes.warned:
-                routes.warned.add(text)
-                log(view.plane.connection, "warn", f"{text} That needs Envoy")
+        text = f"Connections to {self.service} ignore {' and '.join(routes.unsupported)}."
+        if text not in routes.warned:
+            routes.warned.add(text)
+            log(view.plane.connection, "warn", f"{text} That needs Envoy")

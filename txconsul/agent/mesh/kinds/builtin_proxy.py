@@ -6,7 +6,7 @@ from txconsul.agent.mesh.prepared_queries import polled_result
 from txconsul.agent.mesh.queries import Queries
 from txconsul.agent.mesh.service_queries import config_entry, intentions_for, leaf_certificate
 from txconsul.api.methods.catalog import reads
-from txconsul.api.methods.mesh import ca
+from txconsul.api.methods.mesh import ca, discovery_chain
 from txconsul.basics.steps import Steps
 from txconsul.connect.envoy.builders.upstreams import PREPARED_QUERY
 from txconsul.records.catalog.prepared_queries import PreparedQueryExecuteRequest
@@ -14,8 +14,10 @@ from txconsul.records.catalog.requests import DCSpecificRequest, ServiceSpecific
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.config_entry.mesh import MeshConfigEntry
 from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry
+from txconsul.records.config_entry.resolver import ServiceResolverSubset
 from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
-from txconsul.records.query import QuerySource
+from txconsul.records.mesh.discovery_chain import DiscoveryChainRequest, DiscoveryTarget
+from txconsul.records.query import QueryOptions, QuerySource
 
 
 def collect(queries: Queries, proxy: NodeService) -> Steps[None]:
@@ -41,7 +43,26 @@ def collect(queries: Queries, proxy: NodeService) -> Steps[None]:
             )
             polled_result(queries, query)
         elif not upstream.centrally_configured and not upstream.destination_peer:
-            request = ServiceSpecificRequest(
-                datacenter=datacenter, service_name=name, connect=True, must_be_passing=True
-            )
-            queries.read(f"the healthy instances of {name} in {datacenter}", reads.health_service_nodes, request)
+            _instances(queries, name, datacenter, ServiceResolverSubset(only_passing=True))
+            for target in _routed_targets(queries, name, upstream.datacenter):
+                _instances(queries, target.service, target.datacenter, target.subset)
+
+
+def _routed_targets(queries: Queries, name: str, datacenter: str) -> list[DiscoveryTarget]:
+    """Return the targets in this cluster to which config entries lead. @param datacenter: empty for this one."""
+    request = DiscoveryChainRequest(datacenter=queries.datacenter, name=name, evaluate_in_datacenter=datacenter)
+    result = queries.read(f"the discovery chain of {name}", discovery_chain.get, request)
+    if result is None or result[0].default:
+        return []
+    return [target for target in (result[0].targets or {}).values() if not target.peer]
+
+
+def _instances(queries: Queries, name: str, datacenter: str, subset: ServiceResolverSubset) -> None:
+    request = ServiceSpecificRequest(
+        datacenter=datacenter,
+        service_name=name,
+        connect=True,
+        must_be_passing=subset.only_passing,
+        options=QueryOptions(filter=subset.filter),
+    )
+    queries.read(f"the healthy instances of {name} in {datacenter}", reads.health_service_nodes, request)
