@@ -26,10 +26,10 @@ from txconsul.system import throttled_log
 
 #: Histories drop their oldest items.
 _HISTORIES = {
-    **{
-        f"ChangeRows.{part}": history_rows.BYTES_MAX // history_rows.ROW_BYTES
-        for part in ("_rows", "_keys_by_share", "_keys_by_share[]", "_bytes_by_share")
-    },
+    **dict.fromkeys(
+        ("ChangeRows._rows", "ChangeRows._users", "_Shares._shares", "_Shares._shares[]"),
+        history_rows.BYTES_MAX // history_rows.ROW_BYTES,
+    ),
     "CheckHistory.recent": check_history.RECENT_MAX,
     "FindingHistory.ended": findings.ENDED_MAX,
     "LeafCertificates._skipped": leaf_certificates.CACHED_MAX,

@@ -5,7 +5,7 @@ from random import Random
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.records.hidden_fields import credential_fields, hide, hide_change, with_credentials
+from txconsul.records.hidden_fields import credential_fields, hide, hide_change, may_have_credentials, with_credentials
 
 ROUTER = "service-router"
 
@@ -53,6 +53,33 @@ class HideTests(SynchronousTestCase):
 
     def test_token_hides_its_secret(self):
         self.assertEqual(credential_fields("token", {"AccessorID": "a", "SecretID": "s"}), ["SecretID"])
+
+    def test_path_of_a_key_file_stays(self):
+        self.assertEqual(credential_fields("file-system-certificate", {"PrivateKey": "/etc/tls/web.key"}), [])
+
+    def test_key_in_place_of_its_path_is_hidden(self):
+        fields = {"PrivateKey": "-----BEGIN PRIVATE KEY----- MIIE"}
+        self.assertEqual(credential_fields("file-system-certificate", fields), ["PrivateKey"])
+
+    def test_password_is_found_anywhere_in_a_long_text(self):
+        for length in (*range(1985, 2005), 150_000):
+            for filling in ("a" * length, "a " * (length // 2)):
+                self.assertEqual(credential_fields("policy", {"Rules": f"{filling}http://me:pw@db"}), ["Rules"])
+
+    def test_quick_check_misses_no_credential(self):
+        random, results = Random(1), set()
+        names = "Name Key Value Exact Meta Config SecretID Token X-Api-Key COOKIE pa\u017fsw a b c".split()  # noqa: SIM905
+        values = [*names, "", "http://me:pw@db", "<hidden>", "<hidden, new>", 7]
+
+        def fields(depth):
+            inner = [[fields(depth - 1)], fields(depth - 1)] if depth else []
+            return {random.choice(names): random.choice([random.choice(values), *inner]) for _ in range(depth or 1)}
+
+        for _ in range(2000):
+            kind, one = random.choice(["mesh", "token", "auth-method", "policy"]), fields(random.randrange(3))
+            is_suspect = may_have_credentials(kind, json.dumps(one, ensure_ascii=False))
+            results.add((is_suspect, bool(credential_fields(kind, one))))
+        self.assertEqual(results, {(False, False), (True, False), (True, True)})
 
 
 class ChangeTests(SynchronousTestCase):

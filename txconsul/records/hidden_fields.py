@@ -18,6 +18,7 @@ import json
 import re
 from collections import defaultdict, deque
 from collections.abc import Iterable, Iterator, Mapping
+from enum import IntEnum
 from functools import reduce
 from itertools import chain
 from operator import getitem
@@ -37,18 +38,29 @@ type _Places = dict[Any, _Places]
 #: Stands for a credential that a change has added or replaced.
 HIDDEN_NEW = "<hidden, new>"
 
-_SECRET_NAME = re.compile("(?i)authorization|cookie|token|secret|passw|credential|[-_]key|apikey|privatekey")
+_SECRET_NAME = re.compile("authorization|cookie|token|secret|passw|credential|[-_]key|apikey|privatekey")
 #: A number under another of those names is a limit, such as C{token_read_rate}.
-_SECRET_NUMBER = re.compile("(?i)passw|secret")
+_SECRET_NUMBER = re.compile("passw|secret")
 #: The objects with such a name that only group settings.
-_GROUP = re.compile("(?i)authorization_?(request|response)|cookie(_?config)?|credential(_?injection)?")
+_GROUP = re.compile("authorization_?(request|response)|cookie(_?config)?|credential(_?injection)?")
 #: The fields with the value of a header or parameter, beside the field C{Name} or C{Key}.
 _VALUE_FIELDS = frozenset({"value", "exact", "prefix", "suffix", "contains", "regex"})
-#: A part of a long text that ends between its URLs.
-_PIECE = re.compile(r"(?s).{1,2000}\S*")
+#: A part of a long text that ends between its URLs. A longer word cannot be searched in a step, so any URL counts.
+_WORD_MAX = 100_000
+_PIECE = re.compile(rf"(?s).{{1,2000}}(\S{{0,{_WORD_MAX}}})")
 #: The values that are looked at in one step. So many characters of a name or a text count as one more.
 _STEP_VALUES = 2000
 _VALUE_CHARACTERS = 20
+
+
+class _Secrecy(IntEnum):
+    """What the name of a field or a header makes a credential, at any depth of its value."""
+
+    NOTHING = 0
+    #: Texts, unless the value is an object.
+    GROUP = 1
+    TEXTS = 2
+    TEXTS_AND_NUMBERS = 3
 
 
 def hide(kind: str, fields: Fields) -> dict[str, Any]:
@@ -86,6 +98,20 @@ def hide_change_in_steps(
             if search.ends_step(10 + len(path)):
                 yield
     return old, new
+
+
+def may_have_credentials(kind: str, text: str) -> bool:
+    """
+    Return whether the JSON of objects has any word to which the search reacts. Otherwise that would change nothing.
+
+    >>> may_have_credentials("mesh", '{"Meta":{"a":"red"}}'), may_have_credentials("mesh", '{"Meta":{"a":"Token"}}')
+    (False, True)
+    """
+    if "@" in text or HIDDEN in text or HIDDEN_NEW in text:
+        return True
+    if kind not in ACL_KINDS:
+        return bool(_secrecy_of(text))
+    return f'"{ACL_KINDS[kind].secret_field}"' in text
 
 
 def credential_fields(kind: str, fields: Fields) -> list[str]:
@@ -135,8 +161,8 @@ class _Search:
     def __init__(self, kind: str) -> None:
         self._kind = kind
         self._has_headers = kind not in ACL_KINDS
-        #: The result of L{_if_secret} for each name of a field.
-        self._secret_names: dict[str, str] = {}
+        #: The result of L{_secrecy_of} for each name of a field.
+        self._secrecies: dict[str, _Secrecy] = {}
         self._work = 0
 
     def ends_step(self, values: int) -> bool:
@@ -150,42 +176,45 @@ class _Search:
         """Return a copy of an object without its credentials, and their places."""
         whole = "" if self._has_headers else ACL_KINDS[self._kind].secret_field
         copy = {**fields, whole: HIDDEN} if fields.get(whole) and whole else dict(fields)
-        places = yield from self._hide_in(copy, "")
+        places = yield from self._hide_in(copy, _Secrecy.NOTHING)
         if self._kind == "file-system-certificate" and _is_path(path := fields.get("PrivateKey")):
             copy["PrivateKey"] = path
             del places["PrivateKey"]
         return copy, places
 
-    def _hide_in(self, copy: Any, secret_name: str) -> Steps[_Places]:
+    def _hide_in(self, copy: Any, outer: _Secrecy) -> Steps[_Places]:
         """
         Hide the credentials in a shallow copy of a dict or a list, and return their places.
 
-        @param secret_name: that of its field, if it is of that sort.
+        @param outer: that of the field which has it.
         """
         places: _Places = {}
-        is_dict, header, secret_names = type(copy) is dict, "", self._secret_names
+        is_dict, header, secrecies = type(copy) is dict, None, self._secrecies
         if has_names := is_dict and self._has_headers:
-            if secret_name and _GROUP.fullmatch(secret_name):
-                secret_name = ""
-            header = _if_secret(_name_of(copy))
+            if outer and outer is _Secrecy.GROUP:
+                outer = _Secrecy.NOTHING
+            if not _VALUE_FIELDS.isdisjoint(map(str.lower, copy)):
+                header = _secrecy_of(_name_of(copy))
         for step, value in copy.items() if is_dict else enumerate(copy):
-            name = secret_name
+            secrecy = outer
             if has_names:
-                if (own_name := secret_names.get(step)) is None:
-                    own_name = secret_names[step] = _if_secret(step)
+                if (own := secrecies.get(step)) is None:
+                    own = secrecies[step] = _secrecy_of(step)
                     self._work += len(step) // _VALUE_CHARACTERS
-                name = header if header and step.lower() in _VALUE_FIELDS else own_name or name
+                secrecy = header if header and step.lower() in _VALUE_FIELDS else own or outer
             if isinstance(value, str):
                 self._work += len(value) // _VALUE_CHARACTERS
                 if value and (
-                    name or value in (HIDDEN, HIDDEN_NEW) or ("@" in value and (yield from self._has_password(value)))
+                    secrecy
+                    or value in (HIDDEN, HIDDEN_NEW)
+                    or ("@" in value and (yield from self._has_password(value)))
                 ):
                     copy[step], places[step] = HIDDEN, {}
             elif isinstance(value, (dict, list)):
                 copy[step] = inner = dict(value) if isinstance(value, dict) else list(value)
-                if inner_places := (yield from self._hide_in(inner, name)):
+                if inner_places := (yield from self._hide_in(inner, secrecy)):
                     places[step] = inner_places
-            elif name and type(value) is int and _SECRET_NUMBER.search(name):
+            elif type(value) is int and secrecy is _Secrecy.TEXTS_AND_NUMBERS:
                 copy[step], places[step] = HIDDEN, {}
             self._work += 1
             if self._work >= _STEP_VALUES:
@@ -195,6 +224,8 @@ class _Search:
 
     def _has_password(self, text: str) -> Steps[bool]:
         for piece in _PIECE.finditer(text):
+            if len(piece[1]) == _WORD_MAX:
+                return "://" in text
             if without_passwords(piece[0]) != piece[0]:
                 return True
             if self.ends_step(len(piece[0]) // 4):
@@ -255,8 +286,12 @@ def _is_path(value: object) -> bool:
     return isinstance(value, str) and re.fullmatch(r"(?:(?!-----|://)[^\n<]){1,1024}", value) is not None
 
 
-def _if_secret(name: str) -> str:
-    return name if _SECRET_NAME.search(name) else ""
+def _secrecy_of(name: str) -> _Secrecy:
+    if not _SECRET_NAME.search(name := name.casefold()):
+        return _Secrecy.NOTHING
+    if _SECRET_NUMBER.search(name):
+        return _Secrecy.TEXTS_AND_NUMBERS
+    return _Secrecy.GROUP if _GROUP.fullmatch(name) else _Secrecy.TEXTS
 
 
 def _name_of(value: Any) -> str:

@@ -1,6 +1,8 @@
 """C{txconsul history}, and C{kv restore} from the history."""
 
 import json
+import re
+import shlex
 from datetime import UTC, datetime
 from io import BytesIO
 from pathlib import Path
@@ -22,10 +24,46 @@ class ListingTests(HistoryTestCase):
         self.write("config", intentions("db", web="allow", api="allow"), deploy)
         header, row, *lines = self.command(0, "history", "-limit=1", "intention", "db").splitlines()
         self.assertEqual(header.split(), ["Index", "Time", "Author", "Action", "Name"])
-        self.assertEqual(row.split()[2:], ["deploy", f"({accessor[:8]})", "update", "db"])
+        self.assertEqual(row.split()[2:], ["deploy", f"({accessor[:8]})", "update", "web", "=>", "db"])
         self.assertEqual(
             lines, ["    - web: deny", "    + web: allow", "There are more than 1 changes. -limit=0 shows all."]
         )
+
+    def test_source(self):
+        """C{-source} lists only the changes of intentions for that source."""
+        self.write("config", intentions("db", web="deny"))
+        self.write("config", intentions("db", web="deny", cron="allow"))
+        rows = json.loads(self.command(0, "history", "-format=json", "-source=web"))
+        self.assertEqual([row["Action"] for row in rows], ["create"])
+
+    def test_manySources(self):
+        """The table names a few sources of a change, and counts the others."""
+        self.write("config", intentions("db", **{f"s{number}": "allow" for number in range(120)}))
+        self.assertIn("s0, s1, s2 and 117 more => db", self.command(0, "history", "intention"))
+
+    def test_keysMatchToo(self):
+        """A search by author or time prints a command that lists the matching changes of keys."""
+        deploy, accessor = self.admin("deploy")
+        self.write("kv/pay/fee", b"1", deploy)
+        for flag in (f"-by={accessor}", "-since=2000-01-01T00:00:00Z"):
+            said = self.command(0, "history", flag)
+            self.assertNotIn("No such changes", said)
+            words = shlex.split(re.search("keys match too. List them with: txconsul (.*)", said)[1])
+            self.assertIn("pay/fee", self.command(0, *words))
+
+    def test_keysOfOthers(self):
+        """A search by author does not point to the keys that others have changed."""
+        self.write("kv/pay/fee", b"1")
+        self.assertNotIn("match too", self.command(0, "history", f"-by={self.admin('deploy')[1]}"))
+
+    def test_keysNotRecorded(self):
+        """Without C{kv_events}, a search says that it cannot know about keys."""
+        self.start(1, 0)
+        self.assertIn("keys are not recorded", self.command(0, "history", "-since=2000-01-01T00:00:00Z"))
+
+    def test_neverRecorded(self):
+        """An empty result says what the history never has."""
+        self.assertIn("never has reads, logins", self.command(0, "history", "role"))
 
     def test_shortAccessor(self):
         """C{-by} takes the part of an accessor ID that the table shows."""

@@ -1,11 +1,9 @@
 """Recording changes, and the history in snapshots."""
 
-import zlib
 from collections import deque
 from io import BytesIO
 from uuid import UUID
 
-import msgspec
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.counting import at_most_lines
@@ -15,7 +13,7 @@ from txconsul.records.codec.config_entry import entry_from
 from txconsul.records.command import Command
 from txconsul.records.config_entry.requests import ConfigEntryRequest
 from txconsul.state.commands import encode_command
-from txconsul.state.history import contents, recorder, rows
+from txconsul.state.history import recorder, rows
 from txconsul.state.history.authors import LEADER, with_author
 from txconsul.state.history.recorder import ChangeHistory
 from txconsul.state.machine import StateMachine
@@ -58,6 +56,11 @@ def intentions(count, **last):
     return {"Kind": "service-intentions", "Name": "db", "Sources": [*sources, {"Name": "last", **last}]}
 
 
+def api_keys(count):
+    headers = [{"Name": "X-Api-Key", "Exact": f"hunter{number}"} for number in range(count)]
+    return [{"Action": "allow", "HTTP": {"Header": [header]}} for header in headers]
+
+
 def each_step(steps, lines):
     """Run some work, and fail if a step takes more lines."""
     for _ in iter(int, 1):
@@ -83,20 +86,12 @@ class RecordingTests(SynchronousTestCase):
         self.server.write_policies(range(200))
         self.assertEqual(len([*self.server.history.rows]), 150)
 
-    def test_longEntry(self):
-        """The credential in one of many intentions is hidden, and the other intentions are kept."""
-        header = {"Name": "Authorization", "Exact": "hunter2"}
-        self.server.write_entry(intentions(450, Permissions=[{"Action": "allow", "HTTP": {"Header": [header]}}]))
-        *others, last = msgspec.json.decode(zlib.decompress(self.server.rows()[0].content))[1]["Sources"]
-        self.assertEqual([one["Name"] for one in others], [f"source{number}" for number in range(450)])
-        self.assertEqual(last["Permissions"][0]["HTTP"]["Header"][0]["Exact"], "<hidden, new>")
-
-    def test_tooLarge(self):
-        """A change whose content is too large keeps its row."""
-        self.patch(contents, "CONTENT_BYTES_MAX", 100)
-        self.server.write_entry(intentions(50))
-        (row,) = self.server.rows()
-        self.assertEqual((row.action, row.content, row.is_too_large), ("create", b"", True))
+    def test_largeBeyondLimit(self):
+        """Beyond that limit, an object whose content would take many steps gets a row without one."""
+        self.patch(recorder, "WAITING_MAX", 1)
+        self.server.write_entry(intentions(0, Permissions=api_keys(1500)))
+        (row,) = self.server.history.rows
+        self.assertEqual((row.action, row.name, row.is_too_large), ("create", "db", True))
 
     def test_error(self):
         """An error while a change is recorded is reported and leaves a gap. The write is applied."""

@@ -12,9 +12,9 @@ class SpaceTests(SynchronousTestCase):
         self.patch(rows, "BYTES_MAX", 40_000)
         self.rows, self.index = ChangeRows(), 0
 
-    def add(self, kind, accessor, auth_method=""):
+    def add(self, kind, accessor, auth_method="", name=""):
         self.index += 1
-        author = ChangeAuthor("token", accessor, auth_method=auth_method)
+        author = ChangeAuthor("token", accessor, name, auth_method)
         self.rows.add(RecordedChange(self.index, self.index, kind, "create", "id", "", author, "", b"c" * 98, 98))
 
     def indexes(self, kind):
@@ -34,6 +34,21 @@ class SpaceTests(SynchronousTestCase):
         for number in range(500):
             self.add("mesh", f"login{number}", "sso")
         self.assertEqual(self.indexes("mesh")[0], 1)
+
+    def test_usersOfMethod(self):
+        """One user's flood leaves the rows of the other users of its auth method."""
+        self.add("mesh", "ann", "sso")
+        for _ in range(500):
+            self.add("mesh", "bob", "sso")
+        self.assertEqual(self.indexes("mesh")[0], 1)
+
+    def test_userWithManyLogins(self):
+        """The tokens whose names differ only in their final number are of one user."""
+        for _ in range(2):
+            self.add("mesh", "login", "sso", "ann-17")
+        for number in range(500):
+            self.add("mesh", f"login{number}", "sso", f"bob-{number}")
+        self.assertEqual(self.indexes("mesh")[:2], [1, 2])
 
     def test_oldest(self):
         """Without a large author, the oldest rows go, and a gap of their kind stands at the newest of them."""

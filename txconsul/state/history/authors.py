@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import msgspec
 
-from txconsul.language.credentials import without_passwords
+from txconsul.language.credentials import searchable_start, without_passwords
 from txconsul.records.codec.gomsgpack import BadMessage, pack, unpack, unpack_first
 from txconsul.records.command import IGNORABLE, Command
 
@@ -53,6 +53,7 @@ UNKNOWN = ChangeAuthor("unknown")
 
 def token_author(accessor: str, name: str, auth_method: str) -> ChangeAuthor:
     """Return the author that stands for a token."""
+    name = searchable_start(name)
     text = (without_passwords(name) if "@" in name else name)[:NAME_CHARACTERS_MAX]
     return ChangeAuthor("token", accessor, text.encode("utf-8", "replace").decode(), auth_method)
 

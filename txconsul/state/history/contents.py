@@ -8,8 +8,9 @@ from typing import Any
 import msgspec
 
 from txconsul.basics.steps import Steps
+from txconsul.language.credentials import searchable_start
 from txconsul.records.acl.kinds import ACL_KINDS
-from txconsul.records.hidden_fields import Fields, hide_change_in_steps
+from txconsul.records.hidden_fields import Fields, hide_change_in_steps, may_have_credentials
 from txconsul.records.history import DELETED_LINKS, INTENTIONS, INVITATION, Content, action_of, written_fields
 from txconsul.state.history.authors import NAME_CHARACTERS_MAX
 from txconsul.state.history.changed_objects import ChangedObject, DeletedLinks, id_of
@@ -21,6 +22,8 @@ from txconsul.state.history.sources import changed_sources, with_sources, withou
 RECORD_BYTES_MAX = 4 << 20
 #: The bytes that are compressed in one step.
 _PIECE_BYTES = 128 << 10
+#: A shorter text gets a small compressor, since preparing the usual one takes longer than the rest of its work.
+_SHORT_BYTES = 1024
 _LINK_FIELDS = (*DELETED_LINKS, *DELETED_LINKS.values())
 
 _decode_content = msgspec.json.Decoder(tuple[msgspec.Raw, msgspec.Raw]).decode
@@ -64,12 +67,10 @@ def _row_with_content(changed: ChangedObject) -> Steps[RecordedChange | None]:
     sources = (yield from changed_sources(old, new)) if kind == INTENTIONS else None
     if old and new and not sources and _without_order(old) == _without_order(new):
         return None
-    if is_too_large := size_of((before, after)) > RECORD_BYTES_MAX:
-        old, new = (
-            fields and {name: fields.get(name, "") for name in ("Name", "Description")} for fields in (old, new)
-        )
-    hidden = yield from hide_change_in_steps(kind, old, new)
-    content = b"" if is_too_large else (yield from _compressed(msgspec.json.encode(hidden)))
+    if is_too_large := (size := size_of((before, after))) > RECORD_BYTES_MAX:
+        old, new = old and _names_only(old), new and _names_only(new)
+    hidden, text = yield from _without_credentials(kind, old, new, size)
+    content = b"" if is_too_large else (yield from _compressed(text))
     names = [_name_of(kind, one, fields) for one, fields in zip((before, after), hidden, strict=True) if fields]
     row = RecordedChange(
         changed.index,
@@ -100,6 +101,20 @@ def _without_order(content: Content) -> Content:
     return content | links | {"Sources": None}
 
 
+def _without_credentials(
+    kind: str, old: Content | None, new: Content | None, size: int
+) -> Steps[tuple[tuple[Fields | None, Fields | None], bytes]]:
+    """Return two contents with hidden credentials, and the JSON of both. Most short ones need no search."""
+    if size <= STEP_BYTES and not may_have_credentials(kind, (text := msgspec.json.encode((old, new))).decode()):
+        return (old, new), text
+    hidden = yield from hide_change_in_steps(kind, old, new)
+    return hidden, msgspec.json.encode(hidden)
+
+
+def _names_only(content: Content) -> Content:
+    return {name: searchable_start(content.get(name, "")) for name in ("Name", "Description")}
+
+
 def _name_of(kind: str, record: Any, fields: Fields) -> str:
     """Return an object's name. That of an ACL object comes from the content, where it has no credential."""
     if kind not in ACL_KINDS:
@@ -111,14 +126,13 @@ def _name_of(kind: str, record: Any, fields: Fields) -> str:
 def _compressed(text: bytes) -> Steps[bytes]:
     """Return a text in the format of zlib; nothing if that is longer than L{CONTENT_BYTES_MAX}."""
     # Not isal, whose output depends on the processor: the length decides which rows a server keeps.
-    if len(text) <= STEP_BYTES:
-        content = zlib.compress(text, 1)
-    else:
-        compressor, content = zlib.compressobj(1), b""
-        for start in range(0, len(text), _PIECE_BYTES):
+    compressor = zlib.compressobj(1) if len(text) > _SHORT_BYTES else zlib.compressobj(1, wbits=11, memLevel=3)
+    content = b""
+    for start in range(0, len(text), _PIECE_BYTES):
+        if start:
             yield
-            content += compressor.compress(text[start : start + _PIECE_BYTES])
-            if len(content) > CONTENT_BYTES_MAX:
-                break
-        content += compressor.flush()
+        content += compressor.compress(text[start : start + _PIECE_BYTES])
+        if len(content) > CONTENT_BYTES_MAX:
+            return b""
+    content += compressor.flush()
     return content if len(content) <= CONTENT_BYTES_MAX else b""
