@@ -38,7 +38,11 @@ type _Places = dict[Any, _Places]
 #: Stands for a credential that a change has added or replaced.
 HIDDEN_NEW = "<hidden, new>"
 
-_SECRET_NAME = re.compile("authorization|cookie|token|secret|passw|credential|[-_]key|apikey|privatekey")
+#: A name with one of these words, in any case, is that of a credential.
+_SECRET_WORDS = (
+    *("authorization", "cookie", "token", "secret", "passw", "credential"),
+    *("-key", "_key", "apikey", "privatekey"),
+)
 #: A number under another of those names is a limit, such as C{token_read_rate}.
 _SECRET_NUMBER = re.compile("passw|secret")
 #: The objects with such a name that only group settings.
@@ -287,7 +291,8 @@ def _is_path(value: object) -> bool:
 
 
 def _secrecy_of(name: str) -> _Secrecy:
-    if not _SECRET_NAME.search(name := name.casefold()):
+    name = name.casefold()
+    if not any(word in name for word in _SECRET_WORDS):
         return _Secrecy.NOTHING
     if _SECRET_NUMBER.search(name):
         return _Secrecy.TEXTS_AND_NUMBERS

@@ -1,1 +1,1 @@
-"""The history of config entries and ACL objects: who has changed what, and when."""
+"""The history of config entries, ACL objects and invitations: who has changed what, and when."""

@@ -1,4 +1,4 @@
-"""Reads the changes of config entries and ACL objects."""
+"""Reads the changes of config entries, ACL objects and invitations."""
 
 from __future__ import annotations
 

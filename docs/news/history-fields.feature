@@ -1,0 +1,1 @@
+In the history, a gap has the field `Cause`, and a restore has `SnapshotIndex`.

@@ -1,0 +1,1 @@
+The history records who has created or deleted an invitation.
