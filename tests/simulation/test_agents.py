@@ -150,7 +150,7 @@ class MistakeTests(PlantedErrorCase):
         merged_with = ChangeHistory.merged_with
         with (
             patch.object(agents, "CHANGING_SHARE", 1.0),
-            patch.object(ChangeHistory, "merged_with", lambda history, fields, index: merged_with(history, (), index)),
+            patch.object(ChangeHistory, "merged_with", lambda history, fields, store: merged_with(history, (), store)),
         ):
             self.assertIn("changes_have_one_row", self.found(range(40)))
 

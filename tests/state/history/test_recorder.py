@@ -12,11 +12,13 @@ from txconsul.records.acl.objects import ACLPolicy, ACLPolicyBatchSetRequest
 from txconsul.records.codec.config_entry import entry_from
 from txconsul.records.command import Command
 from txconsul.records.config_entry.requests import ConfigEntryRequest
+from txconsul.records.secure.cluster import StoredInvitation
 from txconsul.state.commands import encode_command
 from txconsul.state.history import recorder, rows
 from txconsul.state.history.authors import LEADER, with_author
 from txconsul.state.history.recorder import ChangeHistory
 from txconsul.state.machine import StateMachine
+from txconsul.state.secure import upsert
 
 
 class Recording:
@@ -146,6 +148,28 @@ class SnapshotTests(SynchronousTestCase):
         self.server.write_policies([2])
         self.server.restore(old)
         self.assertEqual([(row.index, row.action) for row in self.server.rows() if row.kind == "cluster"], [(2, "gap")])
+
+    def test_unrecordedInvitation(self):
+        """An invitation without a row, as 0.16.0 has left it, adds one gap, however often the history is loaded."""
+        self.server.write_policies([1])
+        self.server.machine.apply_decoded(2, Command.SYSTEM_METADATA, upsert(StoredInvitation(id="a")))
+        self.server.index = 2
+        for number in (2, 3):
+            self.server.write_policies([number])
+            self.server.restore(self.server.snapshot())
+        self.assertEqual([row.kind for row in self.server.rows() if row.action == "gap"], ["invitation"])
+
+    def test_recordedInvitation(self):
+        """An invitation with a row adds no gap."""
+        self.server.apply(Command.SYSTEM_METADATA, upsert(StoredInvitation(id="a")))
+        self.other.restore(self.server.snapshot())
+        self.assertEqual([row.action for row in self.other.rows()], ["create"])
+
+    def test_invitationWithoutAuthor(self):
+        """If the leader has named no author, that of an invitation is the token that it stores as its creator."""
+        command = encode_command(Command.SYSTEM_METADATA, upsert(StoredInvitation(id="a", creator="accessor")))
+        self.server.machine.apply(1, command, None)
+        self.assertEqual(self.server.rows()[0].author.accessor, "accessor")
 
     def test_damaged(self):
         """A snapshot whose history cannot be decoded is loaded with a gap."""

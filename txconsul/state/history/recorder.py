@@ -18,7 +18,7 @@ from txconsul.basics.steps import Steps, yielding
 from txconsul.language.duration import HOUR
 from txconsul.records.codec.gomsgpack import pack
 from txconsul.records.command import Command
-from txconsul.records.history import CLUSTER, CONTENT_DAYS, GapCause
+from txconsul.records.history import CLUSTER, CONTENT_DAYS, INVITATION, GapCause
 from txconsul.state.db.table import Change
 from txconsul.state.history.authors import ChangeAuthor
 from txconsul.state.history.changed_objects import ChangedObject, changed_objects
@@ -27,7 +27,9 @@ from txconsul.state.history.plain_values import size_of
 from txconsul.state.history.rows import ChangeRows, RecordedChange, RowKey, gap_row
 from txconsul.state.history.stored_rows import decode_row, encode_row
 from txconsul.state.schema.tables import Tables
+from txconsul.state.secure import invitation_indexes
 from txconsul.state.snapshot import HISTORY_FIELD
+from txconsul.state.store import Store
 
 #: The most objects that wait for their rows. A large one counts once more for each so many bytes.
 WAITING_MAX = 10_000
@@ -148,12 +150,12 @@ class ChangeHistory:
         restore = RecordedChange(index, time, CLUSTER, "restore", author=author, snapshot_index=saved_index)
         return self.snapshot_record({"ChunkMap": {}}, restore)
 
-    def merged_with(self, fields: Sequence[object], index: int) -> Steps[ChangeRows]:
+    def merged_with(self, fields: Sequence[object], store: Store) -> Steps[ChangeRows]:
         """
         Return the rows of a snapshot together with the present ones. No command may be applied meanwhile.
 
         @param fields: the values of L{HISTORY_FIELD} in its records.
-        @param index: the highest index in its state.
+        @param store: its state.
         """
         yield from self.catch_up()
         merged, by_key = ChangeRows(), dict[RowKey, RecordedChange]()
@@ -168,7 +170,7 @@ class ChangeHistory:
                     yield
         except msgspec.DecodeError:
             fields = ()
-        newest_saved, own = max(by_key, default=(0,))[0], [*self.rows]
+        index, newest_saved, own = store.index, max(by_key, default=(0,))[0], [*self.rows]
         if not fields or (own and own[-1].index > newest_saved):  # a server without a history has saved or restored it
             index = max(index, newest_saved, own[-1].index if own else 0)
             gap = gap_row(index, self._time_of(index)[0], CLUSTER, GapCause.NOT_KEPT)
@@ -179,11 +181,23 @@ class ChangeHistory:
             yield
         for gap in self.rows.gaps.values():
             merged.add(gap)
+        if _lacks_invitation([*by_key.values(), *merged.gaps.values()], store):
+            gap = gap_row(index, self._time_of(index)[0], INVITATION, GapCause.NOT_KEPT)
+            by_key[gap.key] = gap
         for keys in batched(sorted(by_key), _STEP_ROWS, strict=False):
             for key in keys:
                 merged.add(by_key[key])
             yield
         return merged
+
+
+def _lacks_invitation(rows: list[RecordedChange], store: Store) -> bool:
+    """Return whether an invitation has neither a row nor a later gap. Release 0.16.0 has recorded none."""
+    if not (indexes := invitation_indexes(store)):
+        return False
+    rows = [row for row in rows if row.kind in (INVITATION, CLUSTER)]
+    ids, gap_index = {row.id for row in rows}, max([row.index for row in rows if row.action == "gap"], default=0)
+    return any(index > gap_index and id not in ids for id, index in indexes.items())
 
 
 def _weight(changed: ChangedObject) -> int:
