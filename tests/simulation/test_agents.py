@@ -138,8 +138,8 @@ class MistakeTests(PlantedErrorCase):
     def test_lostEvents(self) -> None:
         """The simulation reports a violation of C{events_are_complete} if servers keep no events of transactions."""
 
-        def some(table: Any, index: int, changes: Any, record: object, former: Any) -> Any:
-            return [] if isinstance(record, TxnRequest) else events_of(table, index, changes, record, former)
+        def some(index: int, changes: Any, record: object, former: Any) -> Any:
+            return [] if isinstance(record, TxnRequest) else events_of(index, changes, record, former)
 
         with patch.object(agents, "FOLLOWED_SHARE", 1.0), patch.object(kv_event_publisher, "events_of", some):
             self.assertIn("events_are_complete", self.found(range(40)))

@@ -34,6 +34,7 @@ class GapCause(StrEnum):
     ERROR = "error"
     EVENTS_BEGIN = "events-begin"
     LARGE_WRITE = "large-write"
+    CLOCK = "clock"
 
 
 #: The causes for people. Nothing stores or compares these texts.
@@ -41,8 +42,11 @@ GAP_TEXTS: dict[str, str] = {
     GapCause.FULL: "the history was full",
     GapCause.NOT_KEPT: "Consul or an earlier txconsul kept no history",
     GapCause.ERROR: "a change could not be recorded",
-    GapCause.EVENTS_BEGIN: "this server's events of keys begin here",
-    GapCause.LARGE_WRITE: "a write had too many events",
+    GapCause.EVENTS_BEGIN: "this server's events of keys begin here; older ones precede a restore or the start of"
+    " kv_events, or were pushed out by its max_bytes, max_entries or max_age",
+    GapCause.LARGE_WRITE: "a write had too many events; memory keeps only the newest 64 MiB of such writes, until a"
+    " restart",
+    GapCause.CLOCK: "a leader's clock has gone back, so only an index tells which changes of keys are older",
 }
 
 
@@ -53,6 +57,7 @@ class HistoryRequest(ReadRequest, frozen=True):
     @ivar is_prefix: C{name} is a prefix of keys.
     @ivar by: the start of the author's accessor ID.
     @ivar since: in ns since 1970.
+    @ivar now: the caller's time of day, in the same unit; 0 if it is not known.
     @ivar after: only higher indexes. C{before}: only lower ones; 0 for all.
     @ivar content: whether each change has its object before and after.
     @ivar source: only the changes of intentions for this source, as L{source_name} writes it.
@@ -68,6 +73,7 @@ class HistoryRequest(ReadRequest, frozen=True):
     limit: int = 100
     content: bool = False
     source: str = ""
+    now: int = 0
 
 
 class HistoryPage(Record, frozen=True):
@@ -89,6 +95,7 @@ class ShownChange(TypedDict):
     """
     The JSON of a row of the history.
 
+    @ivar ID: for the gap of a large write, the prefix of its keys, if the token may read that.
     @ivar Name: for a gap or a restore, a text for people.
     @ivar Cause: of a gap; see L{GapCause}.
     @ivar SnapshotIndex: of the snapshot that a restore has loaded.

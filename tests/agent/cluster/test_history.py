@@ -20,7 +20,7 @@ from txconsul.records.history import HistoryRequest
 from txconsul.records.query import Context
 from txconsul.state.history import rows as history_rows
 from txconsul.state.history.authors import LEADER, author_of
-from txconsul.state.kv_events import changes
+from txconsul.state.kv_events import changes, large_writes
 from txconsul.testing.memory_agent import BEGAN_UTC
 
 DAY = 86400
@@ -279,8 +279,9 @@ class ReadingTests(HistoryTestCase):
         self.assertEqual((row["Before"]["Flags"], row["Before"]["Value"], row["After"]["Value"]), (1, None, "Mg=="))
 
     def test_tooManyEvents(self):
-        """A write with too many events is a gap."""
+        """A write with too many events is a gap if memory has no room for it."""
         self.patch(changes, "EVENTS_MAX", 1)
+        self.patch(large_writes, "BYTES_MAX", 0)
         self.write("txn", [{"KV": {"Verb": "set", "Key": key}} for key in "ab"])
         self.assertEqual([row["Action"] for row in self.rows("kind=key")], ["gap"])
 

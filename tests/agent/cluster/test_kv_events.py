@@ -63,13 +63,16 @@ class EventsTests(SynchronousTestCase):
         self.assertEqual([event["Type"] for line in lines for event in line["Events"]], ["put", "expire"])
 
     def test_gap(self) -> None:
-        """A waiting reader gets status 410 at a write with too many events, whatever its prefix."""
+        """A waiting reader gets status 410 at a write with too many events of its keys. Others pass that write."""
         self.patch(changes, "EVENTS_MAX", 1)
         (index, _), server = self.put("a/1", "a/2")[-1], self.cluster["server1"]
-        waiting = server.request("GET", f"{EVENTS}?from={index}&prefix=b&wait=5s")
+        waiting = [server.request("GET", f"{EVENTS}?from={index}&prefix={p}&wait=5s") for p in ("", "a/1", "b")]
         self.cluster.advance(1)
         server.ask("DELETE", "/v1/kv/a/?recurse")
-        self.assertEqual(self.cluster.result(waiting).status, 410)
+        self.put("b")
+        responses = [*map(self.cluster.result, waiting)]
+        self.assertEqual([response.status for response in responses], [410, 410, 200])
+        self.assertIn(b'"Key":"b"', responses[2].body)
 
     def test_indexOfAnotherCluster(self) -> None:
         """Each agent responds with status 410 to an index that the leader has not reached."""

@@ -281,7 +281,7 @@ class Served:
         log, wall = MemoryLogStore(MemoryDisk()), lambda: BEGINNING + int(self.clock.seconds() * SECOND)
         feed = Feed(
             self.store,
-            EventHistory(log, limits or HistoryLimits(), wall, lambda index: wall()),
+            EventHistory(log, limits or HistoryLimits(), wall, lambda index: (wall(), False)),
             lambda: self.consensus.last_index,
             lambda steps: self.machine.later(steps, 0.0),
             self.consensus.last_index,

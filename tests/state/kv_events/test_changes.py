@@ -11,6 +11,7 @@ from tests.state.driving import Driven
 from txconsul.errors import Corrupt, DiskFailed, EventsGone, IndexNotReached, Unavailable
 from txconsul.records.command import Command
 from txconsul.records.kv.keys import DirEntry
+from txconsul.records.raft.log import Entry
 from txconsul.records.txn import TxnKVOp, TxnOp, TxnRequest
 from txconsul.state.kv_events import changes as kv_events
 from txconsul.state.kv_events.history import READ_ENTRIES_MAX, SIZE_UNIT, EventHistory, HistoryLimits
@@ -37,7 +38,7 @@ class Following(Driven):
         self.later: list[Any] = []
         self.disk = disk or MemoryDisk()
         log = MemoryLogStore(self.disk)
-        self.history = EventHistory(log, limits or HistoryLimits(), lambda: self.now, lambda index: self.now)
+        self.history = EventHistory(log, limits or HistoryLimits(), lambda: self.now, lambda _: (self.now, False))
         self.feed = self.machine.observer = Feed(
             self.store, self.history, lambda: self.applied_index, self.later.append, index
         )
@@ -292,6 +293,14 @@ class HistoryTests(SynchronousTestCase):
         following.kv("set", b"x", b"1")
         self.assertRaises(EventsGone, following.events, 1)
         self.assertEqual([event[2] for event in following.events(2)], ["x"])
+
+    def test_gapWithoutPrefix(self) -> None:
+        """A gap as 0.15.0 or 0.16.0 has stored it concerns every prefix."""
+        for note in None, b"\x93\x01\x94\xa4none\xa0\xa0\xa0\x80":
+            disk = MemoryDisk()
+            MemoryLogStore(disk).append([Entry(index=1, term=0, data=b"\xc0", extensions=note)])
+            disk.synced(1)
+            self.assertRaises(EventsGone, Following(disk).events, prefix=b"shop/")
 
     def test_ahead(self) -> None:
         """Asking for the events after an index that the server has not reached raises L{IndexNotReached}."""

@@ -50,12 +50,11 @@ class EventRecorder(Service):
         last_ns, opened_at = wall_ns(), clock.seconds()
         with suppress(KeyError, TxconsulError):  # it is empty, or damaged, which must not stop the server
             last_ns = unpack_time(log.entry(log.last).appended_at)
-        times = EntryTimes(stores.log, wall_ns)
         history = EventHistory(
             log,
             limits,
             lambda: last_ns + int((clock.seconds() - opened_at) * SECOND),
-            lambda index: times.time_of(index)[0],
+            EntryTimes(stores.log, wall_ns).time_of,
         )
         snapshot = next((meta.index for meta in stores.snapshots.list()), 0)
         if history.last > max(stores.log.last, snapshot):  # it is of another Raft log, or the end of the log was lost

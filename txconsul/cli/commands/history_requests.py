@@ -36,6 +36,8 @@ def read_changes(client: APIClient, **params: str) -> Iterator[Row]:
     """
     query: dict[str, str] | None = {"limit": "0"} | {name: value for name, value in params.items() if value}
     while query:
+        if "since" in query:
+            query["now"] = format_time(pack_time(time.time_ns()))
         try:
             page = cast(HistoryChanges, client.call("GET", "/v1/txconsul/history", query).fields())
         except StatusError as error:

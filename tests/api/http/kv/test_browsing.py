@@ -5,8 +5,8 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow
-from txconsul.api.methods.kv import history
-from txconsul.state.kv_events import changes
+from txconsul.api.methods.kv import event_walker, history
+from txconsul.state.kv_events import changes, large_writes
 from txconsul.testing import MemoryCluster
 
 ROUTE = "/v1/txconsul/kv"
@@ -119,7 +119,7 @@ class BrowsingTests(SynchronousTestCase):
             ("SEARCHED_ENTRIES_MAX", 3),
             ("SEARCHED_BYTES_MAX", 100_000),
         ):
-            patch = self.patch(history, limit, value)
+            patch = self.patch(event_walker if limit.startswith("SEARCHED") else history, limit, value)
             parts = [self.json("GET", f"{ROUTE}/history?key=a/b")]
             while parts[-1]["Before"]:
                 parts.append(self.json("GET", f"{ROUTE}/history?key=a/b&before={parts[-1]['Before']}"))
@@ -132,16 +132,34 @@ class BrowsingTests(SynchronousTestCase):
         self.assertEqual(([change["Key"] for change in part["Changes"]], part["Omitted"]), (["a/bb"], 1))
 
     def test_gap(self) -> None:
-        """The history and the deletions name a write with too many events, and continue past it."""
+        """The history and the deletions name a large write of their keys that is not kept, and continue past it."""
         self.patch(changes, "EVENTS_MAX", 1)
+        self.patch(large_writes, "BYTES_MAX", 0)
         for key in ("mine/a", "theirs/a", "theirs/b"):
             self.json("PUT", f"/v1/kv/{key}")
         self.json("DELETE", "/v1/kv/mine/a")
         self.json("DELETE", "/v1/kv/theirs/?recurse")
-        for query, types in (("history?key=mine/a", ["delete", "put"]), ("deletions?prefix=", ["delete"])):
+        for query, types, gaps in (
+            ("history?key=theirs/a", ["put"], 1),
+            ("deletions?prefix=", ["delete"], 1),
+            ("history?key=mine/a", ["delete", "put"], 0),
+            ("deletions?prefix=mine/", ["delete"], 0),
+        ):
             part = self.json("GET", f"{ROUTE}/{query}")
-            self.assertEqual([change["Type"] for change in part["Changes"]], types)
-            self.assertEqual([gap["Index"] for gap in part["Gaps"]], [part["Changes"][0]["Index"] + 1])
+            self.assertEqual(([one["Type"] for one in part["Changes"]], len(part.get("Gaps", ()))), (types, gaps))
+
+    def test_largeWrite(self) -> None:
+        """The history and the deletions have the keys of a large write that is kept, and no gap."""
+        self.patch(changes, "EVENTS_MAX", 1)
+        self.patch(large_writes, "PIECE_EVENTS", 2)
+        self.patch(history, "ENTRY_CHANGES_MAX", 3)
+        for name in "abcde":
+            self.json("PUT", f"/v1/kv/tree/{name}", b"one")
+        self.json("DELETE", "/v1/kv/tree/?recurse")
+        deletions, versions = (self.json("GET", f"{ROUTE}/{q}") for q in ("deletions?prefix=", "history?key=tree/a"))
+        self.assertEqual([change["Key"] for change in deletions["Changes"]], ["tree/e", "tree/d", "tree/c"])
+        self.assertEqual((deletions["Omitted"], versions["Changes"][0]["OldValue"]), (2, "b25l"))
+        self.assertNotIn("Gaps", deletions | versions)
 
     @slow
     def test_keepExpiry(self) -> None:

@@ -18,7 +18,7 @@ The responses of C{history} and C{deletions} have these fields:
   - C{Since}: how far back the server has looked.
   - C{Before}: the index for C{before=}, to request older events; 0 if the server has nothing older.
   - C{Omitted}: how many events are left out, if one log entry has more than 300. A longer prefix shows them.
-  - C{Gaps}: the C{Index} and C{Time} of each write whose events were too many to keep. It may have changed any key.
+  - C{Gaps}: the C{Index} and C{Time} of each write whose events are not kept, and may concern the requested keys.
 
 Such a response ends after about 50 events or 2 MiB of values, or after a search through 100,000 log entries or 32 MiB.
 """

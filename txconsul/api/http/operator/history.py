@@ -37,10 +37,6 @@ def _prepare(api: API, target: RequestTarget, rest: bytes) -> HistoryRequest:
         raise BadRequest("source needs kind=intention")
     if by and not _ACCESSOR_START.fullmatch(by):
         raise BadRequest("by: expected the accessor ID of a token, or at least its first 8 characters")
-    try:
-        since = unpack_time(parse_time(target.get("since"))) if target.get("since") else 0
-    except BadTime as error:
-        raise BadRequest(f"since: {error}") from None
     return HistoryRequest(
         datacenter=datacenter(api, target),
         options=options_of(api, target),
@@ -48,13 +44,22 @@ def _prepare(api: API, target: RequestTarget, rest: bytes) -> HistoryRequest:
         name=(name or prefix).encode("utf-8", "surrogateescape"),
         is_prefix=not name,
         by=by,
-        since=min(max(since, 0), _INT64_MAX),
+        since=_time_of(target, "since"),
+        now=_time_of(target, "now"),
         after=parse_index(target.get("after"), "after"),
         before=parse_index(target.get("before"), "before"),
         limit=_limit_of(target),
         content=target.get("content") == "true",
         source=source.encode("utf-8", "surrogateescape").decode("utf-8", "replace"),
     )
+
+
+def _time_of(target: RequestTarget, name: str) -> int:
+    """Return a parameter's time in ns since 1970; 0 if it is not given."""
+    try:
+        return min(max(unpack_time(parse_time(text)), 0), _INT64_MAX) if (text := target.get(name)) else 0
+    except BadTime as error:
+        raise BadRequest(f"{name}: {error}") from None
 
 
 def _kind_of(target: RequestTarget) -> str:

@@ -5,24 +5,31 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 from urllib.parse import quote_from_bytes
 
+from msgspec.structs import replace
+
 from txconsul.api.methods.history.page import PageBuilder
-from txconsul.api.methods.kv.history import SEARCHED_BYTES_MAX, SEARCHED_ENTRIES_MAX
+from txconsul.api.methods.history.since import ClockWentBack, SinceSearch
+from txconsul.api.methods.kv.event_walker import EventWalker
 from txconsul.basics.steps import Steps
 from txconsul.door import long_reads
 from txconsul.records.codec import json
-from txconsul.records.history import KEY, Content
+from txconsul.records.history import KEY, Content, GapCause, action_of
 from txconsul.records.kv.events import KVEvent
 from txconsul.records.raft.log import Entry
 from txconsul.state.history.rows import RecordedChange
-from txconsul.state.kv_events.history import GAP, EntryNote, decode_events, decode_note, noted_time
+from txconsul.state.kv_events.history import EntryNote, decode_events, decode_note, noted_time
 
 if TYPE_CHECKING:
     from txconsul.state.kv_events.publisher import Feed
     from txconsul.system.scheduling.time_slices import TimeSlicer
 
+#: A page may end within a large write. Its C{Next} then has so much more for each piece that was read, which is more
+#: than any index. So the agents and programs that only pass it on as C{before} need not know of pieces.
+_PIECE_STEP = 10**12
 
-class KeyChangeReader:
-    """Fills a page. If the server's events begin too late for the request, the last row is a gap."""
+
+class KeyChangeReader(EventWalker):
+    """Fills a page. If the server's events do not tell all changes that are requested, a row is a gap."""
 
     def __init__(self, page: PageBuilder, feed: Feed, now: int) -> None:
         """
@@ -30,54 +37,70 @@ class KeyChangeReader:
 
         @param now: the time of day, in ns.
         """
+        request, authorizer = page.request, page.authorizer
+        self._pieces_read, before = divmod(request.before, _PIECE_STEP)
+        if request.before <= feed.last() + 1:
+            self._pieces_read, before = 0, request.before
+        super().__init__(feed, authorizer, request.name, is_prefix=request.is_prefix, before=before)
         self._page = page
-        self._request = page.request
-        self._history = feed.history
-        end = feed.last() + 1
-        #: The index and the time of the oldest entry that was looked at.
-        self._index = self._start = min(page.request.before or end, end)
-        self._time = now
-        self._searched_bytes = 0
+        self._now = now
+        self._continued_index = before - 1
+        # If this clock is behind the caller's, it may have gone back, and would make the entries seem older.
+        self._since = SinceSearch(request.since, max(now, request.now))
         # Without a name, a token that may not list all keys gets those that it may list. "undo" asks so.
-        may_list = not page.authorizer.key_lists or page.request.name or page.authorizer.may("list", "key", b"")
+        may_list = not authorizer.key_lists or request.name or authorizer.may("list", "key", b"")
         self._access = "read" if may_list else "list"
 
     async def read(self, slices: TimeSlicer) -> None:
-        """Read in the history's thread, and look at the entries in slices of the reactor's time."""
-        while self._index - 1 > self._request.after:
-            entries = await self._history.entries_before(self._index)
-            if not entries:
-                self._add_start()
-            if not entries or await slices.queue(self._look_at(entries)):
-                return
+        """Fill the page."""
+        if await self._walk(slices):
+            self._add_start()
+        elif self._has_more and not self._since.has_passed:
+            self._page.next = self._page.next or self._index
 
     def _add_start(self) -> None:
-        cause = "this server's events of keys begin here"
-        self._page.add(RecordedChange(self._index - 1, self._time, KEY, "gap", name=cause))
+        if self._index - 1 > self._page.request.after and not self._since.has_passed:
+            time = (self._oldest and noted_time(self._oldest)) or self._now
+            self._page.add(RecordedChange(self._index - 1, time, KEY, "gap", cause=GapCause.EVENTS_BEGIN))
 
-    def _look_at(self, entries: list[Entry]) -> Steps[bool]:
-        """Take the changes of some entries, the last one first. Return whether the page has ended."""
-        request, page = self._request, self._page
-        for entry in reversed(entries):
-            if entry.index <= request.after:
-                return True
-            if (time := noted_time(entry)) is None:  # an earlier release has stored it
-                self._add_start()
-                return True
-            if time < request.since:
-                return True
-            is_long = self._start - self._index >= SEARCHED_ENTRIES_MAX or self._searched_bytes >= SEARCHED_BYTES_MAX
-            if page.is_full or is_long:
-                page.next = self._index
-                return True
-            self._index, self._time = entry.index, time
-            self._searched_bytes += len(entry.data or b"")
-            if entry.data == GAP:
-                cause = "a write had too many events"
-                page.add(RecordedChange(entry.index, time, KEY, "gap", name=cause, author=decode_note(entry).author))
-            elif entry.data and request.name in entry.data and page.wants_author((note := decode_note(entry)).author):
-                yield from self._add_keys(entry.index, note, decode_events(entry.data))
-        return False
+    def _ends_at(self, entry: Entry) -> bool:
+        if entry.index <= self._page.request.after:
+            return True
+        if (time := noted_time(entry)) is None:  # an earlier release has stored it
+            self._add_start()
+            return True
+        try:
+            return self._since.is_over(time, self._history.age(entry))
+        except ClockWentBack:
+            self._page.add(RecordedChange(entry.index, time, KEY, "gap", cause=GapCause.CLOCK))
+            return True
+
+    def _is_full(self) -> bool:
+        return self._page.is_full and not self._since.has_passed
+
+    def _wants(self, entry: Entry) -> bool:
+        return not self._since.has_passed and self._page.wants_author(decode_note(entry).author)
+
+    def _add_gap(self, entry: Entry) -> None:
+        note = decode_note(entry)
+        prefix = quote_from_bytes(note.prefix) if self._may_list(note.prefix) else ""
+        gap = RecordedChange(entry.index, note.time, KEY, "gap", prefix, author=note.author, cause=GapCause.LARGE_WRITE)
+        self._page.add(gap)
+
+    def _may_list(self, prefix: bytes) -> bool:
+        return self._authorizer.may("list" if self._authorizer.key_lists else "read", "key", prefix)
+
+    def _add_write(self, entry: Entry, pieces: list[Entry]) -> Steps[None]:
+        note = decode_note(entry)
+        for number in range(self._pieces_read if entry.index == self._continued_index else 0, len(pieces)):
+            if self._page.is_full:
+                self._page.next, self._has_more = number * _PIECE_STEP + entry.index + 1, True
+                return
+            piece = pieces[number]
+            if piece.data and self._name in piece.data:
+                former = note.former if piece is entry else decode_note(piece).former
+                yield from self._add_keys(entry.index, replace(note, former=former), decode_events(piece.data))
+            yield
 
     def _add_keys(self, index: int, note: EntryNote, events: list[tuple[bytes, bytes]]) -> Steps[None]:
         """Add a row for each key. A transaction may write one twice; its row goes from the first state to the last."""
@@ -93,16 +116,14 @@ class KeyChangeReader:
             for key in keys:
                 before, after = befores[key], afters[key]
                 if before or after:
-                    action = "create" if before is None else "delete" if after is None else "update"
-                    names = quote_from_bytes(key), key.decode("utf-8", "replace")
+                    action, names = action_of(before, after), (quote_from_bytes(key), key.decode("utf-8", "replace"))
                     self._page.add(RecordedChange(index, note.time, KEY, action, *names, note.author), before, after)
             yield
 
     def _is_wanted(self, key: bytes) -> bool:
-        request = self._request
-        if not (key.startswith(request.name) if request.is_prefix else key == request.name):
+        if not self._is_requested(key):
             return False
-        is_readable = self._page.authorizer.may(self._access, "key", key)
+        is_readable = self._authorizer.may(self._access, "key", key)
         self._page.is_filtered |= not is_readable
         return is_readable
 

@@ -6,11 +6,12 @@ The permissions of the token are looked up for every response, as it may be chan
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING
 
 from twisted.internet.defer import Deferred
 
+from txconsul.api.methods.kv.pages import readable_ranges
 from txconsul.door.authorizer import Authorizer, TokenUnresolved
 from txconsul.door.blocking_query import bounded_seconds
 from txconsul.door.method_registry import Rule, server
@@ -54,7 +55,7 @@ def events(server: ServerContext, request: KeyRequest, authorizer: Authorizer) -
     if after <= 0:
         return no_events(last_index)
     if after < last_index:
-        after, lines = feed.history.read(after, request.key, _key_filter(authorizer))
+        after, lines = _read_events(feed, after, request.key, authorizer)
         if lines:
             return KVEvents(index=after, lines=lines)
         if after < last_index:
@@ -69,9 +70,12 @@ def no_events(index: int) -> KVEvents:
     return KVEvents(index=index, lines=progress_line(index))
 
 
-def _key_filter(authorizer: Authorizer) -> Callable[[bytes], bool] | None:
-    """A predicate for the keys that the token may read; None if it may read all."""
-    return None if authorizer.reads_all else lambda key: authorizer.may("read", "key", key)
+def _read_events(feed: Feed, after: int, prefix: bytes, authorizer: Authorizer) -> tuple[int, bytes]:
+    """Read the events that a token may see; see L{txconsul.state.kv_events.history.EventHistory.read}."""
+    if authorizer.reads_all:
+        return feed.history.read(after, prefix, None)
+    may_read = partial(authorizer.may, "read", "key")
+    return feed.history.read(after, prefix, may_read, partial(readable_ranges, authorizer))
 
 
 class _Poll:
@@ -146,7 +150,7 @@ class _Poll:
         authorizer.require_key_list(self._prefix)
         response = group.shared.get(authorizer.decision)
         if response is None:
-            response = self._feed.history.read(after, self._prefix, _key_filter(authorizer))
+            response = _read_events(self._feed, after, self._prefix, authorizer)
             if group.first:
                 group.shared[authorizer.decision] = response
         self._after, lines = response

@@ -63,8 +63,8 @@ def _changes_at(call: Call, client: APIClient, index: int) -> list[Row]:
             of_keys = f" For keys: {error}"
     if client.has_hidden_results:
         raise cannot_undo("the token may not read all that it has written")
-    if rows and rows[0]["Action"] == "gap":
-        rows, of_keys = [], f" Those of keys are missing up to there: {rows[0]['Name']}."
+    if rows and rows[-1]["Action"] == "gap":  # a large write may be lost between two pages
+        rows, of_keys = [], f" Those of keys are missing up to there: {rows[-1]['Name']}."
     if not rows:
         warn_without_token(call, client)
         raise Failed(f"Error! The history has no change with the index {index}.{of_keys}")

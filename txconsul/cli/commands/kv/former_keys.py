@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from base64 import b64decode
-from urllib.parse import unquote_to_bytes
+from urllib.parse import unquote, unquote_to_bytes
 
 from txconsul.cli.api_client import APIClient
 from txconsul.cli.command_call import Call, Failed
 from txconsul.cli.commands.history_requests import Row, read_changes, short_time
 from txconsul.cli.commands.progress import ProgressLines
-from txconsul.records.history import KEY, Content
+from txconsul.cli.go_error_messages import go_quoted
+from txconsul.records.history import KEY, Content, GapCause
 from txconsul.records.kv.keys import DirEntry
 
 
@@ -24,13 +25,24 @@ def read_former_keys(call: Call, client: APIClient, prefix: str, since: str, aft
     show_progress = ProgressLines(call).print
     for row in read_changes(client, kind=KEY, prefix=prefix, since=since, after=str(after), content="true"):
         if row["Action"] == "gap":
-            raise Failed(
-                f"Error! The history lacks changes of keys up to index {row['Index']}, at {short_time(row)}:"
-                f" {row['Name']}. Choose a later time, or use a snapshot. Nothing was written."
-            )
+            raise Failed(f"Error! {_refusal(row)} Nothing was written.")
         former[row["ID"]] = entry_of(row, row["Before"]) if row["Before"] else None  # the oldest change comes last
         show_progress(f"Reading the history: {len(former)} keys")
     return sorted(filter(None, former.values()), key=lambda entry: entry.key)
+
+
+def _refusal(gap: Row) -> str:
+    """Return why a gap stops a restore, and what to do instead."""
+    place, cause = f"index {gap['Index']}, at {short_time(gap)}", gap["Name"]
+    if gap.get("Cause") == GapCause.CLOCK:
+        return (
+            f"A leader's clock has gone back after {place}, so a time does not tell which changes to take back."
+            ' Find the first wrong change with "txconsul history key PREFIX", and use -before=INDEX.'
+        )
+    if gap.get("Cause") == GapCause.LARGE_WRITE and gap["ID"]:
+        prefix = go_quoted(unquote(gap["ID"], errors="surrogateescape"))
+        return f"The history lacks changes of keys that begin with {prefix}, of {place}: {cause}. Use a snapshot."
+    return f"The history lacks changes of keys up to {place}: {cause}. Choose a later time, or use a snapshot."
 
 
 def entry_of(row: Row, content: Content) -> DirEntry:

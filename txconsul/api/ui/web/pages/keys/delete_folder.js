@@ -39,7 +39,7 @@ async function deleteEach(dc, folder, entries) {
 // reason: why its keys are not compared.
 async function deleteWhole(dc, folder, reason) {
   const text = `${reason} So it is deleted as a whole, also locked keys and those that are written until then.
-    Where servers keep a history, a very large deletion erases the history of all keys.`;
+    Where servers keep a history, they keep a very large deletion only in memory, up to 64 MiB.`;
   if (!(await askToDelete(dc, folder, text))) return false;
   return write("DELETE", url`/v1/kv/${folder}?dc=${dc}&recurse`);
 }

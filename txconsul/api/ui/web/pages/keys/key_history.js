@@ -70,7 +70,7 @@ function Gaps({ gaps }) {
   const { Index, Time } = gaps[0];
   const earlier = gaps.length > 1 && ` So did ${plural(gaps.length - 1, "earlier write")}.`;
   return html`<p class="note warning"><span>This history has a gap. The write at index ${Index} (<${Ago} time=${Time} />)
-    changed more than the server can record, so its changes are missing here.${earlier}</span></p>`;
+    changed more than the server can store, and is no longer in its memory.${earlier}</span></p>`;
 }
 
 // children: a function of the changes and the gaps, which is called if there are changes. what: is missing otherwise.
