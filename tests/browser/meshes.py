@@ -3,7 +3,7 @@
 import json
 from typing import Any
 
-from tests.browser.browser import MANAGER, BrowserTestCase
+from tests.browser.browser import MANAGER, BrowserTestCase, WindowTestCase
 from tests.browser.scripts import AXE, FAULTS
 
 #: The kinds of the lines that are drawn.
@@ -20,17 +20,8 @@ window.fetch = async (path, options) => {
 """
 
 
-class MeshBrowserTestCase(BrowserTestCase):
-    """With access control, which denies by default. All services speak HTTP, and the user is logged in."""
-
-    more = {"acl": {"enabled": True, "default_policy": "deny", "tokens": {"initial_management": MANAGER}}}
-
-    def setUp(self) -> None:
-        """Set the protocol, and log in."""
-        super().setUp()
-        self.write("proxy-defaults", "global", Config={"protocol": "http"})
-        self.open("dc1/intentions")
-        self.log_in()
+class MeshWindowTestCase(WindowTestCase):
+    """A window with what tests of the mesh's pages look for."""
 
     def draws(self, *kinds: str) -> None:
         """Wait for exactly these edges."""
@@ -47,6 +38,19 @@ class MeshBrowserTestCase(BrowserTestCase):
         if AXE.is_file():
             self.browser.execute_script(AXE.read_text("utf-8"))
             self.assertEqual(self.browser.execute_async_script(FAULTS), [])
+
+
+class MeshBrowserTestCase(MeshWindowTestCase, BrowserTestCase):
+    """With access control, which denies by default. All services speak HTTP, and the user is logged in."""
+
+    more = {"acl": {"enabled": True, "default_policy": "deny", "tokens": {"initial_management": MANAGER}}}
+
+    def setUp(self) -> None:
+        """Set the protocol, and log in."""
+        super().setUp()
+        self.write("proxy-defaults", "global", Config={"protocol": "http"})
+        self.open("dc1/intentions")
+        self.log_in()
 
     def write(self, kind: str, name: str, **fields: Any) -> None:
         """Write a config entry."""

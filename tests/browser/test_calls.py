@@ -81,15 +81,15 @@ class CallTests(MeshBrowserTestCase):
         self.says("Leads to cart: fails over. Leads to spare: denied.", "failover of cart")
         self.allow("shop", "spare")
         self.open("dc1/services/spare/topology")
-        self.says("fails over from cart Leads to spare: failover.")
+        self.says("fails over from cart Leads to spare: in use.")
 
     def test_otherDatacenter(self):
-        """An upstream elsewhere has its intention's verdict. The default policy of a silent datacenter is not known."""
+        """An upstream elsewhere can be denied. The health and default policy of a silent datacenter are not known."""
         self.instance("shop", *[{"DestinationName": name, "Datacenter": "dc2"} for name in ("db", "pay", "zip")])
         self.allow("shop", "db")
         self.allow("*", "pay", "deny")
         self.open("dc1/services/shop/topology")
-        self.says("Leads to db: allowed.", "Leads to pay: denied.", "Leads to zip: unknown.")
+        self.says("Leads to db: health unknown.", "Leads to pay: denied.", "Leads to zip: unknown.")
         self.click("Intention from shop to db")
         self.sees("shop → db")
 

@@ -68,7 +68,7 @@ class GraphTests(MeshBrowserTestCase):
         self.draws("failing")
         self.become_reader()  # who may read no nodes
         self.says("Health is not known. Your token may not read all instances.")
-        self.draws("open")
+        self.draws("unknown")
 
     def test_agreesWithHeading(self) -> None:
         """An instance that fails behind a passing sidecar is not healthy, also with servers that run Consul."""
@@ -85,7 +85,7 @@ class GraphTests(MeshBrowserTestCase):
         self.says(*texts)
 
     def test_gatewaysAndOtherClusters(self) -> None:
-        """Services behind gateways and in other clusters are drawn as such. Without an agent, health is not known."""
+        """Services behind gateways and in other clusters are drawn as such. Without an agent, their health is old."""
         self.gateway("out", "terminating-gateway")
         self.write("terminating-gateway", "out", Services=[{"Name": "billing"}, {"Name": "crm"}])
         self.register("billing", "critical", node="outside")
@@ -111,7 +111,7 @@ class GraphTests(MeshBrowserTestCase):
         )
         self.draws("open", "open", "failing", "open", "failing")
         self.process.kill()
-        self.says("db of east Health is not known.")
+        self.says("db of east Last known: No instances in the mesh.")
         self.until(lambda _: "of 1 healthy" not in self.text())
 
 

@@ -52,7 +52,7 @@ const TABS = [
     ({ dc, name }) => html`<${Graphs} dc=${dc} service=${name} />`,
   ],
   ["intentions", "Intentions", isOwn, ({ dc, name }) => html`<${IntentionList} dc=${dc} service=${name} />`],
-  ["routing", "Routing", isOwn, (page) => html`<${Routing} ...${page} />`],
+  ["routing", "Routing", ({ peer, kind }) => !peer && !kind, (page) => html`<${Routing} ...${page} />`],
   ["tags", "Tags", () => true, (page) => html`<${AllTags} ...${page} />`],
 ];
 
@@ -70,7 +70,7 @@ export function Service({ dc, peer, name, tab, parts }) {
   const own = all.find(({ Service: service }) => !isProxy(service) || service.Service === name);
   const page = { dc, peer, name, kind: own?.Service.Kind || "", instances, parts };
   const wanted = tab === "upstreams" ? "services" : tab; // Consul's name of this tab for an ingress gateway
-  const [at, , , content] = TABS.find(([part]) => part === wanted) || TABS[0];
+  const [at, , , content] = TABS.find(([part, , has]) => part === wanted && (!own || has(page))) || TABS[0];
   const tabs = TABS.filter(([, , has]) => has(page)).map(([part, text]) => [
     part,
     serviceAddress(peer, dc, name, part),

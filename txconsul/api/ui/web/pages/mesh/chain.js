@@ -1,4 +1,5 @@
 // The graph of a compiled discovery chain. These functions know nothing of the page.
+import { covers } from "./matches.js";
 
 // A route or split names a service. Resolvers may redirect that to another service, datacenter or peer.
 function isRedirected(chain, node, service) {
@@ -9,11 +10,21 @@ function isRedirected(chain, node, service) {
   );
 }
 
-const isCatchAll = ({ Match: match }) =>
-  Object.entries(match?.HTTP || {}).every(([field, value]) => field === "PathPrefix" && value === "/");
+const conditionsOf = ({ Definition: route }) => route?.Match?.HTTP || {};
+
+// Give each edge its share of the requests, as edge_state.js names it.
+function withShares(roots, steps, edges) {
+  const reached = new Set(roots.filter((id) => !steps.get(id).takenBy));
+  const outgoing = Map.groupBy(edges, (edge) => edge.from);
+  for (const id of reached) for (const { to, weight } of outgoing.get(id) || []) if (weight !== 0) reached.add(to);
+  const shareOf = ({ from, weight }) =>
+    steps.get(from).takenBy ? "unreached" : reached.has(from) && weight !== 0 ? "some" : "unused";
+  return { roots, steps, edges: edges.map((edge) => ({ ...edge, share: shareOf(edge) })) };
+}
 
 // Returns {roots, steps, edges}. steps: ID → {type, ...}, where the type is start, route, splitter, resolver or failover.
-// An edge may have a weight, and redirected: the name of the service that was asked for, or true if it is not known.
+// A route has takenBy: the number of an earlier one that gets all its requests, or 0. An edge has a share. It may have
+// a weight, and redirected: the name of the service that was asked for, or true if it is not known.
 export function graphOf(chain) {
   const steps = new Map();
   const edges = [];
@@ -30,14 +41,10 @@ export function graphOf(chain) {
   };
   const addResolver = (id, node) => {
     const failovers = node.Resolver.Failover?.Targets || [];
-    steps.set(id, { type: "resolver", node, target: node.Resolver.Target, failovers });
+    const inTurn = [node.Resolver.Target, ...failovers];
+    steps.set(id, { type: "resolver", node, target: node.Resolver.Target, inTurn, number: 0 });
     for (const [i, target] of failovers.entries()) {
-      steps.set(`${id} ${i}`, {
-        type: "failover",
-        number: i + 1,
-        target,
-        before: [node.Resolver.Target, ...failovers.slice(0, i)],
-      });
+      steps.set(`${id} ${i}`, { type: "failover", target, inTurn, number: i + 1 });
       edges.push({ from: id, to: `${id} ${i}` });
     }
   };
@@ -45,30 +52,27 @@ export function graphOf(chain) {
   if (start.Type !== "router") {
     steps.set("start", { type: "start" });
     connect("start", chain.StartNode, chain.ServiceName);
-    return { roots: ["start"], steps, edges };
+    return withShares(["start"], steps, edges);
   }
+  const conditions = start.Routes.map(conditionsOf);
   const roots = start.Routes.map(({ Definition: route = {}, NextNode: next }, i) => {
-    const isDefault = i === start.Routes.length - 1 && isCatchAll(route);
-    steps.set(`route ${i}`, { type: "route", number: i + 1, route, isDefault });
+    const isDefault = i === start.Routes.length - 1 && covers(conditions[i]);
+    const takenBy = 1 + conditions.slice(0, i).findIndex((earlier) => covers(earlier, conditions[i]));
+    steps.set(`route ${i}`, { type: "route", number: i + 1, route, isDefault, takenBy });
     connect(`route ${i}`, next, route.Destination?.Service || chain.ServiceName);
     return `route ${i}`;
   });
-  return { roots, steps, edges };
+  return withShares(roots, steps, edges);
 }
 
 // The targets that get requests, each with the list of its failover targets as "failovers".
 export function targetsOf(chain) {
-  const reached = new Set([chain.StartNode]);
-  for (const id of reached) {
-    const { Routes: routes = [], Splits: splits = [] } = chain.Nodes[id];
-    const usable = routes.slice(0, routes.findIndex(({ Definition: route = {} }) => isCatchAll(route)) + 1);
-    for (const { NextNode: next } of [...usable, ...splits.filter((split) => split.Weight)]) reached.add(next);
-  }
-  const resolvers = [...reached].map((id) => chain.Nodes[id].Resolver).filter(Boolean);
-  return resolvers.map(({ Target: id, Failover: failover }) => ({
-    ...chain.Targets[id],
-    failovers: (failover?.Targets || []).map((other) => chain.Targets[other]),
-  }));
+  const { steps, edges } = graphOf(chain);
+  const reached = new Set(edges.filter(({ share }) => share === "some").map(({ to }) => steps.get(to)));
+  return [...reached]
+    .filter(({ type }) => type === "resolver")
+    .map(({ inTurn }) => inTurn.map((id) => chain.Targets[id]))
+    .map(([target, ...failovers]) => ({ ...target, failovers }));
 }
 
 // The column of each type of step that the graph has.

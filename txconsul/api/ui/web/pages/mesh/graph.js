@@ -5,6 +5,7 @@ import { branches, curves, groupBy } from "./layout.js";
 const BOX_WIDTH_MIN = 150; // where the columns would be narrower, there is only one
 const INDENT = 40;
 const ARROW = "M0 0l-8 -4.5v9z";
+const DOT = "M0 0a4 4 0 1 0 -8 0a4 4 0 1 0 8 0z";
 const BAR = "M-3 -7h3v14h-3z";
 
 // The kinds of edges, each with a line of its own: its end, its sign, and its tone.
@@ -14,7 +15,7 @@ const KINDS = {
   denied: [BAR, "⊘", "critical"],
   failing: [ARROW, "✕", "critical"],
   standby: [ARROW, "", ""],
-  unknown: [ARROW, "?", ""],
+  unknown: [DOT, "?", ""],
 };
 
 function Line({ kind, trunk, path, end: [x, y, degrees] }) {

@@ -1,8 +1,9 @@
 // The neighbours of a service. These functions know nothing of the page.
 // The servers' topology has only services with instances here, and takes each upstream for the one of that name here.
 
-export const keyOf = ({ Name, Datacenter, Peer, ServiceSubset }) =>
-  JSON.stringify([Name.toLowerCase(), Datacenter, Peer || "", ServiceSubset || ""]);
+// isQuery: its name is that of a prepared query. query: {name, dc} of the one that has found it.
+export const keyOf = ({ Name, Datacenter, Peer, ServiceSubset, isQuery, query }) =>
+  JSON.stringify([Name.toLowerCase(), Datacenter, Peer || "", ServiceSubset || "", isQuery ? Name : query?.name || ""]);
 export const sameName = (a, b) => a.toLowerCase() === b.toLowerCase();
 
 export const placeOf = ({ Peer, Datacenter }, dc) =>
@@ -10,15 +11,16 @@ export const placeOf = ({ Peer, Datacenter }, dc) =>
 
 export const nameAndPlace = (service, dc) => `${service.Name} ${placeOf(service, dc)}`.trim();
 
-// The services that the registrations of proxies name as upstreams.
+// The services and prepared queries that the registrations of proxies name as upstreams.
 export const registered = (upstreams = []) =>
   upstreams
-    .filter(({ DestinationType: type, DestinationName: name }) => type !== "prepared_query" && name && name !== "*")
-    .map(({ DestinationName: Name, DestinationPeer: Peer, Datacenter, Config }) => ({
+    .filter(({ DestinationName: name }) => name && name !== "*")
+    .map(({ DestinationType: type, DestinationName: Name, DestinationPeer: Peer, Datacenter, Config }) => ({
       Name,
       Peer,
       Datacenter,
       protocol: Config?.protocol,
+      isQuery: type === "prepared_query",
     }));
 
 // The services of an ingress or terminating gateway, from /v1/catalog/gateway-services.
@@ -40,7 +42,7 @@ export const inDatacenter = (services, dc) =>
 // The services that one calls. named: the result of registered, linked or bound.
 export function upstreamsOf(topology, named, dc) {
   const all = new Map(inDatacenter(named, dc).map((service) => [keyOf(service), service]));
-  const names = new Set(named.map((service) => service.Name.toLowerCase()));
+  const names = new Set(named.filter(({ isQuery }) => !isQuery).map((service) => service.Name.toLowerCase()));
   for (const service of inDatacenter(topology.Upstreams, dc)) {
     const key = keyOf(service);
     const isOnlyElsewhere = names.has(service.Name.toLowerCase()) && !all.has(key) && !topology.TransparentProxy;
@@ -52,12 +54,13 @@ export function upstreamsOf(topology, named, dc) {
 // The services that a downstream calls, and that may lead to the one with this name. named: the result of registered.
 export function callsOf(downstream, name, named, dc) {
   return (downstream.CalledAs || [name]).flatMap((Name) => {
-    const own = named.filter((service) => sameName(service.Name, Name));
+    const own = named.filter((service) => !service.isQuery && sameName(service.Name, Name));
     return inDatacenter(own.length && !downstream.TransparentProxy ? own : [...own, { Name }], dc);
   });
 }
 
-// The services that get the requests to the called ones, each once. Its "calledAs" has those that routing leads to it.
+// The services that get the requests to the called ones, each once. Its "calls" has all that lead to it, and its
+// "calledAs" those that routing leads to it.
 // targetsOf: see useTargets. A service whose targets are not known stands for them, with "isUnresolved".
 export function receiversOf(called, targetsOf) {
   const all = new Map();
@@ -65,12 +68,13 @@ export function receiversOf(called, targetsOf) {
     for (const target of targetsOf(service) || [{ ...service, failovers: [], isUnresolved: true }]) {
       const key = keyOf(target);
       const isDirect = key === keyOf(service);
-      const { calledAs = [], ...before } = all.get(key) || {};
+      const { calls = [], calledAs = [], ...before } = all.get(key) || {};
       all.set(key, {
         ...before,
         ...(isDirect && service),
         ...target,
-        calledAs: isDirect ? calledAs : [...calledAs, service],
+        calls: [...calls, service],
+        calledAs: isDirect || service.isQuery ? calledAs : [...calledAs, service],
       });
     }
   }

@@ -1,14 +1,15 @@
 // How requests to a service are routed: its compiled discovery chain, as a graph.
-import { html } from "../../vendor/preact-htm.js";
+import { html, useContext } from "../../vendor/preact-htm.js";
 import { url } from "../../data/api.js";
 import { useLive } from "../../data/live.js";
 import { columnsOf, graphOf } from "./chain.js";
 import { Conditions, Value } from "./conditions.js";
+import { edgeOf, wayTo } from "./edge_state.js";
 import { Graph, Legend } from "./graph.js";
 import { outlineOf, rowsOf } from "./layout.js";
 import { placeOf } from "./neighbours.js";
 import { TargetHealth, useTargetHealth } from "./target_health.js";
-import { Heading, Loaded, plural } from "../../parts.js";
+import { Heading, IsLastKnown, Loaded, plural } from "../../parts.js";
 import { address, serviceAddress } from "../../router.js";
 import { loadStyles } from "../../styles.js";
 
@@ -16,9 +17,10 @@ await loadStyles("mesh");
 
 const LEGEND = [
   ["open", "requests"],
-  ["standby", "failover, not in use"],
+  ["standby", "not used, or failover"],
   ["partial", "requests fail over"],
   ["failing", "no healthy instance"],
+  ["unknown", "not known now"],
 ];
 
 const nameOfTarget = (target, dc) =>
@@ -46,7 +48,7 @@ const bothHeaders = (to) => [
   ...headerChanges("response", to.ResponseHeaders),
 ];
 
-function Route({ dc, chain, step: { number, route, isDefault } }) {
+function Route({ dc, chain, step: { number, route, isDefault, takenBy } }) {
   const to = route.Destination || {};
   const retried = [
     to.RetryOnConnectFailure && "connect-failure",
@@ -55,6 +57,7 @@ function Route({ dc, chain, step: { number, route, isDefault } }) {
   ];
   const reasons = retried.filter(Boolean).join(", ");
   const details = [
+    takenBy && `never reached: route ${takenBy} gets these requests`,
     to.PrefixRewrite && html`rewrites the prefix to <${Value} text=${to.PrefixRewrite} />`,
     to.RequestTimeout && `request timeout ${to.RequestTimeout}`,
     to.IdleTimeout && `idle timeout ${to.IdleTimeout}`,
@@ -105,17 +108,6 @@ function Target({ dc, chain, step, health, redirects }) {
 const Start = ({ chain }) => html`<${Kind} text="All requests to" /><strong>${chain.ServiceName}</strong>`;
 const CONTENTS = { start: Start, route: Route, splitter: Splitter, resolver: Target, failover: Target };
 
-// What the health of its target means for an edge: [kind, words].
-function stateOf(step, healthOf) {
-  const isDown = (target) => healthOf(target).usable === 0;
-  if (step.type === "failover") {
-    if (!step.before.every(isDown)) return ["standby", "failover"];
-    return isDown(step.target) ? ["failing", "failing"] : ["open", "in use"];
-  }
-  if (step.type !== "resolver" || !isDown(step.target)) return ["open"];
-  return step.failovers.every(isDown) ? ["failing", "failing"] : ["partial", "fails over"];
-}
-
 function Picture({ dc, chain, instances }) {
   const { roots, steps, edges: plain } = graphOf(chain);
   const targetOf = ({ Service: service, Datacenter, Peer: peer, Subset: subset, External: withoutProxy }) => ({
@@ -126,23 +118,21 @@ function Picture({ dc, chain, instances }) {
     filter: subset?.Filter,
     onlyPassing: subset?.OnlyPassing,
   });
-  // Another datacenter may be slow to respond, so it is asked last.
-  const targets = Object.entries(chain.Targets).sort(([, a], [, b]) => (b.Datacenter === dc) - (a.Datacenter === dc));
-  const healthOf = useTargetHealth(
-    Object.fromEntries(targets.map(([id, target]) => [id, targetOf(target)])),
-    instances,
-  );
+  const targets = Object.fromEntries(Object.entries(chain.Targets).map(([id, target]) => [id, targetOf(target)]));
+  const healthOf = useTargetHealth(dc, targets, instances);
+  const splitter = { health: { usable: Infinity, isOld: useContext(IsLastKnown) } }; // it passes all requests on
   const edges = plain.map((edge) => {
-    const step = steps.get(edge.to);
-    const isOutsideMesh = chain.Default && healthOf(step.target).all === 0;
-    const [kind, state] = isOutsideMesh ? ["open"] : stateOf(step, healthOf);
-    const words = [edge.weight !== undefined && `${edge.weight}%`, edge.redirected && "redirect", state];
-    return { ...edge, kind, label: words.filter(Boolean).join(", ") };
+    const { inTurn, number } = steps.get(edge.to);
+    const way = inTurn ? wayTo(number, inTurn.map(healthOf)) : splitter;
+    const share = chain.Default && way.health.all === 0 ? "outside" : edge.share;
+    const { kind, label, quiet } = edgeOf({ ...way, share, verdict: "routed" });
+    const words = [edge.weight !== undefined && `${edge.weight}%`, edge.redirected && "redirect", !quiet && label];
+    return { ...edge, kind, label: words.filter(Boolean).join(", "), quiet: share === "unreached" }; // its route says so
   });
   const boxOf = (id) => {
     const step = steps.get(id);
     const redirects = [...new Set(edges.filter((edge) => edge.to === id).map((edge) => edge.redirected))];
-    const content = html`<${CONTENTS[step.type]} dc=${dc} chain=${chain} step=${step} health=${healthOf(step.target)}
+    const content = html`<${CONTENTS[step.type]} dc=${dc} chain=${chain} step=${step} health=${step.target && healthOf(step.target)}
       redirects=${redirects.filter((from) => typeof from === "string")} />`;
     const name = step.target ? nameOfTarget(chain.Targets[step.target], dc) : `the splitter of ${step.service}`;
     const column = columns.indexOf(step.type);
@@ -169,7 +159,8 @@ export function Routing({ dc, name, instances }) {
   const result = useLive(url`/v1/discovery-chain/${name}?dc=${dc}`);
   return html`<${Loaded} of=${result} what="The routing">${(found) =>
     found
-      ? html`<${Picture} dc=${dc} chain=${found.Chain} instances=${instances} />`
+      ? html`<${IsLastKnown.Provider} value=${Boolean(result.stale)}>
+          <${Picture} dc=${dc} chain=${found.Chain} instances=${instances} /><//>`
       : html`<p>The routing of ${name} is not known.</p>`}<//>`;
 }
 

@@ -1,120 +1,153 @@
 // What the topology shows on each side of a service: its neighbours, with their health and the state of their edges.
 import { byText, matches } from "../../list.js";
-import { useDecisions, useTargets } from "./calls.js";
+import { useTargets } from "./calls.js";
+import { edgeOf, isDown, wayTo } from "./edge_state.js";
+import { useShares } from "./gateway_routes.js";
 import { callsOf, keyOf, nameAndPlace, placeOf, receiversOf, registered, sameName } from "./neighbours.js";
 import { useTargetHealth } from "./target_health.js";
+import { useDecisionsOnCallers, useDecisionsOnTargets } from "./verdicts.js";
 
 // The routing of this many upstreams is read although fewer are shown, so that those with a problem can come first.
 const ROUTED_MIN = 40;
 const DESTINATION = { unknown: "It is an address outside the catalog." };
-const UNKNOWN = { kind: "unknown", label: "unknown" };
-const LOADING = { kind: "unknown", label: "loading", quiet: true };
 const byName = byText((service) => service.Name);
 
-export const targetOf = ({ Name, Datacenter, Peer, Subset, Kind, isOutside }) => ({
+export const targetOf = ({ Name, Datacenter, Peer, Subset, Kind, isOutside, query }) => ({
   service: Name,
   dc: Datacenter,
   peer: Peer,
   filter: Subset?.Filter,
   onlyPassing: Subset?.OnlyPassing,
   withoutProxy: Boolean(Kind || isOutside),
+  query,
 });
 
-const isDenied = (intention) => intention && !intention.Allowed && !intention.HasPermissions;
+// Intentions name the services, not their gateway.
+const verdictOf = ({ decision, isOutside }) => (isOutside ? "linked" : decision?.verdict);
 
-// health: of the destination.
-function edgeOf({ Intention: intention, isOutside }, health) {
-  const partial = intention?.HasPermissions;
-  if (isDenied(intention)) return { kind: "denied", label: "denied" };
-  if (health.usable === 0) return { kind: "failing", label: partial ? "failing, partly allowed" : "failing" };
-  if (isOutside) return { kind: "open", label: "linked", quiet: true }; // intentions name the services, not their gateway
-  if (!intention) return UNKNOWN;
-  return partial ? { kind: "partial", label: "partly allowed" } : { kind: "open", label: "allowed", quiet: true };
-}
-
-function urgencyOf({ Intention: intention, ChecksCritical, ChecksWarning }) {
-  if (isDenied(intention)) return 3;
-  return ChecksCritical || !intention ? 2 : ChecksWarning || intention.HasPermissions ? 1 : 0;
+function urgencyOf({ decision, Intention: intention, ChecksCritical, ChecksWarning }) {
+  const ofServers = intention && (intention.HasPermissions ? "partial" : intention.Allowed ? "allowed" : "denied");
+  const verdict = decision ? decision.verdict : ofServers;
+  if (verdict === "denied") return 3;
+  return ChecksCritical || !verdict ? 2 : ChecksWarning || verdict !== "allowed" ? 1 : 0;
 }
 
 const byUrgency = (a, b) => urgencyOf(b) - urgencyOf(a) || byName(a, b);
 
-function useHealth(services) {
-  const healthOf = useTargetHealth(Object.fromEntries(services.map((service) => [keyOf(service), targetOf(service)])));
+function useHealth({ dc, instances }, services) {
+  const targets = Object.fromEntries(services.map((service) => [keyOf(service), targetOf(service)]));
+  const healthOf = useTargetHealth(dc, targets, instances);
   return (service) => (service.isDestination ? DESTINATION : healthOf(keyOf(service)));
 }
 
-// How the requests of a downstream's calls reach the service: "always", "failover" or "never".
-function usageOf(targets, isOwn) {
-  if (targets.some(isOwn)) return "always";
-  return targets.some(({ failovers }) => failovers.some(isOwn)) ? "failover" : "never";
-}
+// A target and its failover targets, in the order in which they are tried.
+const inTurn = (target) => [target, ...target.failovers];
+
+const namesOf = (services, dc) => [...new Set(services.map((one) => nameAndPlace(one, dc)))].join(" and ");
+const notesOf = (...notes) => [...new Set(notes.filter(Boolean))];
 
 // Both functions return {count, shown}: how many neighbours match the filter, and the first of them as
-// {service, health, edge, note, routed}. routed: the called services whose routing concerns it.
-// own: the health of the service itself.
-export function useDownstreams({ dc, name, filter, own }, downstreams, limit) {
-  const all = downstreams.filter((service) => matches(filter, service.Name)).sort(byUrgency);
+// {service, health, edge, notes, routed}. routed: the called services whose routing concerns it.
+// about: {dc, name, kind, filter, instances, own, decided}. own: the health of the service itself.
+export function useDownstreams(about, downstreams, limit) {
+  const { dc, name, filter, own } = about;
+  const decisionOf = useDecisionsOnCallers(dc, name, downstreams);
+  const found = downstreams.filter((service) => matches(filter, service.Name));
+  const all = found.map((service) => ({ ...service, decision: decisionOf(service) })).sort(byUrgency);
   const first = all.slice(0, limit);
-  const healthOf = useHealth(first);
+  const healthOf = useHealth({ dc }, first);
   const callsBy = (service) => callsOf(service, name, registered(healthOf(service).upstreams), dc);
   const targetsOf = useTargets(dc, first.flatMap(callsBy));
+  const shareOf = useShares(dc, first);
   const isOwn = (service) => sameName(service.Name, name) && !placeOf(service, dc);
+  const turnsOf = (call) => (targetsOf(call) || []).map(inTurn).filter((turn) => turn.some(isOwn));
+  const targetHealthOf = useHealth(about, first.flatMap(callsBy).flatMap(turnsOf).flat());
+  const waysOf = (caller, call) => {
+    if (!targetsOf(call)) return [{ share: targetsOf(call) === null ? undefined : "loading", health: own }];
+    const ways = turnsOf(call).flatMap((turn) =>
+      turn.flatMap((target, i) =>
+        isOwn(target) ? { ...shareOf(caller, call), ...wayTo(i, turn.map(targetHealthOf)), target, from: turn[0] } : [],
+      ),
+    );
+    return ways.length ? ways : [{ share: "unused", health: own }];
+  };
   const describe = (service) => {
     const calls = callsBy(service);
+    const ways = calls.length ? calls.flatMap((call) => waysOf(service, call)) : [{ health: own }];
+    const edge = edgeOf(...ways.map((way) => ({ ...way, verdict: verdictOf(service) })));
+    const problems = ways.map(({ problem, target, health }) =>
+      target?.ServiceSubset && isDown(health) ? `subset ${target.ServiceSubset} has no healthy instance` : problem,
+    );
+    const row = (routed, note) => ({
+      service,
+      health: healthOf(service),
+      edge,
+      routed,
+      notes: notesOf(note, ...problems),
+    });
     const targets = receiversOf(calls, targetsOf);
-    const names = (services) => [...new Set(services.map((one) => nameAndPlace(one, dc)))].join(" and ");
+    const origins = ways.flatMap((way) => way.from || []);
     const aliases = calls.filter((call) => !isOwn(call) && !call.Peer);
     const routed = targets.flatMap((target) => target.calledAs);
-    const row = { service, health: healthOf(service), routed, note: service.Kind };
-    const usage = usageOf(targets, isOwn);
-    if (usage === "never" && calls.length && !targets.some((target) => target.isUnresolved))
-      return { ...row, edge: { kind: "standby", label: "not used" }, note: `uses ${names(targets)}` };
-    const edge = edgeOf(service, own);
-    if (usage === "failover") {
-      const standby = edge.quiet ? { kind: "standby", label: "failover" } : edge;
-      return { ...row, edge: standby, routed: calls, note: `fails over from ${names(targets)}` };
-    }
-    return aliases.length ? { ...row, edge, routed: aliases, note: `calls it as ${names(aliases)}` } : { ...row, edge };
+    if (!origins.length && edge.kind === "standby") return row(routed, `uses ${namesOf(targets, dc)}`);
+    if (origins.length && !origins.some(isOwn)) return row(calls, `fails over from ${namesOf(origins, dc)}`);
+    if (aliases.length) return row(aliases, `calls it as ${namesOf(aliases, dc)}`);
+    return row(problems.some(Boolean) && !service.Kind ? calls : routed, service.Kind);
   };
   return { count: all.length, shown: first.map(describe) };
 }
 
 // called: the services that it names. decided: the upstreams in the topology. Shown are those that get the requests.
-export function useUpstreams({ dc, name, filter, decided }, called, limit) {
+export function useUpstreams({ dc, name, kind, filter, decided }, called, limit) {
   const isFound = (service) => matches(filter, service.Name);
   const sorted = called.toSorted((a, b) => isFound(b) - isFound(a) || byUrgency(a, b));
   const asked = sorted.slice(0, Math.max(limit, ROUTED_MIN));
   const targetsOf = useTargets(dc, asked);
+  const itself = { Name: name, Kind: kind };
+  const shareOf = useShares(dc, [itself]);
   const receivers = receiversOf(sorted, targetsOf).filter((one) => [one, ...one.calledAs].some(isFound));
   const resolved = receivers.filter((one) => !one.isUnresolved);
-  const decisionOf = useDecisions(dc, name, decided, [...resolved, ...resolved.flatMap((one) => one.failovers)]);
-  const withDecision = (service) => ({ ...service, Intention: decisionOf(service) });
-  const unresolved = receivers.filter((one) => one.isUnresolved).map((one) => ({ ...one, Intention: undefined }));
+  const decisionOf = useDecisionsOnTargets(dc, name, decided, resolved.flatMap(inTurn));
+  const withDecision = (service) => ({ ...service, decision: decisionOf(service) });
+  const unresolved = receivers.filter((one) => one.isUnresolved);
   const first = [...resolved.map(withDecision).sort(byUrgency), ...unresolved].slice(0, limit);
-  const healthOf = useHealth(first);
-  const failoversOf = (service) => (healthOf(service).usable === 0 ? service.failovers : []);
-  const failoverHealthOf = useHealth(first.flatMap(failoversOf));
-  const describe = (service) => {
-    const { calledAs: routed, isUnresolved } = service;
-    const health = healthOf(service);
-    if (isUnresolved && targetsOf(service) === undefined) return { service, health, edge: LOADING, routed };
-    if (isUnresolved) return { service, health, edge: UNKNOWN, routed, note: "Its routing is not known." };
-    const aliases = routed.map((one) => nameAndPlace(one, dc)).filter((one) => one !== nameAndPlace(service, dc));
-    const note = aliases.length ? `called as ${aliases.join(" and ")}` : service.Kind;
-    const failover = failoversOf(service).find((one) => failoverHealthOf(one).usable !== 0);
-    if (!failover) return { service, health, edge: edgeOf(service, health), routed, note };
-    const itsHealth = failoverHealthOf(failover);
+  const healthOf = useHealth({ dc }, first);
+  const failoversOf = (service) => (isDown(healthOf(service)) ? service.failovers : []);
+  const failoverHealthOf = useHealth({ dc }, first.flatMap(failoversOf));
+
+  // A row for a receiver, and one for the failover target that gets its requests.
+  const rowsOf = (service) => {
+    const { calledAs: routed, calls, isUnresolved } = service;
+    const healths = [healthOf(service), ...failoversOf(service).map(failoverHealthOf)];
+    const isLoading = isUnresolved && targetsOf(service) === undefined;
+    const shares = isUnresolved
+      ? [{ share: isLoading ? "loading" : undefined }]
+      : calls.map((call) => shareOf(itself, call));
+    const waysTo = (target, i) =>
+      shares.map((share) => ({ ...share, ...wayTo(i, healths), verdict: verdictOf(target) }));
+    const aliases = routed.filter((one) => nameAndPlace(one, dc) !== nameAndPlace(service, dc));
+    const notes = [
+      aliases.length ? `called as ${namesOf(aliases, dc)}` : service.Kind,
+      isUnresolved && !isLoading && "Its routing is not known.",
+      ...shares.map((share) => share.problem),
+    ];
+    const row = { service, ways: waysTo(service, 0), routed, notes };
+    const position = healths.findIndex((health) => !isDown(health));
+    if (position < 1) return [row];
+    const failover = withDecision(inTurn(service)[position]);
+    const origin = service.ServiceSubset ? `subset ${service.ServiceSubset}` : nameAndPlace(service, dc);
+    const ways = waysTo(failover, position);
     return [
-      { service, health, edge: { kind: "standby", label: "fails over" }, routed, note },
-      {
-        service: withDecision(failover),
-        health: itsHealth,
-        edge: edgeOf(withDecision(failover), itsHealth),
-        routed: routed.length ? routed : [service],
-        note: `failover of ${service.ServiceSubset ? `subset ${service.ServiceSubset}` : nameAndPlace(service, dc)}`,
-      },
+      row,
+      { service: failover, ways, routed: routed.length ? routed : [service], notes: [`failover of ${origin}`] },
     ];
   };
-  return { count: receivers.length, shown: first.flatMap(describe) };
+  const shown = [...Map.groupBy(first.flatMap(rowsOf), (row) => keyOf(row.service)).values()].map((rows) => ({
+    service: rows[0].service,
+    health: rows[0].ways[0].health,
+    edge: edgeOf(...rows.flatMap((row) => row.ways)),
+    routed: rows.flatMap((row) => row.routed),
+    notes: notesOf(...rows.flatMap((row) => row.notes)),
+  }));
+  return { count: receivers.length, shown };
 }

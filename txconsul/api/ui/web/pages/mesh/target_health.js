@@ -1,14 +1,17 @@
 // The health of the instances that the mesh sends requests to.
-import { html } from "../../vendor/preact-htm.js";
+import { html, useContext } from "../../vendor/preact-htm.js";
 import { parseBody, send, url } from "../../data/api.js";
 import { OUT_OF_REACH, useOutage } from "../../data/connection.js";
 import { NOT_OF_CONSUL_SECONDS, allowingStale, isFiltered, outageFor } from "../../data/live_query.js";
 import { usePolled } from "../../data/polled.js";
+import { useImports } from "../../imports.js";
 import { failingByChecks, isProxy, keyOf, withSidecars } from "../../instances.js";
+import { IsLastKnown } from "../../parts.js";
 
 const TARGETS_MAX = 40; // whose health is asked for
 
-// A target is {service, dc, peer, filter, onlyPassing, withoutProxy}. The filter selects a subset, as for a proxy.
+// A target is {service, dc, peer, filter, onlyPassing, withoutProxy, query}. The filter selects a subset, as for a proxy.
+// With a query, {name, dc}, its instances are those that this prepared query finds.
 const pathOf = ({ service, dc, peer, filter, withoutProxy }) =>
   url`/v1/health/${withoutProxy ? "service" : "connect"}/${service}?dc=${dc}` +
   (peer ? url`&peer=${peer}` : "") +
@@ -17,12 +20,26 @@ const pathOf = ({ service, dc, peer, filter, withoutProxy }) =>
 async function readAll(path, signal) {
   const outage = outageFor(path);
   if (OUT_OF_REACH.includes(outage?.cause)) throw new Error(`${outage.title}.`);
-  const response = await send(outage ? allowingStale(path) : path, { signal });
+  const response = await send(outage ? allowingStale(path) : path, { signal, isStrict: true });
   if (isFiltered(response.headers)) throw new Error("Your token may not read all instances.");
   return parseBody(await response.text()) || [];
 }
 
 const instancesOf = (target, signal) => readAll(pathOf(target), signal);
+
+// The result of a prepared query, as a proxy gets it; null if there is no such query.
+export const executeQuery = ({ name, dc }, signal) =>
+  readAll(url`/v1/query/${name}/execute?dc=${dc}&connect=true`, signal).catch((error) =>
+    error.status === 404 ? null : Promise.reject(error),
+  );
+
+// A query finds only instances that get requests.
+async function healthOfQuery(query, signal) {
+  const found = await executeQuery(query, signal);
+  const count = found?.Nodes?.length || 0;
+  const problem = !found ? "There is no such query" : !count && "The query finds no healthy instance";
+  return { healthy: count, all: count, usable: count, problem };
+}
 
 const notAskedUntil = new Map(); // by datacenter, if its servers do not list failing instances
 
@@ -59,6 +76,7 @@ async function countsOf(target, entries, signal) {
 // usable: the number of instances that proxies send requests to. These may have a warning, or fail behind a sidecar that
 // has no alias check.
 async function healthOf(target, signal) {
+  if (target.query) return healthOfQuery(target.query, signal);
   const isUsable = ({ Checks }) =>
     Checks.every(({ Status }) => Status === "passing" || (Status === "warning" && !target.onlyPassing));
   let instances = await instancesOf(target, signal);
@@ -75,33 +93,51 @@ async function healthOf(target, signal) {
     upstreams,
     withoutProxy: target.withoutProxy,
     gateway,
-    gatewayFails,
+    problem: gatewayFails && `Its gateway ${gateway} fails`,
   };
 }
 
-// targets: {ID: target}. Returns a function from an ID to the result of healthOf, to {unknown: reason}, or to {}
-// while it is loading.
+// Why the instances of a peer may be old; empty if they are current. imports: of useImports.
+function doubtAbout(peer, { broken, isUnknown }) {
+  if (broken.includes(peer)) return `The peer ${peer} is not connected.`;
+  return peer && isUnknown ? `It is not known whether the peer ${peer} is connected.` : "";
+}
+
+// targets: {ID: target}. Returns a function from an ID to the result of healthOf, which is empty while it is loading.
+// It also has "unknown", the reason why the present health is not known; and "isOld" if the result is an earlier one.
 // instances: those in the page's heading, as a result of useInstances. When their health changes, it asks again at once.
-export function useTargetHealth(targets, instances) {
-  const asked = Object.values(targets).slice(0, TARGETS_MAX);
+export function useTargetHealth(dc, targets, instances) {
+  // Another datacenter may be slow to respond, so it is asked last.
+  const asked = Object.values(targets)
+    .slice(0, TARGETS_MAX)
+    .sort((a, b) => (b.dc === dc) - (a.dc === dc));
   const resultOf = usePolled(asked, healthOf, instances?.data?.map((instance) => instance.status).join());
+  const imports = useImports(
+    dc,
+    asked.map(({ peer }) => ({ PeerName: peer })),
+  );
+  const isLastKnown = useContext(IsLastKnown);
   return (id) => {
     if (!asked.includes(targets[id])) return { unknown: `Only the first ${TARGETS_MAX} are asked for.` };
-    const { data = {}, error } = resultOf(targets[id]);
-    return error ? { upstreams: data.upstreams, unknown: error.message } : data;
+    const { data, error } = resultOf(targets[id]);
+    const unknown = error?.message || (data && doubtAbout(targets[id].peer, imports));
+    return { ...data, unknown, isOld: isLastKnown || Boolean(data && unknown) };
   };
 }
 
 // optional: nothing says that the service should have instances in the mesh.
 export function TargetHealth({ health, optional }) {
-  const { healthy, usable, all, unknown, withoutProxy, gateway, gatewayFails } = health;
+  const { healthy, usable, all, unknown, isOld, withoutProxy, gateway, problem } = health;
   const outage = useOutage(); // its banner gives the reason once, for all targets
-  if (unknown) return html`<div class="soft">Health is not known. ${!outage && unknown}</div>`;
-  if (all === undefined) return html`<div class="soft">…</div>`;
-  if (gatewayFails) return html`<div class="target-health critical">Its gateway ${gateway} fails</div>`;
+  const reason = !outage && unknown;
+  if (all === undefined) return html`<div class="soft">${unknown ? html`Health is not known. ${reason}` : "…"}</div>`;
   if (!all && optional) return html`<div class="soft">Not in the mesh</div>`;
-  if (!all)
-    return html`<div class="target-health critical">No instances${!gateway && !withoutProxy && " in the mesh"}</div>`;
+  const failure = problem || (!all && `No instances${gateway || withoutProxy ? "" : " in the mesh"}`);
+  if (isOld) {
+    const passing = `${healthy} of ${all} ${healthy === 1 ? "was" : "were"} passing`;
+    return html`<div class="soft">${failure ? `Last known: ${failure}` : passing}. ${reason}</div>`;
+  }
+  if (failure) return html`<div class="target-health critical">${failure}</div>`;
   const status = !usable ? "critical" : healthy < all ? "warning" : "passing";
   return html`<div class=${`target-health ${status}`}>${healthy} of ${all} healthy</div>
     ${usable > healthy && html`<div class="soft">${usable} still ${usable === 1 ? "gets" : "get"} requests</div>`}

@@ -5,7 +5,7 @@ import { Filters } from "../../list.js";
 import { useLive } from "../../data/live.js";
 import { Graph, Legend } from "./graph.js";
 import { TargetHealth, useTargetHealth } from "./target_health.js";
-import { Empty, Loaded } from "../../parts.js";
+import { Empty, IsLastKnown, Loaded } from "../../parts.js";
 import { address, serviceAddress, useRoute } from "../../router.js";
 import { idOf } from "./intentions.js";
 import { useTargets } from "./calls.js";
@@ -16,11 +16,11 @@ const SHOWN = 8; // neighbours on each side, at first
 const STEP = 50;
 const LEGEND = [
   ["open", "allowed"],
-  ["partial", "allowed for some requests"],
+  ["partial", "partly allowed, or fails over"],
   ["denied", "denied by intentions"],
-  ["failing", "no healthy instance"],
+  ["failing", "requests fail"],
   ["standby", "not used, or failover"],
-  ["unknown", "not known"],
+  ["unknown", "not known now"],
 ];
 const SIDES = [
   { title: "Downstreams", column: 0 },
@@ -28,24 +28,26 @@ const SIDES = [
 ];
 
 // A link to the intention that decides. If that is a wildcard or the default policy, to all of the destination.
-function Reason({ dc, intention, source, destination }) {
-  const to = intention.HasExact
+function Reason({ dc, decision, source, destination }) {
+  const to = decision.HasExact
     ? address(dc, "intentions", idOf({ SourceName: source, DestinationName: destination }))
     : address(dc, "services", destination, "intentions");
-  const text = intention.HasExact ? "Intention" : "Intentions";
+  const text = decision.HasExact ? "Intention" : "Intentions";
   return html`<a href=${to} aria-label=${`${text} from ${source} to ${destination}`}>${text}</a>`;
 }
 
-function Neighbour({ dc, service, health, routed, note, ends }) {
-  const { Name: name, Datacenter: itsDatacenter, Peer: peer, ServiceSubset: subset, Intention: intention } = service;
+function Neighbour({ dc, service, health, routed, notes, ends }) {
+  const { Name: name, Datacenter: itsDatacenter, Peer: peer, ServiceSubset: subset, decision } = service;
+  const query = service.isQuery ? name : service.query?.name;
   const to = serviceAddress(peer, itsDatacenter, name, peer ? "instances" : "topology");
   const routing = (called) =>
     html`<a href=${address(dc, "routing-config", called)} aria-label=${`Routing of ${called}`}>Routing</a>`;
   return html`<div class="box-line"><span><a href=${to}><strong>${name}</strong></a>
-        ${subset && html` <span class="tag">subset ${subset}</span>`} <span class="soft">${placeOf(service, dc)}</span></span>
-      <span class="soft box-links">${intention && html`<${Reason} dc=${dc} intention=${intention} ...${ends} />`}
+        ${subset && html` <span class="tag">subset ${subset}</span>`}
+        ${query && html` <span class="tag">query ${query}</span>`} <span class="soft">${placeOf(service, dc)}</span></span>
+      <span class="soft box-links">${decision && html`<${Reason} dc=${dc} decision=${decision} ...${ends} />`}
         ${[...new Set(routed.map((called) => called.Name))].map(routing)}</span></div>
-    <${TargetHealth} health=${health} />${note && html`<div class="soft">${note}</div>`}`;
+    <${TargetHealth} health=${health} />${notes.map((note) => html`<div class="soft">${note}</div>`)}`;
 }
 
 // The boxes and edges of one side. A box takes two rows, so that the shorter side can be centred.
@@ -76,13 +78,13 @@ function Picture({ dc, name, kind, topology, links, filtered, instances }) {
   const { query } = useRoute();
   const [limits, setLimits] = useState([SHOWN, SHOWN]);
   const itself = { Name: name, Datacenter: dc, Kind: kind };
-  const own = useTargetHealth({ self: targetOf(itself) }, instances)("self");
+  const own = useTargetHealth(dc, { self: targetOf(itself) }, instances)("self");
   const isRoutedAway = useTargets(dc, [itself])(itself)?.every((target) => !sameName(target.Name, name));
   const lists = [
     inDatacenter(topology.Downstreams, dc),
     upstreamsOf(topology, [...registered(own.upstreams), ...links], dc),
   ];
-  const about = { dc, name, filter: query.filter, own, decided: topology.Upstreams };
+  const about = { dc, name, kind, filter: query.filter, instances, own, decided: topology.Upstreams || [] };
   const found = [useDownstreams(about, lists[0], limits[0]), useUpstreams(about, lists[1], limits[1])];
   const sides = SIDES.map((side, i) => ({
     ...side,
@@ -118,8 +120,9 @@ function Neighbours({ dc, name, kind, instances }) {
   const routes = useLive(kind === "api-gateway" && url`/v1/config/bound-api-gateway/${name}?dc=${dc}`);
   if (result.error?.message.includes("not an APIGateway"))
     return html`<${Empty} title="No routes">This gateway needs an api-gateway config entry of its name.<//>`;
-  const picture = (topology) => html`<${Picture} dc=${dc} name=${name} kind=${kind} topology=${topology || {}}
-    instances=${instances} links=${[...linked(links.data), ...bound(routes.data)]} filtered=${result.filtered || links.filtered} />`;
+  const picture = (topology) => html`<${IsLastKnown.Provider} value=${Boolean(result.stale)}>
+    <${Picture} dc=${dc} name=${name} kind=${kind} topology=${topology || {}} instances=${instances}
+      links=${[...linked(links.data), ...bound(routes.data)]} filtered=${result.filtered || links.filtered} /><//>`;
   return html`<${Loaded} of=${hasLinks ? [result, links] : result} what="The topology">${picture}<//>`;
 }
 

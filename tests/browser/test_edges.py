@@ -1,0 +1,186 @@
+"""The topology and the routing draw as working only what works."""
+
+from tests.browser.shared_agents import VIEWER, SharedAgentsTestCase
+
+#: The name and the label of each edge, as a screen reader says them.
+SPOKEN = """
+const text = [...document.querySelectorAll(".graph-spoken")].map((one) => one.textContent).join("");
+return text.split(" Leads to ").slice(1).map((edge) => edge.slice(0, -1)).sort();
+"""
+
+
+def permission(action, prefix):
+    return {"Action": action, "HTTP": {"PathPrefix": prefix}}
+
+
+class EdgeTests(SharedAgentsTestCase):
+    def leads_to(self, *edges):
+        """Wait for exactly these edges."""
+        self.assertEventually(lambda: self.browser.execute_script(SPOKEN), sorted(edges))
+
+    def topology(self, name, *edges):
+        self.open(f"dc1/services/{name}/topology")
+        self.leads_to(*edges)
+
+    def routing(self, name, *edges):
+        self.open(f"dc1/routing-config/{name}")
+        self.leads_to(*edges)
+
+    def fail_over(self, name, backup, envoy=False):
+        """Register two services. The first one is critical, and fails over to the second."""
+        self.service(name).set_health("critical")
+        self.service(backup, envoy=envoy)
+        self.write("service-resolver", name, Failover={"*": {"Targets": [{"Service": backup}]}})
+
+    def gateway(self, protocol):
+        """Register the API gateway C{edge} and the services C{old} and C{new}, and return the parents of a route."""
+        self.shown.gateway("api-gateway", "edge", envoy=False)
+        self.write("api-gateway", "edge", Listeners=[{"Name": "front", "Port": 8080, "Protocol": protocol}])
+        for name in ("old", "new"):
+            self.shown.service(name, protocol, envoy=False)
+        self.shown.allow("edge", "*")
+        return [{"Kind": "api-gateway", "Name": "edge"}]
+
+    def test_outage(self):
+        """Without a server, the topology keeps the picture of what Envoy goes on doing, and marks it as old."""
+        self.show(self.new_cluster(client=VIEWER))
+        self.fail_over("db", "db-backup", envoy=True)
+        self.fail_over("cache", "spare", envoy=True)
+        for name in ("db", "db-backup", "cache"):
+            self.shown.allow("web", name)
+        upstreams = self.service("web", "db", "cache", envoy=True).upstreams
+
+        def statuses():
+            return [upstreams[name].get().status for name in ("db", "cache")]
+
+        self.assertEventually(statuses, [200, 403])
+        self.topology("web", "db: fails over", "db-backup: in use", "cache: fails over", "spare: denied")
+        self.shown.server.process.kill()
+        self.leads_to("db: was failing over", "db-backup: was in use", "cache: was failing over", "spare: was denied")
+        self.draws("partial", "unknown", "partial", "denied")
+        self.assertNotIn("of 1 healthy", self.text())
+        self.assertEqual(statuses(), [200, 403])
+
+    def test_deadPeer(self):
+        """The instances of a peer that is not connected have their last known health, on both pages."""
+        peer = self.new_cluster("east", client=None)
+        peer.service("db", envoy=False)
+        peer.write(Kind="exported-services", Name="default", Services=[{"Name": "db", "Consumers": [{"Peer": "dc1"}]}])
+        peer.gateway("mesh-gateway", envoy=False)
+        self.shown.peer_with(peer)
+        self.service("web", {"DestinationName": "db", "DestinationPeer": "east"})
+        self.write("service-resolver", "alias", Redirect={"Service": "db", "Peer": "east"})
+        self.open("dc1/services/web/topology")
+        self.says("db of east 1 of 1 healthy")
+        peer.server.process.kill()
+        self.says("db of east 1 of 1 was passing. The peer east is not connected.")
+        self.routing("alias", "db of east: redirect, was in use")
+        self.draws("unknown")
+
+    def test_unreachableDatacenter(self):
+        """A call to a datacenter that cannot be reached is not drawn as working, and nor is its failover as idle."""
+        self.service("web", {"DestinationName": "db", "Datacenter": "dc9"})
+        self.shown.allow("web", "db")
+        self.topology("web", "db: health unknown")
+        self.draws("unknown")
+        self.write("service-resolver", "pay", Failover={"*": {"Targets": [{"Datacenter": "dc9"}, {"Service": "web"}]}})
+        self.routing("pay", "pay: fails over", "pay in dc9: health unknown", "web: unknown")
+
+    def test_backup(self):
+        """A failover target's own page says whether it gets the calls, and its origin's page that they fail over."""
+        self.fail_over("db", "db-backup")
+        self.service("web", "db")
+        self.shown.allow("web", "*")
+        self.topology("db-backup", "db-backup: in use")
+        self.topology("db", "db: fails over")
+        self.api("PUT", "/v1/agent/check/pass/service:db-sidecar-proxy")
+        self.topology("db-backup", "db-backup: failover")
+
+    def test_emptySubset(self):
+        """Calls to a default subset without instances fail, on the pages of both ends."""
+        self.service("db")
+        self.service("web", "db")
+        self.shown.allow("web", "db")
+        self.write("service-resolver", "db", DefaultSubset="v2", Subsets={"v2": {"Filter": "Service.Meta.v == 2"}})
+        self.topology("web", "db: failing")
+        self.topology("db", "db: failing")
+        self.says("subset v2 has no healthy instance")
+
+    def test_gatewayWeight(self):
+        """A service with the weight 0 in a gateway's route is not used, on the pages of both ends."""
+        services = [{"Name": "old", "Weight": 0}, {"Name": "new", "Weight": 1}]
+        self.write("http-route", "shop", Parents=self.gateway("http"), Rules=[{"Services": services}])
+        self.topology("edge", "old: not used", "new: allowed")
+        self.topology("old", "old: not used")
+
+    def test_gatewayConflict(self):
+        """Two TCP routes of one listener conflict, on the pages of both ends."""
+        parents = self.gateway("tcp")
+        for name in ("old", "new"):
+            self.write("tcp-route", name, Parents=parents, Services=[{"Name": name}])
+        self.topology("edge", "old: conflict", "new: conflict")
+        self.topology("old", "old: conflict")
+        self.says("Listener front: TCP-based listeners currently only support binding a single route")
+
+    def test_gatewayRouting(self):
+        """A gateway has no tab Routing, and that address shows its instances."""
+        self.shown.gateway("api-gateway", "edge", envoy=False)
+        self.open("dc1/services/edge/routing")
+        self.sees("Linked services", "2 checks passing")
+        self.assertNotIn("Routing", self.text())
+
+    def test_denyingPermissions(self):
+        """Permissions that can allow no request deny the call, on the pages of both ends, and behind a redirect."""
+        permissions = {
+            "db": [permission("deny", "/admin")],
+            "mail": [permission("deny", "/v1"), permission("allow", "/v1/send")],
+            "pay": [permission("deny", "/v1/refund"), permission("allow", "/v1")],
+        }
+        for name, rules in permissions.items():
+            self.service(name)
+            self.write("service-intentions", name, Sources=[{"Name": "*", "Permissions": rules}])
+        self.service("web", *permissions)
+        self.topology("web", "db: denied", "mail: denied", "pay: partly allowed")
+        self.topology("db", "db: denied")
+        self.write("service-resolver", "alias", Redirect={"Service": "db"})
+        self.service("cron", "alias")
+        self.topology("cron", "db: denied")
+
+    def test_unreachedRoutes(self):
+        """A route is never reached if an earlier one matches all its requests."""
+        prefixes = {"a": "/v1", "b": "/v1/users", "c": "/", "d": "/v2"}
+        routes = [
+            {"Match": {"HTTP": {"PathPrefix": path}}, "Destination": {"Service": to}} for to, path in prefixes.items()
+        ]
+        for name in prefixes:
+            self.service(name)
+        self.write("service-router", "api", Routes=routes)
+        self.routing("api", "a", "b: never reached", "c", "d: never reached", "api: never reached")
+        self.says("never reached: route 3 gets these requests")
+
+    def test_splitWithoutWeight(self):
+        """A split with the weight 0 is not used."""
+        for name in ("old", "new"):
+            self.service(name)
+        self.write("service-splitter", "old", Splits=[{"Weight": 0}, {"Weight": 100, "Service": "new"}])
+        self.routing("old", "the splitter of old", "old: 0%, not used", "new: 100%")
+
+    def test_preparedQuery(self):
+        """An upstream that is a prepared query leads to the service that it finds, and fails if it finds nothing."""
+        self.service("db")
+        self.service("cache")
+        self.api("POST", "/v1/query", {"Name": "near", "Service": {"Service": "db"}})
+        self.api("POST", "/v1/query", {"Name": "fast", "Service": {"Service": "cache", "Tags": ["ssd"]}})
+        names = "near", "fast", "gone"
+        self.service("web", *[{"DestinationType": "prepared_query", "DestinationName": name} for name in names])
+        self.shown.allow("web", "*")
+        self.topology("web", "db: allowed", "cache: failing", "gone: failing")
+        self.says("db query near", "The query finds no healthy instance", "There is no such query")
+
+    def test_upstreamAndFailover(self):
+        """An upstream that is also the failover target of another one has one box."""
+        self.fail_over("db", "db-backup")
+        self.service("web", "db", "db-backup")
+        self.shown.allow("web", "*")
+        self.topology("web", "db: fails over", "db-backup: allowed")
+        self.says("failover of db")
