@@ -199,7 +199,8 @@ class _Search:
                 outer = _Secrecy.NOTHING
             if not _VALUE_FIELDS.isdisjoint(map(str.lower, copy)):
                 header = _secrecy_of(_name_of(copy))
-        for step, value in copy.items() if is_dict else enumerate(copy):
+        items: Iterable[tuple[Any, Any]] = copy.items() if is_dict else enumerate(copy)
+        for step, value in items:
             secrecy = outer
             if has_names:
                 if (own := secrecies.get(step)) is None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from itertools import batched
 from typing import Any
 
@@ -37,18 +38,24 @@ def plain_value(value: Any) -> Steps[Any]:
     yield
     if isinstance(value, Record):
         value = json.to_fields(type(value))(value)
-    if isinstance(value, dict):
-        fields = {}
-        if len(value) == 1:
-            ((name, item),) = value.items()
-            return dict.fromkeys(msgspec.json.decode(json.encode({name: None})), (yield from plain_value(item)))
-        for members in batched(value.items(), len(value) // _PARTS or 1, strict=False):
-            fields |= yield from plain_value(dict(members))
-            yield
-        return fields
+    return (yield from _plain_map(value) if isinstance(value, dict) else _plain_list(value))
+
+
+def _plain_map(value: dict[Any, Any]) -> Steps[dict[str, Any]]:
+    if len(value) == 1:
+        (name,) = msgspec.json.decode(json.encode(dict.fromkeys(value)))
+        return {name: (yield from plain_value(*value.values()))}
+    fields: dict[str, Any] = {}
+    for members in batched(value.items(), len(value) // _PARTS or 1, strict=False):
+        fields |= yield from plain_value(dict(members))
+        yield
+    return fields
+
+
+def _plain_list(value: Sequence[Any]) -> Steps[list[Any]]:
     if len(value) == 1:
         return [(yield from plain_value(value[0]))]
-    items = []
+    items: list[Any] = []
     for part in batched(value, len(value) // _PARTS or 1, strict=False):
         items += yield from plain_value(part)
         yield

@@ -92,7 +92,7 @@ def _for_source(page: PageBuilder, row: RecordedChange) -> Steps[RecordedChange 
     if not (may_read_all or may_read_source(page.authorizer, source)):
         page.is_filtered = True
         return None
-    names, are_all = row.sources or (), row.sources is not None and not row.more_sources
+    names, are_all = [*(row.sources or ())], row.sources is not None and not row.more_sources
     if row.content and not are_all and (source or row.sources is None):
         names, are_all = (yield from all_sources(row)), True
         row = with_sources(row, names)
