@@ -131,6 +131,11 @@ def credential_fields(kind: str, fields: Fields) -> list[str]:
     ]
 
 
+def new_credential_count(kind: str, after: Fields) -> int:
+    """Return how many credentials a change has added or replaced. @param after: from L{hide_change}."""
+    return sum(_at(after, path) == HIDDEN_NEW for path in _paths(finish(_Search(kind).hide(after))[1]))
+
+
 def with_credentials(kind: str, before: Fields, after: Fields | None, present: Fields | None) -> dict[str, Any] | None:
     """
     Return an object as it was before a change, with the credentials that the change has left untouched.

@@ -50,6 +50,11 @@ def read_changes(client: APIClient, **params: str) -> Iterator[Row]:
         query = next_page(query, page)
 
 
+def read_later_changes(client: APIClient, row: Row, **params: str) -> Iterator[Row]:
+    """Yield the changes of a row's object after that row, with the restores and gaps, the newest first."""
+    return read_changes(client, kind=row["Kind"], name=row["ID"], after=str(row["Index"]), **params)
+
+
 def warn_without_token(call: Call, client: APIClient) -> None:
     """Warn if changes may be missing for lack of a token. Servers do not tell that to an anonymous caller."""
     if client.lacks_token and not client.has_hidden_results:

@@ -13,10 +13,8 @@ from txconsul.client.connection import Connection
 from txconsul.client.errors import Refused
 from txconsul.client.operations import Asynchronous, Part, operation
 from txconsul.client.reads import ResultList, datacenter_params
+from txconsul.errors import is_missing_token
 from txconsul.records.codec.apipath import api_path
-
-#: A missing token has status 403, like an unknown token of the caller. Only these texts tell them apart.
-_NO_SUCH_TOKEN = ("token does not exist", "token has expired", "token not found in namespace")
 
 
 class LinkInfo(APIObject):
@@ -148,7 +146,7 @@ class ACLObjectsAPI[Info: TokenInfo | PolicyInfo | RoleInfo, Mode = Asynchronous
         try:
             response = await self._connection.request("GET", path, datacenter_params(datacenter), allowed=(404,))
         except Refused as error:
-            if self._kind is TokenInfo and error.status == 403 and any(text in str(error) for text in _NO_SUCH_TOKEN):
+            if self._kind is TokenInfo and error.status == 403 and is_missing_token(error):
                 return None
             raise
         return None if response.status == 404 else decode(response, self._convert)

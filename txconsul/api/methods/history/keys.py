@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import TYPE_CHECKING
 from urllib.parse import quote_from_bytes
 
@@ -26,6 +27,8 @@ if TYPE_CHECKING:
 #: A page may end within a large write. Its C{Next} then has so much more for each piece that was read, which is more
 #: than any index. So the agents and programs that only pass it on as C{before} need not know of pieces.
 _PIECE_STEP = 10**12
+#: Each transaction of C{apply} also writes this key. It is no part of the change, and is listed only on request.
+_RECEIPT = re.compile(rb"txconsul/sets/[^/]+/receipt")
 
 
 class KeyChangeReader(EventWalker):
@@ -122,6 +125,8 @@ class KeyChangeReader(EventWalker):
 
     def _is_wanted(self, key: bytes) -> bool:
         if not self._is_requested(key):
+            return False
+        if not self._name and _RECEIPT.fullmatch(key):
             return False
         is_readable = self._authorizer.may(self._access, "key", key)
         self._page.is_filtered |= not is_readable

@@ -6,16 +6,13 @@ import re
 
 from txconsul.cli.api_client import APIClient, ApiError, StatusError
 from txconsul.cli.command_call import Call, Failed, command, failing
-from txconsul.cli.commands.history.undo_keys import undo_keys
+from txconsul.cli.commands.history.undo_keys import is_bookkeeping, undo_keys
 from txconsul.cli.commands.history.undo_objects import undo_object
-from txconsul.cli.commands.history.undo_outcomes import ChangedSince, cannot_undo
+from txconsul.cli.commands.history.undo_outcomes import NOT_UNDONE, ChangedSince, cannot_undo
 from txconsul.cli.commands.history_requests import OMISSIONS, Row, read_changes, warn_without_token
 from txconsul.cli.http_flags import HTTP_WRITE_FLAGS
 from txconsul.language.go.flags import BOOL, Flag
-from txconsul.records.acl.builtin_policies import ANONYMOUS, BUILTIN_POLICIES
 from txconsul.records.history import INVITATION, KEY
-
-_BUILT_IN = {("token", ANONYMOUS), *(("policy", id) for id in BUILTIN_POLICIES)}
 
 
 @command(Flag("dry-run", BOOL, "Only show what would be written."), *HTTP_WRITE_FLAGS, arguments=1)
@@ -30,15 +27,19 @@ def run(call: Call) -> int:
           $ txconsul undo -dry-run 4711
           $ txconsul undo 4711
 
-      The exit status is 2 if the object has changed since, and 1 after an error.
+      The exit status is 2 if the object has changed since, and 1 after an error or
+      a refusal. A dry run has the same status.
     """
     if not call.rest or not re.fullmatch("0*[1-9][0-9]{0,18}", call.rest[0]):
         raise Failed('Error! Expected the index of a change, as "txconsul history" lists it')
     client, index = call.client(), int(call.rest[0])
     try:
-        with failing("Error! The change is not undone", ApiError):
+        with failing(NOT_UNDONE, ApiError):
             rows = _changes_at(call, client, index)
             _refuse_if_final(rows)
+            if all(map(is_bookkeeping, rows)):
+                call.print(f'Nothing to do: change {index} has only written what "txconsul apply" keeps for itself.')
+                return 0
             has_written = (
                 undo_keys(call, client, rows) if rows[0]["Kind"] == KEY else undo_object(call, client, rows[0])
             )
@@ -89,7 +90,5 @@ def _refuse_if_final(rows: list[Row]) -> None:
         raise cannot_undo("the history keeps no auth method's Config. Create the auth method again")
     if row["Kind"] == "auth-method" and row["Action"] == "create":
         raise cannot_undo('that would also delete binding rules and tokens. Use "txconsul acl auth-method delete"')
-    if row["Action"] == "create" and (row["Kind"], row["ID"]) in _BUILT_IN:
-        raise cannot_undo(f"the built-in {row['Kind']} cannot be deleted")
     if row["Kind"] != KEY and len(rows) > 1:
         raise cannot_undo("it has written several objects")

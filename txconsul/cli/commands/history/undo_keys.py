@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
+import time
+
 from txconsul.cli.api_client import APIClient, StatusError
 from txconsul.cli.command_call import Call, Failed
 from txconsul.cli.commands.history.undo_outcomes import ChangedSince, cannot_undo, warn_of_sets
 from txconsul.cli.commands.history_requests import Row
 from txconsul.cli.commands.kv.former_keys import entry_of
 from txconsul.cli.commands.kv.restorer import KeyRestorer, KeyResult, PresentKey, list_present, name_of, read_present
+from txconsul.cli.commands.sets.record_format import RECORDS
 from txconsul.cli.go_error_messages import go_quoted
 from txconsul.cli.kv_requests import OPERATIONS_MAX
 from txconsul.cli.objects.datacenter_client import DatacenterClient, NeededPermission
+from txconsul.language.duration import MILLISECOND
 from txconsul.language.prefixes import common_prefix
-from txconsul.records.history import KEY
+from txconsul.records.history import KEY, Content
 
 
 def undo_keys(call: Call, client: APIClient, rows: list[Row]) -> bool:
@@ -22,13 +26,17 @@ def undo_keys(call: Call, client: APIClient, rows: list[Row]) -> bool:
     @raise ChangedSince: a key has changed since.
     @raise ApiError: a request has failed.
     """
-    by_name = {name_of(entry_of(row, {})): row for row in rows}
+    by_name = {name_of(entry_of(row, {})): row for row in rows if not is_bookkeeping(row)}
     present = _present_keys(call, client, set(by_name))
-    pending = {name: row for name, row in by_name.items() if not _is_as(present[name], row, "Before")}
+    pending = {
+        name: row
+        for name, row in by_name.items()
+        if not (_is_as(present[name], row, row["Before"]) or (name.startswith(RECORDS) and present[name].digest))
+    }
     if not pending:
         return False
     for name, row in pending.items():
-        if not _is_as(present[name], row, "After"):
+        if not (_is_as(present[name], row, row["After"]) or _has_expired(present[name], row)):
             raise ChangedSince(
                 f"The key {go_quoted(name)} has changed since. Nothing was written.\n"
                 f"To get other keys back, use: txconsul kv restore -before={row['Index']} PREFIX"
@@ -39,11 +47,16 @@ def undo_keys(call: Call, client: APIClient, rows: list[Row]) -> bool:
     former = [entry_of(row, row["Before"]) for row in pending.values() if row["Before"]]
     created = [entry_of(row, {}) for row in pending.values() if not row["Before"]]
     counts = restorer.run(former, len(pending), "Keys to take back", created)
-    if counts[KeyResult.REFUSED] or counts[KeyResult.LOCKED] or counts[KeyResult.EXPIRED] == len(pending):
+    if counts[KeyResult.REFUSED] or counts[KeyResult.LOCKED] or counts[KeyResult.EXPIRED]:
         raise Failed("Error! The keys that are named as refused, locked or expired stay as they are.")
     if counts[KeyResult.DIFFERS]:
         raise ChangedSince("The keys that differ have changed just now, and stay as they are.")
     return True
+
+
+def is_bookkeeping(row: Row) -> bool:
+    """Return whether a row has written a set's record or receipt. A deletion is a real change: C{apply} makes none."""
+    return row["Kind"] == KEY and row["Name"].startswith(RECORDS) and row["Action"] != "delete"
 
 
 def _present_keys(call: Call, client: APIClient, names: set[str]) -> dict[str, PresentKey]:
@@ -56,12 +69,18 @@ def _present_keys(call: Call, client: APIClient, names: set[str]) -> dict[str, P
     return {name: found.get(name, PresentKey()) if name in listed else read_present(client, name) for name in names}
 
 
-def _is_as(present: PresentKey, row: Row, side: str) -> bool:
-    """Return whether a key is as before or after its change."""
-    if not row[side]:
+def _is_as(present: PresentKey, row: Row, content: Content | None) -> bool:
+    """Return whether a key is as one of its row's contents."""
+    if not content:
         return not present.digest
-    former = PresentKey.of(entry_of(row, row[side]))
-    return (present.digest, present.is_locked) == (former.digest, former.is_locked)
+    entry = entry_of(row, content)
+    return present.is_as(entry) and present.is_locked == PresentKey.of(entry).is_locked
+
+
+def _has_expired(present: PresentKey, row: Row) -> bool:
+    """Return whether a key is gone, as its change has ordered. That is no later change."""
+    expires_at: int = (row["After"] or {}).get("ExpiresAt", 0)
+    return not present.digest and 0 < expires_at * MILLISECOND <= time.time_ns()
 
 
 def _require_permissions(client: APIClient, names: set[str]) -> None:

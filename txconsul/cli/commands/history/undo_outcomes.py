@@ -10,6 +10,8 @@ from txconsul.cli.commands.sets.owners import find_sets
 from txconsul.errors import TxconsulError
 from txconsul.records.history import Content
 
+NOT_UNDONE = "Error! The change is not undone"
+
 
 class ChangedSince(TxconsulError):
     """The object is neither as after the change, nor as before it. The message is for the user."""

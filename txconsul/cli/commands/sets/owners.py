@@ -9,17 +9,10 @@ from typing import Any
 
 from txconsul.cli.api_client import APIClient, ApiError
 from txconsul.cli.commands.sets.last_run import all_records
-from txconsul.cli.commands.sets.marks import META_KEY, read_mark, split_mark
+from txconsul.cli.commands.sets.marks import read_mark, take_mark
 from txconsul.cli.commands.sets.record_format import digest_of
 from txconsul.cli.objects.datacenter_client import find_datacenters
-
-#: The folder of each kind that is no config entry's, and whether the primary datacenter has its record.
-_FOLDERS = {
-    "key": ("keys", False),
-    "policy": ("policies", True),
-    "role": ("roles", True),
-    "auth-method": ("auth-methods", False),
-}
+lazy from txconsul.cli.commands.sets.kinds.table import kind_for
 
 
 def find_sets(client: APIClient, kind: str, objects: Iterable[Mapping[str, Any] | None]) -> list[str]:
@@ -34,14 +27,14 @@ def find_sets(client: APIClient, kind: str, objects: Iterable[Mapping[str, Any] 
         return []
     field = {"key": "Key", "binding-rule": "AuthMethod"}.get(kind, "Name")
     names = [one.get(field) or kind for one in given]  # the entry of the kind mesh has no Name
-    marks = [(one.get("Meta") or {}).get(META_KEY) or split_mark(one.get("Description") or "")[1] for one in given]
+    marks = [take_mark(one)[1] for one in given]
     found = {read_mark(mark, kind, name, None).owner for mark, name in zip(marks, names, strict=True)} - {""}
     if not found:
         kind = "auth-method" if kind == "binding-rule" else kind
         digests = {digest_of((kind, name if kind == "key" else name.lower())) for name in names}
-        folder, is_shared = _FOLDERS.get(kind, ("config", True))
+        of_set = kind_for(kind)
         with suppress(ApiError):
             cluster = find_datacenters(copy(client))  # filtered records are no hidden results of the command
-            datacenter = cluster.primary if is_shared else cluster.local
-            found = {one.owner for one in all_records(datacenter, folder)[0] if not digests.isdisjoint(one.versions)}
+            records = all_records(of_set.datacenter(cluster), of_set.FOLDER)[0]
+            found = {one.owner for one in records if not digests.isdisjoint(one.versions)}
     return sorted(found)

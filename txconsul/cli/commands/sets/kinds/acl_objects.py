@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from abc import abstractmethod
 from collections.abc import Iterable, Iterator
-from typing import Any, ClassVar
+from typing import Any
 
 from txconsul.cli.command_call import Failed
 from txconsul.cli.commands.sets.findings import ProblemKind, RunStopped
@@ -14,14 +14,9 @@ from txconsul.cli.objects.datacenter_client import ClusterClient, DatacenterClie
 from txconsul.records.codec.apipath import api_path
 
 
-class ACLKind(SetKind):
-    """
-    A kind of ACL objects. Their mark is at the end of their description.
+class ACLSetKind(SetKind):
+    """A kind of ACL objects. Their mark is at the end of their description."""
 
-    @cvar TYPE: as in the paths of the API.
-    """
-
-    TYPE: ClassVar[str]
     IS_DELETED_LAST = True
 
     @abstractmethod

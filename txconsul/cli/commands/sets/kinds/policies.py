@@ -12,7 +12,7 @@ from txconsul.acl.rule_parser import parse_simple_rules
 from txconsul.acl.rule_warnings import ineffective_parts
 from txconsul.acl.rules import read_rules
 from txconsul.cli.command_call import Failed
-from txconsul.cli.commands.sets.kinds.acl_objects import ACLKind
+from txconsul.cli.commands.sets.kinds.acl_objects import ACLSetKind
 from txconsul.cli.commands.sets.kinds.text_files import name_and_text
 from txconsul.cli.commands.sets.marks import make_mark, split_mark, with_mark
 from txconsul.cli.commands.sets.objects import OF_THE_CLUSTER, SetFile, SetObject, SetScope
@@ -29,7 +29,7 @@ _OWN_NAMES = {"txconsul-dns", "txconsul-replication", *(policy.name for policy i
 _OWN_IDS = (*BUILTIN_POLICIES, "74786373-0000-4000-8000-")
 
 
-class PolicyKind(ACLKind):
+class PolicyKind(ACLSetKind):
     """The content of a policy is the text of its rules."""
 
     TYPE = "policy"

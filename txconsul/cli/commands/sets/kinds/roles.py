@@ -11,7 +11,7 @@ from txconsul.acl.name_validation import is_role
 from txconsul.api.methods.acl.validation import merge_service_identities, normalize_role
 from txconsul.cli.command_call import Failed
 from txconsul.cli.commands.sets.fields import content_of, in_order
-from txconsul.cli.commands.sets.kinds.acl_objects import ACLKind
+from txconsul.cli.commands.sets.kinds.acl_objects import ACLSetKind
 from txconsul.cli.commands.sets.kinds.text_files import decode_fields, json_file, parsed, take_field
 from txconsul.cli.commands.sets.marks import split_mark
 from txconsul.cli.commands.sets.objects import ObjectID, SetFile, SetObject, SetScope
@@ -20,7 +20,7 @@ from txconsul.records.acl.objects import ACLRole
 from txconsul.records.codec.json import from_json
 
 
-class RoleKind(ACLKind):
+class RoleKind(ACLSetKind):
     """The content of a role is its fields, with sorted lists. C{Policies} has names."""
 
     TYPE = "role"

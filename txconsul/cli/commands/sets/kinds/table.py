@@ -11,3 +11,8 @@ from txconsul.cli.commands.sets.objects import SetKind
 
 #: In the order in which they are written.
 SET_KINDS: tuple[SetKind, ...] = (PolicyKind(), RoleKind(), AuthMethodKind(), ENTRIES, KEYS)
+
+
+def kind_for(type: str) -> SetKind:
+    """Return the kind that has the objects of a type, such as C{policy} or C{service-defaults}."""
+    return next((kind for kind in SET_KINDS if type == kind.TYPE), ENTRIES)

@@ -1,0 +1,1 @@
+"""How C{undo} reads, compares, checks and writes each kind of object."""
