@@ -19,8 +19,8 @@ from twisted.scripts.twistd import ServerOptions
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.net.tls.issued import CA, certificate_pem
-from txconsul import tap
-from txconsul.agent.lifecycle import loopback_mark, startup_validation
+from txconsul.agent.lifecycle import loopback_mark, startup_validation, twist_process
+from txconsul.agent.lifecycle.twist_process import TwistProcess
 from txconsul.agent.listeners.http import ui_url
 from txconsul.configuration import AGENT_FLAGS, AgentConfiguration, HostInfo, agent_flags, load
 from txconsul.configuration.decode import decode
@@ -50,7 +50,7 @@ class OptionsTests(SynchronousTestCase):
 
     def test_oneServer(self) -> None:
         """A server without others to join elects itself, and stores its data in the current directory."""
-        configuration = self.options("--server", "--dc", "dc7").configuration
+        configuration = self.options("--server", "--dc", "dc7").loaded.configuration
         self.assertEqual((configuration.datacenter, configuration.bootstrap), ("dc7", True))
         self.assertEqual(os.path.normpath(configuration.data_dir), "txconsul-data")
         self.assertEqual(configuration.warnings, ())
@@ -63,13 +63,13 @@ class OptionsTests(SynchronousTestCase):
             (f'data_dir = "{other}"', other),
         ):
             file.write_text(text)
-            configuration = self.options("--server", f"--config-file={file}").configuration
+            configuration = self.options("--server", f"--config-file={file}").loaded.configuration
             self.assertEqual(os.path.normpath(configuration.data_dir), expected)
 
     def test_onlyVotersBootstrap(self) -> None:
         """A client agent and a read replica do not found a cluster, also without others to join."""
         for arguments in ([], ["-server", "-read-replica"]):
-            self.assertFalse(self.options(*arguments).configuration.bootstrap)
+            self.assertFalse(self.options(*arguments).loaded.configuration.bootstrap)
 
     def startElsewhere(self, *old_files: str, hcl: str = "") -> tuple[Path, Options]:
         """Start with relative paths as under C{twistd --rundir=run}. Return the first directory, and the options."""
@@ -79,11 +79,11 @@ class OptionsTests(SynchronousTestCase):
         (directory / "ca.pem").write_bytes(certificate_pem(CA[0]))
         for name in old_files:
             (directory / name).touch()
-        self.patch(tap, "process_status", Mock())
-        self.patch(tap._AgentProcess, "_add_agent", Mock())
+        self.patch(twist_process, "process_status", Mock())
+        self.patch(TwistProcess, "_add_agent", Mock())
         with chdir(directory):
             options = self.options("-server", "-config-file=a.hcl")
-            service = tap._AgentProcess(options, Mock())
+            service = TwistProcess(options.loaded, Mock())
             os.chdir("run")
             service.startService()
         return directory, options
@@ -91,13 +91,15 @@ class OptionsTests(SynchronousTestCase):
     def test_runDirectory(self) -> None:
         """The agent and its reloads keep their files after twistd has changed the working directory."""
         directory, options = self.startElsewhere()
-        self.assertEqual({options.configuration.data_dir, options.reread().data_dir}, {str(directory / "data")})
+        self.assertEqual(
+            {options.loaded.configuration.data_dir, options.loaded.reread().data_dir}, {str(directory / "data")}
+        )
 
     def test_tlsFilesInFirstDirectory(self) -> None:
         """A reload finds the TLS files where the start has found them."""
         hcl = 'tls { defaults { ca_file = "ca.pem" } } external_checks { ca_file = "ca.pem" }'
         directory, options = self.startElsewhere(hcl=hcl)
-        for one in options.configuration, options.reread():
+        for one in options.loaded.configuration, options.loaded.reread():
             sections = (one.tls.internal_rpc, one.tls.https, one.tls.grpc, one.external_checks)
             self.assertEqual({section.ca_file for section in sections}, {str(directory / "ca.pem")})
 
@@ -108,17 +110,17 @@ class OptionsTests(SynchronousTestCase):
         """
         with capturedLogs() as events:
             directory, options = self.startElsewhere("run/data/protection")
-        self.assertEqual(options.configuration.data_dir, "data")
+        self.assertEqual(options.loaded.configuration.data_dir, "data")
         self.assertIn(str(directory / "run/data"), "".join(map(formatEvent, events)))
 
     def test_registrationInRunDirectory(self) -> None:
         """A single stored service below twistd's run directory makes the agent use the data directory there."""
-        self.assertEqual(self.startElsewhere("run/data/services/1")[1].configuration.data_dir, "data")
+        self.assertEqual(self.startElsewhere("run/data/services/1")[1].loaded.configuration.data_dir, "data")
 
     def test_foreignFilesInRunDirectory(self) -> None:
         """Empty folders and the files of others do not make the agent look for its data below the new directory."""
         directory, options = self.startElsewhere("run/data/notes")
-        self.assertEqual(options.configuration.data_dir, str(directory / "data"))
+        self.assertEqual(options.loaded.configuration.data_dir, str(directory / "data"))
 
     def test_watchedFiles(self) -> None:
         """
@@ -126,20 +128,20 @@ class OptionsTests(SynchronousTestCase):
         original directory.
         """
         directory, options = self.startElsewhere()
-        self.assertEqual(options.configuration.files, (str(directory / "a.hcl"),))
+        self.assertEqual(options.loaded.configuration.files, (str(directory / "a.hcl"),))
 
     def test_dataDir(self) -> None:
         """C{-data-dir} sets the data directory, and with C{-dev} there is none."""
         path = self.mktemp()
-        self.assertEqual(self.options("-server", f"-data-dir={path}").configuration.data_dir, path)
-        self.assertEqual(self.options("-dev").configuration.data_dir, "")
+        self.assertEqual(self.options("-server", f"-data-dir={path}").loaded.configuration.data_dir, path)
+        self.assertEqual(self.options("-dev").loaded.configuration.data_dir, "")
 
     def test_file(self) -> None:
         """A C{data_dir} from a configuration file is not replaced by the default directory."""
         path = Path(self.mktemp()).with_suffix(".hcl")
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_text('server = true\nbootstrap_expect = 1\ndata_dir = "elsewhere"\n')
-        configuration = self.options("--config-file", str(path)).configuration
+        configuration = self.options("--config-file", str(path)).loaded.configuration
         self.assertEqual(configuration.data_dir, "elsewhere")
 
     def test_webUI(self) -> None:
@@ -158,7 +160,9 @@ class OptionsTests(SynchronousTestCase):
             (["-hcl", "ui_config { enabled = false }"], ""),
         ):
             options = self.options("--server", *arguments)
-            self.assertEqual((ui_url(options.configuration), ui_url(options.reread())), (url, url), arguments)
+            self.assertEqual(
+                (ui_url(options.loaded.configuration), ui_url(options.loaded.reread())), (url, url), arguments
+            )
 
     def test_misplacedOption(self) -> None:
         """The error for an option of twist or twistd says that it goes before the plugin's name."""
@@ -202,9 +206,9 @@ class LoopbackTests(SynchronousTestCase):
 
     def setUp(self) -> None:
         self.directory = Path(self.mktemp())
-        self.patch(tap, "process_status", Mock())
-        self.patch(tap, "DiskThread", lambda reactor, name: Inline())
-        self.patch(tap._AgentProcess, "_add_agent", Mock())
+        self.patch(twist_process, "process_status", Mock())
+        self.patch(twist_process, "DiskThread", lambda reactor, name: Inline())
+        self.patch(TwistProcess, "_add_agent", Mock())
         interfaces = [
             Interface("eth0", ip_interface("10.0.0.1/24"), default=True),
             Interface("docker0", ip_interface("172.17.0.1/16")),
@@ -216,13 +220,13 @@ class LoopbackTests(SynchronousTestCase):
         """Start a server up to the point where it would open its data, and return the configuration of a reload."""
         options = Options()
         options.parseOptions(["--server", f"--data-dir={self.directory}", *arguments])
-        service = tap._AgentProcess(options, Mock())
+        service = TwistProcess(options.loaded, Mock())
         service.startService()
         if listens:
             service._on_listening()
         (self.directory / "node-id").touch()
-        self.assertEqual(options.reread().rpc_bind, options.configuration.rpc_bind)
-        return options.reread()
+        self.assertEqual(options.loaded.reread().rpc_bind, options.loaded.configuration.rpc_bind)
+        return options.loaded.reread()
 
     def listening(self, **hosts: str) -> str:
         return "--hcl=addresses { " + ", ".join(f'{name} = "{host}"' for name, host in hosts.items()) + " }"
@@ -249,10 +253,10 @@ class LoopbackTests(SynchronousTestCase):
         with chdir(self.directory):
             options = Options()
             options.parseOptions(["--server"])
-            service = tap._AgentProcess(options, Mock())
+            service = TwistProcess(options.loaded, Mock())
             os.chdir("run")
             service.startService()
-        self.assertEqual(options.configuration.rpc_bind.host, "127.0.0.1")
+        self.assertEqual(options.loaded.configuration.rpc_bind.host, "127.0.0.1")
 
     def test_log(self) -> None:
         """The start names the flag that lets other machines join."""

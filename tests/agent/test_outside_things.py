@@ -183,7 +183,9 @@ WITHOUT_JOB = {
     "it writes the PID file, by which a supervisor finds the agent, and the metrics after SIGUSR1": """
         agent.lifecycle.agent
     """,
-    "it removes the mark for loopback once. A failure is logged, and the next start tries again": "tap",
+    "it removes the mark for loopback once. A failure is logged, and the next start tries again": """
+        agent.lifecycle.twist_process
+    """,
     "it is no part of an agent": "gossip.tap",
 }
 _REACHES_OUTSIDE = re.compile(
