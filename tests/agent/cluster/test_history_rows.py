@@ -59,7 +59,7 @@ class SourceTests(HistoryTestCase):
         self.assertEqual((row["Sources"], row["After"], row["Omitted"]), (["web"], None, "denied"))
 
     def test_readerOfSourceAndUnknown(self):
-        """Such a token does not get the rows that may concern only other sources, and learns that."""
+        """A token that may read only the source gets no row that may concern only others, and learns that."""
         token = self.token_with('service "web" { policy = "read" }')
         self.forget(sources=None, content=b"")
         page = self.page(WEB, token)
@@ -76,7 +76,7 @@ class SourceTests(HistoryTestCase):
             self.assertEqual(self.ask("GET", f"txconsul/history?{query}", b"", secret).status, 403, query)
 
     def test_readerOfOtherSourceWithoutName(self):
-        """Without a destination, such a token gets no row."""
+        """Without a destination, a token that may read neither side gets no row."""
         self.assertEqual(self.rows("kind=intention&source=web", self.token_with('service "a" { policy = "read" }')), [])
 
     def test_partial(self):

@@ -7,7 +7,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow
 from tests.counting import at_most_lines
-from tests.state.history.test_recorder import Recording, api_keys, each_step, intentions
+from tests.state.history.recording import Recording, api_keys, each_step, intentions
 from txconsul.basics.steps import finish
 from txconsul.records.acl.objects import ACLServiceIdentity, ACLToken, ACLTokenBatchSetRequest
 from txconsul.records.codec import json as record_json

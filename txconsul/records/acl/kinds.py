@@ -8,7 +8,7 @@ from txconsul.records.acl.objects import ACLAuthMethod, ACLBindingRule, ACLPolic
 from txconsul.records.base import Record
 
 
-class ACLKind(NamedTuple):
+class ACLObjectKind(NamedTuple):
     """
     One kind of ACL objects.
 
@@ -22,9 +22,9 @@ class ACLKind(NamedTuple):
 
 
 ACL_KINDS = {
-    "policy": ACLKind(ACLPolicy, "id"),
-    "role": ACLKind(ACLRole, "id"),
-    "token": ACLKind(ACLToken, "accessor_id", "SecretID"),
-    "auth-method": ACLKind(ACLAuthMethod, "name", "Config"),
-    "binding-rule": ACLKind(ACLBindingRule, "id"),
+    "policy": ACLObjectKind(ACLPolicy, "id"),
+    "role": ACLObjectKind(ACLRole, "id"),
+    "token": ACLObjectKind(ACLToken, "accessor_id", "SecretID"),
+    "auth-method": ACLObjectKind(ACLAuthMethod, "name", "Config"),
+    "binding-rule": ACLObjectKind(ACLBindingRule, "id"),
 }

@@ -9,6 +9,7 @@ import msgspec
 
 from txconsul.basics.steps import Steps
 from txconsul.language.credentials import searchable_start
+from txconsul.language.nesting import is_deep
 from txconsul.records.acl.kinds import ACL_KINDS
 from txconsul.records.hidden_fields import Fields, hide_change_in_steps, may_have_credentials
 from txconsul.records.history import DELETED_LINKS, INTENTIONS, INVITATION, Content, action_of, written_fields
@@ -105,7 +106,8 @@ def _without_credentials(
     kind: str, old: Content | None, new: Content | None, size: int
 ) -> Steps[tuple[tuple[Fields | None, Fields | None], bytes]]:
     """Return two contents with hidden credentials, and the JSON of both. Most short ones need no search."""
-    if size <= STEP_BYTES and not may_have_credentials(kind, (text := msgspec.json.encode((old, new))).decode()):
+    is_simple = size <= STEP_BYTES and not is_deep((old, new))  # the search finds what is too deep for readers
+    if is_simple and not may_have_credentials(kind, (text := msgspec.json.encode((old, new))).decode()):
         return (old, new), text
     hidden = yield from hide_change_in_steps(kind, old, new)
     return hidden, msgspec.json.encode(hidden)
