@@ -5,6 +5,8 @@ from tests.agent.cluster.histories import HistoryTestCase
 from tests.agent.grpc_services.messages import AUTH_METHOD
 from tests.cli.commands.undo.undo_case import UndoTestCase
 from txconsul.api.methods.acl import object_writes
+from txconsul.records.acl.kinds import ACL_KINDS
+from txconsul.testing import MemoryCluster
 
 
 class ACLTests(UndoTestCase):
@@ -165,6 +167,18 @@ class OtherDatacenterTests(HistoryTestCase):
         """A datacenter that does not respond does not count as one without users."""
         self.cluster["dc2-server1"].kill()
         self.assertIn("unknown which tokens use it", self.command(1, "undo", self.index))
+
+
+@slow
+class SecuredTests(HistoryTestCase):
+    def test_ownObjects(self):
+        """A dry run refuses the creation of each policy and token that a secured cluster has made for itself."""
+        self.cluster = self.enterContext(MemoryCluster(1, 1, secure=True))
+        token = self.cluster.management_token
+        rows = [row for row in self.rows(token=token) if row["Action"] == "create" and row["Kind"] in ACL_KINDS]
+        self.assertGreater(len(rows), 5)
+        for row in rows:
+            self.assertIn("cannot be undone", self.command(1, "undo", "-dry-run", row["Index"], token=token))
 
 
 class DryRunTests(UndoTestCase):

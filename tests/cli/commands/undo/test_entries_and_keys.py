@@ -197,6 +197,11 @@ class ExpiryTests(UndoTestCase):
         self.command(0, "undo", self.give_ttl("a"))
         self.assertFalse(self.expiry("a"))
 
+    def test_shownAsTime(self):
+        """The history shows a key's expiry as a time."""
+        self.give_ttl("a")
+        self.assertRegex(self.command(0, "history", "key", "a"), r'ExpiresAt: \(not set\) -> "2023-\S+Z"')
+
     def test_ttlReturns(self):
         """A key that has lost its TTL gets its former time of expiry, and a second undo has nothing to do."""
         self.give_ttl("a")

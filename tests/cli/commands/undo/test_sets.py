@@ -67,6 +67,15 @@ class SetTests(UndoTestCase):
         self.assertEqual(self.actions(), {"web": "deny", "api": "allow"})
         self.assertEqual(self.read("config/service-intentions/db")["Meta"], meta)
 
+    def test_returnedIntention(self):
+        """The files agree with an intention that has returned to another place of a large entry."""
+        actions = {f"caller{number}": "deny" for number in range(80)}
+        files = {"config/db.json": intentions("db", web="deny", **actions)}
+        self.apply(files)
+        self.apply({"config/db.json": intentions("db", **actions)})
+        self.command(0, "undo", self.last())
+        self.apply(files)
+
     def test_adoption(self):
         """A run that has only marked an object leaves nothing to undo."""
         self.write("config", defaults("a"))

@@ -8,6 +8,8 @@ from collections.abc import Iterator
 from txconsul.cli.commands.sets.marks import take_mark
 from txconsul.cli.control_characters import escaped_line
 from txconsul.cli.objects.differences import as_json, field_differences, item_differences, line_differences
+from txconsul.language.duration import MILLISECOND
+from txconsul.language.go.time import format_time, pack_time
 from txconsul.records.history import INTENTIONS, KEY, Content
 
 #: For some kinds, the field that is compared line by line.
@@ -34,6 +36,9 @@ def _differences(kind: str, old: Content, new: Content) -> Iterator[str]:
     others = [
         {name: value for name, value in one.items() if value and name not in (field, *_NOT_SHOWN)} for one in (old, new)
     ]
+    for fields in others:
+        if kind == KEY and "ExpiresAt" in fields:
+            fields["ExpiresAt"] = format_time(pack_time(fields["ExpiresAt"] * MILLISECOND))
     yield from field_differences(others[0], others[1])
     texts = [_lines_of(kind, one[field]) if one.get(field) else [] for one in (old, new)]
     yield from (item_differences if kind == INTENTIONS else line_differences)(texts[0], texts[1])

@@ -49,7 +49,7 @@ class IntentionsTarget(EntryTarget):
         sources = {key: source for key, source in present.items() if key not in self._touched} | _sources(former)
         if not sources:
             return None
-        # The order means nothing to servers, but "apply" compares it. The row's sources get their former order.
+        # The sources that the row has get their former order, and the others keep their places.
         earlier = _sources(self.before)
         in_former_order = (key for key in earlier if key in sources)
         keys = [next(in_former_order) if key in earlier else key for key in present | sources if key in sources]

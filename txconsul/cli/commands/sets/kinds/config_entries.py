@@ -16,7 +16,7 @@ from txconsul.basics.steps import finish
 from txconsul.cli.api_client import ApiError, StatusError
 from txconsul.cli.command_call import Failed
 from txconsul.cli.commands.sets.entry_order import ENTRY_KINDS, order_entries, record_of
-from txconsul.cli.commands.sets.fields import content_of
+from txconsul.cli.commands.sets.fields import content_of, in_order
 from txconsul.cli.commands.sets.findings import Findings, ProblemKind, RunStopped
 from txconsul.cli.commands.sets.kinds.text_files import json_file, parsed
 from txconsul.cli.commands.sets.marks import META_KEY, make_mark, read_mark
@@ -30,6 +30,7 @@ from txconsul.cli.commands.sets.objects import (
     SetScope,
 )
 from txconsul.cli.objects.datacenter_client import ClusterClient, DatacenterClient, NeededPermission
+from txconsul.cli.objects.differences import as_json
 from txconsul.connect.envoy_validation import validate_entry
 from txconsul.errors import InvalidRequest, RequestRefused
 from txconsul.records.codec.apipath import api_path
@@ -123,6 +124,12 @@ class ConfigEntryKind(SetKind):
         self, cluster: ClusterClient, changes: list[SetChange], stored: list[SetObject], findings: Findings
     ) -> list[SetChange]:
         return order_entries(changes, stored, _has_seen_all(cluster.primary), findings)
+
+    def means_the_same(self, one: SetObject, other: SetObject) -> bool:
+        first, second = (
+            as_json(entry.content | {"Sources": in_order(entry.content.get("Sources", ()))}) for entry in (one, other)
+        )
+        return first == second
 
     def differences(self, old: SetObject | None, new: SetObject) -> Iterable[str]:
         return super().differences(old and _without_derived_fields(old), _without_derived_fields(new))
