@@ -2,7 +2,7 @@
 HTTP requests over sockets.
 
 A connection is used again when its response was read to the end, for commands with many requests, such as C{kv import}.
-Responses have no time limit, but a L{Watchdog} notices a paused agent.
+Responses have no time limit by default, but a L{Watchdog} notices a paused agent.
 """
 
 from __future__ import annotations
@@ -106,6 +106,7 @@ class _Sockets:
     def exchange(self, request: APIRequest) -> APIResponse:
         """Send a request, and return its response. See L{txconsul.cli.api_client.Transport}."""
         sock = self._get_connection()
+        sock.settimeout(self._dialer.settings.patience)
         is_blocking = "&index=" in "&" + request.target.partition("?")[2]
         watchdog = None if is_blocking else Watchdog(sock, self._dialer)
         try:

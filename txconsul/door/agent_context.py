@@ -22,6 +22,7 @@ from txconsul.records.catalog.coordinates import DatacenterMap, Position
 from txconsul.records.catalog.services import NodeService, ServiceDefinition
 from txconsul.records.event import UserEvent
 from txconsul.records.health import HealthCheck
+from txconsul.records.mesh.calls import ProgramCallsRequest
 from txconsul.records.mesh.certificate_requests import IssuedCert
 from txconsul.records.mesh.subscriptions import MeshSubscribeRequest
 from txconsul.records.operator.client_problems import ReportProblemsReply, ReportProblemsRequest
@@ -367,6 +368,8 @@ class AgentContext:
     @ivar cache: its cache, as an L{ICaller}.
     @ivar leaves: the certificates of its services.
     @ivar subscribe: returns the stream for a Python program in the mesh.
+    @ivar program_reported: takes the calls that such a program has seen, and returns whether its instance is known.
+    @ivar call_authorized: called with the service, the caller and the result of C{/v1/agent/connect/authorize}.
     @ivar builtin_proxy_runs: called with the ID of a built-in proxy, its service, and a token that may write that.
     @ivar defaults_known: takes a service's ID, and returns a Deferred if its config entries are about to be merged.
     @ivar introduction: returns the TLS settings for a client agent's first certificate; None if none are signed.
@@ -394,6 +397,8 @@ class AgentContext:
     leaves: Leaves | None = None
     builtin_proxy_runs: Callable[[str, str, str], object] = lambda id, service, token: None
     subscribe: Callable[[MeshSubscribeRequest], Iterator[bytes | Deferred[bytes]]] | None = None
+    program_reported: Callable[[ProgramCallsRequest], bool] = lambda request: False
+    call_authorized: Callable[[str, str, bool], object] = lambda service, caller, is_allowed: None
     defaults_known: Callable[[str], Deferred[None] | None] = lambda id: None
     introspection: AgentIntrospection | None = None
     introduction: Callable[[], Introduction] | None = None

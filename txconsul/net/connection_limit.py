@@ -174,11 +174,13 @@ class ClientLimit:
 
     @param setting: the key of the limit, for the log.
     @ivar maximum: 0 or less for no limit. It may be changed; open connections stay.
+    @ivar on_refused: called for each connection that is closed.
     """
 
     def __init__(self, setting: str, maximum: int, clock: IReactorTime, entrance: Entrance) -> None:
         self._refusals = ClientRefusals(entrance, setting, clock)
         self.maximum = maximum
+        self.on_refused: Callable[[], object] = lambda: None
         self._setting = setting
         self._counts: Counter[str] = Counter()
         self._log = ThrottledLog(clock)
@@ -193,6 +195,7 @@ class ClientLimit:
             text = "Refusing a connection: its address has too many ({setting}): from={peer}"
             self._log.warn(host, text, setting=self._setting, peer=host)
             self._refusals.refused(host, self.maximum)
+            self.on_refused()
             return False
         self._refusals.accepted(host)
         return True

@@ -32,7 +32,7 @@ IGNORING = {
         agent/services agent/service/ agent/service/register agent/service/deregister/ agent/service/maintenance/
         agent/checks agent/check/register agent/check/deregister/ agent/check/update/
         agent/check/pass/ agent/check/warn/ agent/check/fail/ agent/health/service/id/ agent/health/service/name/
-        agent/connect/authorize agent/connect/ca/leaf/ txconsul/mesh/subscribe
+        agent/connect/authorize agent/connect/ca/leaf/ txconsul/mesh/subscribe txconsul/mesh/report-calls
         event/list txconsul/requests internal/ui/metrics-proxy/
     """,
 }

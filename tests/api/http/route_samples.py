@@ -299,6 +299,9 @@ SAMPLES = [
         scope=Scope.DATACENTER,
     ),
     Sample("POST", "txconsul/mesh/subscribe", {"Subscriptions": [{"Kind": "leaf", "Name": "web"}]}, None, Scope.AGENT),
+    Sample("GET", "txconsul/mesh/calls?destination=db"),
+    Sample("POST", "txconsul/mesh/calls?destination=db", {"DefaultPolicy": "deny"}),
+    Sample("POST", "txconsul/mesh/report-calls", {"Service": "web", "ID": "web"}, scope=Scope.AGENT),
     # ACLs
     Sample("PUT", "acl/bootstrap", status=403, scope=Scope.DATACENTER),
     *_lifecycle(_TOKEN, "acl/token", {"Description": "new"}),

@@ -22,7 +22,7 @@ class IntentionTests(SynchronousTestCase):
         agent = FakeAgent({f"POST {PATH}": lambda request: answer('{"ID": "i"}')})
         outcome = invoke("intention", "create", "-deny", "-meta=a=b", "team/web", "*", agent=agent)
         self.assertEqual((outcome.status, outcome.out), (0, b"Created: team/web => * (deny)\n"))
-        sent = json.loads(agent.bodies[0])
+        sent = json.loads(agent.bodies[-1])
         self.assertEqual((sent["SourceNS"], sent["SourceName"], sent["Meta"]), ("team", "web", {"a": "b"}))
         self.assertEqual(invoke("intention", "create", "-allow", "-deny", "a", "b", agent=agent).status, 1)
         self.assertEqual(invoke("intention", "create", "a", agent=agent).status, 1)
@@ -36,7 +36,7 @@ class IntentionTests(SynchronousTestCase):
             }
         )
         outcome = invoke("intention", "create", "-replace", "web", "db", agent=agent)
-        self.assertEqual((outcome.status, outcome.out, len(agent.requests)), (0, b"", 2))
+        self.assertEqual((outcome.status, outcome.out, agent.requests[-1].method), (0, b"", "PUT"))
 
     def test_check(self) -> None:
         """C{intention check} exits with 0 for an allowed connection, 1 for a denied one, and 2 after an error."""

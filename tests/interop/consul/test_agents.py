@@ -84,6 +84,8 @@ _OURS = frozenset(
         "Health.ReportStatus",
         "Health.ShareChecks",
         "History.List",
+        "Intention.ObservedCalls",
+        "Intention.ReportCalls",
         "Invitation.Create",
         "Invitation.Delete",
         "Invitation.List",

@@ -18,6 +18,7 @@ from twisted.internet.interfaces import IAddress, IDelayedCall, IReactorTime
 from twisted.internet.protocol import Factory, Protocol
 from twisted.logger import LogLevel
 
+from txconsul.agent.calls import envoy_logs
 from txconsul.agent.mesh.proxy_registration import LocalRegistration, RegistrationSource
 from txconsul.agent.mesh.registered_proxies import RegisteredProxies
 from txconsul.agent.mesh.update_rate import FIRST_GATHER_SECONDS, UpdateRate
@@ -28,7 +29,7 @@ from txconsul.door.authorizer import TokenUnresolved
 from txconsul.errors import BadRequest, PermissionDenied, TooManyRequests, TxconsulError
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.grpc.metrics import GRPCMetrics
-from txconsul.net.grpc.server import DEFAULT_KEEPALIVE, GRPCServer, Keepalive, ServerCall
+from txconsul.net.grpc.server import DEFAULT_KEEPALIVE, Converse, GRPCServer, Keepalive, ServerCall
 from txconsul.records.operator.entrances import PROXIES
 from txconsul.system.scheduling.timers import cancel
 from txconsul.system.throttled_log import ThrottledLog
@@ -68,6 +69,7 @@ class XDSServer(Factory):
         metrics: Metrics,
         *,
         from_catalog: Callable[[str, str, Callable[[], object]], RegistrationSource | None],
+        logs: envoy_logs.EnvoyLogs,
         updates_per_second: float = inf,
         keepalive: Keepalive = DEFAULT_KEEPALIVE,
     ) -> None:
@@ -84,10 +86,10 @@ class XDSServer(Factory):
             self._registration_source,
             registered,
             metrics.entrances[PROXIES],
+            logs,
         )
-        self.grpc = GRPCServer(
-            clock, {}, ThrottledLog(clock), {_STREAM: self._accept_stream}, keepalive, GRPCMetrics(metrics, "external")
-        )
+        streams: dict[str, Converse] = {_STREAM: self._accept_stream, envoy_logs.STREAM: logs.accept}
+        self.grpc = GRPCServer(clock, {}, ThrottledLog(clock), streams, keepalive, GRPCMetrics(metrics, "external"))
         self._log = ThrottledLog(clock, "txconsul.agent")
         self._metrics = _XDSMetrics(metrics, clock.seconds)
 

@@ -11,8 +11,9 @@ from twisted.internet.interfaces import IDelayedCall
 from twisted.logger import Logger, LogLevel
 from twisted.python.failure import Failure
 
+from txconsul.agent.calls.envoy_logs import EnvoyLogs
 from txconsul.agent.mesh.blocking_watch import RETRY
-from txconsul.agent.mesh.proxy_registration import RegisteredProxy, RegistrationSource
+from txconsul.agent.mesh.proxy_registration import LocalRegistration, RegisteredProxy, RegistrationSource
 from txconsul.agent.mesh.proxy_sources import ProxySources
 from txconsul.agent.mesh.proxy_state import ProxyState, service_name_of
 from txconsul.agent.mesh.queries import Queries, SharedWatches
@@ -63,6 +64,7 @@ class StreamContext(NamedTuple):
     @ivar registration_source: takes Envoy's C{Node}, and a callback for changes.
     @ivar registered: runs the queries of the agent's proxies while they have no stream.
     @ivar entrance: has the proxies whose configuration does not work.
+    @ivar logs: by which proxies report their callers.
     """
 
     sources: ProxySources
@@ -73,6 +75,7 @@ class StreamContext(NamedTuple):
     registration_source: Callable[[Any, Callable[[], object]], RegistrationSource]
     registered: RegisteredProxies
     entrance: Entrance
+    logs: EnvoyLogs
 
 
 class XDSStream:
@@ -117,6 +120,7 @@ class XDSStream:
         self._has_taken_over = False
         self._queries = Queries(self._id, token, context.watches, self.schedule_update)
         self._state = ProxyState(self._queries, envoy_version(node), named_admin_address(node))
+        self._calls = context.logs.proxy(node, token)
         self._output: Output | None = None
         self._authorizer: Authorizer | None = None
         self._registration: RegisteredProxy | None = None
@@ -147,6 +151,7 @@ class XDSStream:
         self._entrance.requests -= 1
         self._entrance.forget(self)
         self._source.stop()
+        self._calls.stop()
         self._rate.withdraw(self._update)
         for timer in (self._waiting, self._resuming, self._loading, self._changing, self._authorizing):
             cancel(timer)
@@ -219,6 +224,7 @@ class XDSStream:
         """Pass a configuration on to Envoy, log its problems, and return whether it has changed."""
         if config is None:
             return False
+        self._calls.configured(lambda: self._envoy.would_drain(config.resources))
         is_changed = self._configured(self._for_open_connections(config))
         self._log_problems(config)
         self._failure, self._denied = _failure_in(config), config.denied
@@ -284,6 +290,8 @@ class XDSStream:
         if snapshot is None:
             return None
         self._envoy.keeps_ports_open = snapshot.proxy.service.kind in ("api-gateway", "ingress-gateway")
+        if isinstance(self._source, LocalRegistration):  # consul-dataplane passes on nothing but the xDS stream
+            snapshot = self._calls.prepare(snapshot)
         output = Output(snapshot.proxy.options, self._parts, self._output)
         yield from snapshot.configure(output)
         config = output.finish()

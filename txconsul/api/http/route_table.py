@@ -10,6 +10,7 @@ from txconsul.api.http.kv import browsing, extensions, keys, sessions
 from txconsul.api.http.kv import events as kv_events
 from txconsul.api.http.mesh import (
     ca,
+    calls,
     config_entries,
     config_validation,
     discovery_chain,
@@ -49,6 +50,7 @@ _ALWAYS = [
     *federation.ROUTES,
     *intentions.ROUTES,
     *subscriptions.ROUTES,
+    *calls.ROUTES,
     *invitations.ROUTES,
     *datacenters.ROUTES,
     *secured_agents.ROUTES,

@@ -60,6 +60,7 @@ _BEGINNINGS: dict[type[errors.TxconsulError], tuple[str, ...]] = {
         *("limit: expected ", "ttl: expected ", "ttl_of needs cas", "A search has at most ", "Missing key name"),
         *("AccessorIDs must have ", "Invalid ACL resource requested", "Invalid access level"),
         "The names of the sources that ",
+        *("A rehearsal needs ", "A report of calls "),
         *("need at least one voter", "a server needs both an id and an address", "two servers with the same "),
     ),
     errors.PermissionDenied: ("invalid peering establishment secret", "the peering of this token has ended"),

@@ -176,6 +176,8 @@ class BuiltinProxy(MultiService):
             self._arrived, self._awaits_defaults = _Arrived(self._admission), True
             self._defaults_alarm.start(DEFAULTS_SECONDS)
             self._admission.setServiceParent(self)
+        if settings.public is not None:
+            self._admission.inbound.calls.report_as(self._id, settings.public.port)
         self._admission.registered = (self._registration or {}).get("Proxy") or {}
         self._update_listeners()
 

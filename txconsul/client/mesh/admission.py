@@ -55,6 +55,7 @@ class CallerAdmission(Service):
         self.registered: Entry = NO_ENTRY
         self._on_change = on_change
         self._admitted: dict[Any, _Admitted] = {}
+        self.inbound.calls.open_callers = lambda: {one.caller for one in [*self._admitted.values()]}
         self._review_alarm = Alarm(clock, self._start_review)
         self._is_review_due = self._has_rate_limits = False
         self._rules: object = None
@@ -103,7 +104,9 @@ class CallerAdmission(Service):
             credentials.check_direction(INBOUND, registered=self.registered)
         certificate = transport.getPeerCertificate().to_cryptography()
         caller, serial = credentials.identify(uris_of(certificate)), certificate.serial_number
-        if denial := await self.inbound.denial(rules, caller, serial):
+        denial = await self.inbound.denial(rules, caller, serial)
+        self.inbound.calls.add(caller, not denial)
+        if denial:
             raise PermissionDenied(f"{caller} may not come in: {denial}")
         if limit and len(self._admitted) >= limit:
             raise Unavailable(f"{caller} may not come in: {limit} connections are open (max_inbound_connections)")

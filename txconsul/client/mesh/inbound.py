@@ -7,6 +7,7 @@ from functools import partial
 
 from txconsul.client.connection import Connection
 from txconsul.client.errors import ClientError
+from txconsul.client.mesh.call_counter import CallCounter
 from txconsul.client.mesh.credentials import MeshCredentials, MeshIdentity
 from txconsul.client.mesh.rules import IntentionRules
 from txconsul.client.mesh.subscriber import Subscriber
@@ -28,6 +29,7 @@ class InboundState:
     def __init__(self, connection: Connection, identity: MeshIdentity) -> None:
         self.identity, service = identity, identity.service
         self.subscriber = Subscriber(connection, watches=True, is_caller=False)
+        self.calls = CallCounter(connection, service)
         self.intentions = MeshSubscription(kind=INTENTIONS, name=service)
         self._policy = MeshSubscription(kind=DEFAULT_POLICY, name=service)
         self._is_running = False
@@ -43,6 +45,7 @@ class InboundState:
     def stop(self) -> None:
         """End the subscriptions."""
         self._is_running = False
+        self.calls.stop()
         self.subscriber.hold(())
 
     def present(self) -> tuple[MeshCredentials, IntentionRules]:

@@ -108,6 +108,7 @@ class _MeshPort:
         self._reactor: Any = IReactorCore(clock, None)
         self._trigger = self._reactor and self._reactor.addSystemEventTrigger("before", "shutdown", self._on_shutdown)
         admission.startService()
+        admission.inbound.calls.report_as(self.registration.id)
         self._registered = Deferred.fromCoroutine(self._stay_registered(ready))
 
     def getHost(self) -> IAddress:

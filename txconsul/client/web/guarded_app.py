@@ -46,6 +46,7 @@ class GuardedApp:
         self._has_lifespan = has_lifespan
         #: The open WebSockets, with their handshakes.
         self._sockets: dict[MeshConnection, tuple[ConnectedService, JudgedRequest]] = {}
+        self._inbound.calls.open_callers = lambda: {peer.id for peer, _ in [*self._sockets.values()]}
         self._reviewing: asyncio.Task[None] | None = None
 
     async def __call__(self, scope: Message, receive: Receive, send: Send) -> None:
@@ -95,7 +96,9 @@ class GuardedApp:
         if refusal := credentials.requirements.inbound_refusal:
             raise PermissionDenied(refusal)
         request = self._read(scope, peer, credentials)
-        if denial := await self._denial(peer, request, credentials, rules):
+        denial = await self._denial(peer, request, credentials, rules)
+        self._inbound.calls.add(peer.id, not denial)
+        if denial:
             raise PermissionDenied(f"{peer.id} may not come in: {denial}")
         return peer, request, credentials.requirements.protocol
 

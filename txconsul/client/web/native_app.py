@@ -59,6 +59,7 @@ class NativeService:
         self.listener = MeshListener(self.inbound, speaks_http2=speaks_http2, offers_http2=offers_http2)
         self._address = address or host
         self.inbound.start()
+        self.inbound.calls.report_as(self.instance.registration.id)
 
     def registered(self, app: Application, *, is_lifespan_optional: bool) -> Application:
         """Return an application that registers and drains the instance, as L{RegisteredApp} does."""

@@ -12,6 +12,7 @@ from txconsul.connect.envoy.admin_address import AdminAddress, admin_address
 from txconsul.connect.envoy.builders.inbound import Inbound, add_rules_of_old_chain
 from txconsul.connect.envoy.builders.intention_filters import add_later_denies, chains_by_service
 from txconsul.connect.envoy.builders.routes import UpstreamRouting
+from txconsul.connect.envoy.call_log import CallLog
 from txconsul.connect.envoy.envoy_json import NOT_INSTALLED, EnvoyAPI
 from txconsul.connect.envoy.extensions.preparing import customized_options
 from txconsul.connect.envoy.extensions.versions import satisfies
@@ -42,6 +43,7 @@ class Proxy(Record, frozen=True):
     @ivar envoy_version: empty if it is unknown.
     @ivar admin: the address of Envoy's admin interface; None if it is unknown.
     @ivar reserved_hosts: those of a gateway that its certificate cannot have.
+    @ivar call_log: by which it reports its callers, if it does.
     """
 
     service: NodeService
@@ -55,6 +57,7 @@ class Proxy(Record, frozen=True):
     agent_address: str = ""
     envoy_version: str = ""
     reserved_hosts: frozenset[str] = frozenset()
+    call_log: CallLog | None = None
 
 
 def make_proxy(

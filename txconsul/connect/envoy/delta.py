@@ -72,7 +72,7 @@ _REQUEST = declare_messages(
 DeltaDiscoveryRequest: 1 node Node, 2 type_url, 3 resource_names_subscribe *, 4 resource_names_unsubscribe *, \
 5 initial_resource_versions map, 6 response_nonce, 7 error_detail Status
 Status: 1 code int32, 2 message
-Node: 1 id, 2 cluster, 3 metadata Struct, 8 user_agent_build_version BuildVersion
+Node: 1 id, 2 cluster, 3 metadata Struct, 8 user_agent_build_version BuildVersion, 9 extensions bytes*
 BuildVersion: 1 version SemanticVersion
 SemanticVersion: 1 major_number int32, 2 minor_number int32, 3 patch int32
 """,
@@ -244,6 +244,12 @@ class Deltas:
         """Whether Envoy has listeners from an earlier stream, and none were sent on this one."""
         kind = self._kinds.get(LISTENER)
         return kind is not None and bool(kind.known) and not kind.is_answered
+
+    def would_drain(self, resources: Resources) -> bool:
+        """Return whether Envoy has another version of a listener that applies intentions."""
+        known = self._kinds[LISTENER].known if LISTENER in self._kinds else {}
+        listeners = resources.get(LISTENER, {}).values()
+        return any(one.authorizes and known.get(one.name, one.version) != one.version for one in listeners)
 
     def replaced_listeners(self) -> set[str]:
         """Return the names of unsent removed and added listeners that share an address, and so replace each other."""

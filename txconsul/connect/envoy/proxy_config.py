@@ -93,6 +93,7 @@ class ProxySettings(NamedTuple):
     public_listener_json: object
     local_cluster_json: object
     tracing_json: object
+    observes_calls: bool
     gateway: GatewaySettings
     problems: list[str]
     unused: list[str]
@@ -153,6 +154,7 @@ def proxy_settings(config: Mapping[str, object] | None) -> ProxySettings:
         public_listener_json=reader.read("envoy_public_listener_json", _as_given),
         local_cluster_json=reader.read("envoy_local_cluster_json", _as_given),
         tracing_json=reader.read("envoy_listener_tracing_json", _as_given),
+        observes_calls=bool(reader.read("txconsul_observe_calls", read_boolean)),
         gateway=_gateway_settings(reader),
         problems=reader.problems,
         unused=reader.unused(_USED_ELSEWHERE),  # after all keys were read

@@ -201,6 +201,7 @@ class ServerCall(HTTP2Stream):
         "_connection",
         "ending",
         "has_sent_headers",
+        "has_sent_trailers",
         "headers",
         "incoming",
         "metadata",
@@ -221,7 +222,7 @@ class ServerCall(HTTP2Stream):
         self.incoming: Incoming | None = None
         #: The rest of a partly sent message.
         self.unsent = bytearray()
-        self.has_sent_headers = False
+        self.has_sent_headers = self.has_sent_trailers = False
         self.ending: tuple[StatusCode, str] | None = None
         self._connection = connection
 
@@ -243,6 +244,15 @@ class ServerCall(HTTP2Stream):
         if self.ending is None:
             self.ending = (status, text)
             self._connection.send(self)
+
+    def end_responses(self) -> None:
+        """Tell the client that a call without responses is over, but take its messages until it ends its stream."""
+        self._connection.write_trailers(self, StatusCode.OK, "")
+        self._connection.flush()
+
+    def release_connection(self) -> None:
+        """If this is the only call of its connection, let the client start no other there, and close it afterwards."""
+        self._connection.go_away_after(self)
 
     def end_after_messages(self) -> None:
         """For L{ResponseSource.next}: there are no more messages."""
@@ -359,6 +369,12 @@ class _Connection(TimeoutMixin, HTTP2Protocol[ServerCall]):
     def close(self) -> None:
         self.transport.unregisterProducer()
         super().close()
+
+    def go_away_after(self, stream: ServerCall) -> None:
+        """See L{ServerCall.release_connection}."""
+        if self.streams.keys() == {stream.number} and not self._is_going_away:
+            self._is_going_away = True
+            self.send_going_away(ErrorCode.NO_ERROR)
 
     def on_violation(self, error: PeerMisbehaved) -> None:
         self._server.warnings.warn(
@@ -519,13 +535,20 @@ class _Connection(TimeoutMixin, HTTP2Protocol[ServerCall]):
             stream.fail(error)
             return None
 
-    def _send_trailers(self, stream: ServerCall, status: StatusCode, text: str) -> None:
+    def write_trailers(self, stream: ServerCall, status: StatusCode, text: str) -> None:
+        """End this side of a stream, unless it is ended."""
+        if stream.has_sent_trailers:
+            return
+        stream.has_sent_trailers = True
         trailers = [("grpc-status", str(int(status)))]
         if text:
             trailers.append(("grpc-message", quote(text[:_STATUS_CHARACTERS_MAX], safe=_PRINTABLE)))
         self.send_headers(
             stream, (b"" if stream.has_sent_headers else _HEADERS) + encode_headers(trailers), is_last=True
         )
+
+    def _send_trailers(self, stream: ServerCall, status: StatusCode, text: str) -> None:
+        self.write_trailers(stream, status, text)
         if not stream.is_whole:
             self.send_reset(stream.number, ErrorCode.NO_ERROR)
         self._remove_stream(stream)

@@ -36,6 +36,7 @@ class ClientSettings(NamedTuple):
     @ivar server_name: expected in the agent's certificate; empty for the host of the address.
     @ivar params: parameters of every request: dc, ns, partition, stale.
     @ivar token_file: the absolute path from which the token was read; empty if it was given in another way.
+    @ivar patience: the seconds for which a command waits for each part of a response; None for no limit.
     """
 
     address: str = _DEFAULT_ADDRESS
@@ -52,6 +53,7 @@ class ClientSettings(NamedTuple):
     verify: bool = True
     params: tuple[tuple[str, str], ...] = ()
     token_file: str = ""
+    patience: float | None = None
 
     def with_present_token(self) -> ClientSettings:
         """Return the settings with the token that C{token_file} has now. A missing or empty file changes nothing."""

@@ -23,7 +23,7 @@ XDS_KEYS = (
     *("envoy_dns_discovery_type", "envoy_server_header_name", "envoy_suppress_envoy_headers"),
     *[f"envoy_gateway_{name}" for name in _BINDINGS],
     *[f"envoy_gateway_remote_tcp_keepalive_{name}" for name in ("time", "interval", "probes")],
-    "envoy_gateway_remote_tcp_enable_keepalive",
+    *("envoy_gateway_remote_tcp_enable_keepalive", "txconsul_observe_calls"),
 )
 _NAMES = {key: key for key in XDS_KEYS} | {f"envoy_mesh_gateway_{name}": f"envoy_gateway_{name}" for name in _BINDINGS}
 _NAMES |= {spelling.replace("_", ""): name for spelling, name in _NAMES.items()}

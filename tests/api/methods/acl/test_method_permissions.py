@@ -81,9 +81,11 @@ NAMED = {
         Catalog.VirtualIPForService Catalog.GatewayServices Internal.GatewayServiceDump Internal.GatewayIntentions
         Internal.ServiceTopology""",
     ("service:write:x", "service_name"): "Peering.TrustBundleListByService",
-    ("service:write:x", "service"): "ConnectCA.Leaf",
+    ("service:write:x", "service"): "ConnectCA.Leaf Agent.ProgramCalls",
+    ("intention:read:x", "destination"): "Intention.ObservedCalls",
     ("node:read:x", "node"): "Coordinate.Node",
-    ("node:write:x", "node"): "Health.ReportStatus Health.ShareChecks Operator.ReportProblems Operator.ReportPresence",
+    ("node:write:x", "node"): """
+        Health.ReportStatus Health.ShareChecks Operator.ReportProblems Operator.ReportPresence Intention.ReportCalls""",
     ("event:write:x", "name"): "Internal.EventFire",
 }
 INTENTIONS_IN_ENTRIES = SystemMetadataEntry(key=FORMAT, value=FORMAT_OF_ENTRIES)
@@ -700,7 +702,7 @@ class IntentionTests(_MethodTestCase):
             ([replace(self.INTENTION, permissions=(IntentionPermission(),))], "allow", True, False),
         ):
             token = permitted("service:write:b", default)
-            self.server.agent = SimpleNamespace(intention_policy=policy, cache=None)
+            self.server.agent = SimpleNamespace(intention_policy=policy, cache=None, call_authorized=Mock())
             self.server.ask = Mock(return_value=succeed(ReadResponse(1, [matches])))
             self.assertEqual(self.call("Agent.ConnectAuthorize", token, **fields).authorized, allowed)
             if not matches:

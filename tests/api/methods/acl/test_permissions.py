@@ -78,6 +78,7 @@ from txconsul.records.kv.keys import (
 )
 from txconsul.records.kv.replication import KeyReplicationStatus
 from txconsul.records.kv.sessions import Session, SessionRequest, SessionSpecificRequest
+from txconsul.records.mesh.calls import ObservedCallsRequest
 from txconsul.records.mesh.certificate_requests import LeafRequest
 from txconsul.records.mesh.discovery_chain import DiscoveryChainRequest
 from txconsul.records.mesh.implicit_upstreams import IntentionUpstreamsRequest
@@ -150,6 +151,7 @@ REQUESTS: dict[str, Any] = {
         target="hush", client_cert_uri="spiffe://11111111.consul/ns/default/dc/dc1/svc/hush-client"
     ),
     "Agent.MeshSubscribe": MeshSubscribeRequest(subscriptions=(MeshSubscription(kind="leaf", name="hush"),)),
+    "Intention.ObservedCalls": ObservedCallsRequest(datacenter="dc1", destination="hush"),
     "ConnectCA.Leaf": LeafRequest(service="hush"),
     "Agent.DeregisterCheck": LocalRequest(id="hush-check"),
     "Agent.DeregisterService": _LOCAL,
@@ -481,6 +483,8 @@ _WITHOUT_WORDS = (
         "DiscoveryChain.",
         "FederationState.",
         "Intention.Check",
+        "Intention.ObservedCalls",
+        "Intention.ReportCalls",
     ),
     *(
         "Internal.CatalogO",

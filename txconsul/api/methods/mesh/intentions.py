@@ -495,7 +495,14 @@ def authorize(
     )
     ask = server.ask if server.agent.cache is None else server.agent.cache.call
     matching = call_method(ask, match, match_request, Context(token=request.token, source=AUTHORIZE_SOURCE))
-    return matching.addCallback(_decide_connection, id, server, authorizer)
+    return matching.addCallback(_decide_connection, id, server, authorizer).addCallback(_note_call, request, server)
+
+
+def _note_call(
+    response: ReadResponse[ConnectAuthorization], request: ConnectAuthorizeRequest, server: DoorContext
+) -> ReadResponse[ConnectAuthorization]:
+    server.agent.call_authorized(request.target, request.client_cert_uri, response.value.authorized)
+    return response
 
 
 def _decide_connection(

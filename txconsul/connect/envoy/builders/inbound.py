@@ -33,6 +33,7 @@ from txconsul.connect.envoy.builders.jwt_providers import JWTProviders, add_jwt_
 from txconsul.connect.envoy.builders.path_normalization import mesh_normalization, normalizes_paths
 from txconsul.connect.envoy.builders.rbac import denial_reason, denying_other_domains, rbac_rules, without_requirements
 from txconsul.connect.envoy.builders.secrets import add_roots, downstream_tls
+from txconsul.connect.envoy.call_log import COUNTING_FILTER, CallLog
 from txconsul.connect.envoy.envoy_protobuf import Message, encode, prebuilt
 from txconsul.connect.envoy.output import Output
 from txconsul.connect.envoy_validation import changed_header_problem
@@ -62,6 +63,7 @@ class Inbound(Record, frozen=True):
     @ivar idle_timeout: of TCP connections, in ns; 0 for no limit, None for Envoy's default.
     @ivar max_request_headers_kb: 0 for the proxy's own setting.
     @ivar service: what the proxy's messages call the service.
+    @ivar call_log: by which the proxy reports its callers, if it does.
     """
 
     protocol: str
@@ -75,6 +77,7 @@ class Inbound(Record, frozen=True):
     idle_timeout: int | None = None
     max_request_headers_kb: int = 0
     service: str = "its service"
+    call_log: CallLog | None = None
 
     @property
     def has_permissions(self) -> bool:
@@ -133,11 +136,14 @@ def inbound_filter_chain(
     if is_http:
         features = _features(out, inbound, providers)
         add_rules(out, features, rules, has_permissions=inbound.has_permissions)
-        authorization = [*_forged_claims_filters(unusable), *jwt_filters(providers), *intention_filters(out, features)]
+        intentions = intention_filters(out, features, [COUNTING_FILTER] if inbound.call_log else [])
+        authorization = [*_forged_claims_filters(unusable), *jwt_filters(providers), *intentions]
         filters = [_http_filter(out, inbound, authorization, stat_prefix, routes)]
     else:
         rbac = envoy_filter("network.rbac", "NetworkRBAC", rules=rules, stat_prefix="connect_authz")
         filters = [rbac, tcp_proxy(out, stat_prefix, cluster, inbound.idle_timeout)]
+    if inbound.call_log:
+        filters[-1] = inbound.call_log.added_to(filters[-1])
     domains = {"": options.trust_domain, **inbound.peers}
     ids = None if is_http else allowed_ids(inbound.intentions, domains, default_allow=options.default_allow)
     tls = downstream_tls(out, inbound.protocol if inbound.is_sidecar else "tcp", inbound.leaf, inbound.roots, ids)

@@ -31,6 +31,7 @@ from typing import NamedTuple
 from txconsul.connect.envoy.builders.config_source import config_source
 from txconsul.connect.envoy.builders.jwt_requirements import metadata_condition
 from txconsul.connect.envoy.builders.path_normalization import dot_segment_filter
+from txconsul.connect.envoy.call_log import COUNTER
 from txconsul.connect.envoy.envoy_protobuf import FILTER, URLS, Message, declare, encode, prebuilt, typed
 from txconsul.connect.envoy.output import Output
 
@@ -115,11 +116,15 @@ def _features_in(name: str) -> ChainFeatures | None:
     return ChainFeatures(*parts) if is_ours else None
 
 
-def intention_filters(out: Output, chain: ChainFeatures) -> list[Message]:
-    """Return the HTTP filters that apply intentions. L{add_rules} adds the resources that they name."""
+def intention_filters(out: Output, chain: ChainFeatures, observers: Iterable[Message] = ()) -> list[Message]:
+    """
+    Return the HTTP filters that apply intentions. L{add_rules} adds the resources that they name.
+
+    @param observers: filters that see the result before a request is refused.
+    """
     names = map(chain.resource_name, (_INTENTIONS, _LATER_DENIES))
     shadow_filters = [{"name": name, "config_discovery": _SOURCE} for name in names]
-    return [*shadow_filters, _enforcing_filter(out.options.has_sourced_metadata)]
+    return [*shadow_filters, *observers, _enforcing_filter(out.options.has_sourced_metadata)]
 
 
 @cache
@@ -152,7 +157,7 @@ def _allowed_by(words: Iterable[str], has_sourced_metadata: bool) -> list[Messag
 
 def start_of_filter(filters: list[Message], position: int) -> int:
     """Return the position of a filter, or of the shadow rules that belong to it. No filter may come between them."""
-    while position and _features_in(filters[position - 1].get("name", "")):
+    while position and ((name := filters[position - 1].get("name", "")) == COUNTER or _features_in(name)):
         position -= 1
     return position
 

@@ -12,6 +12,7 @@ from txconsul.connect.envoy.access_logs import listener_access_logs
 from txconsul.connect.envoy.builders.addresses import address as socket_address
 from txconsul.connect.envoy.builders.addresses import is_ip
 from txconsul.connect.envoy.builders.filters import envoy_filter
+from txconsul.connect.envoy.call_log import CallLog
 from txconsul.connect.envoy.envoy_protobuf import LISTENER, Message
 from txconsul.connect.envoy.output import Output
 from txconsul.connect.proxy_listeners import bound_hosts
@@ -32,6 +33,7 @@ def add_listener(
     default_chain: Message | None = None,
     exact_balance: bool = False,
     authorizes: bool = False,
+    call_log: CallLog | None = None,
 ) -> None:
     """
     Add a listener. One with an invalid address stays closed, because Envoy would refuse the others with it.
@@ -57,7 +59,7 @@ def add_listener(
             "default_filter_chain": default_chain,
             "listener_filters": [*listener_filters],
             "traffic_direction": direction,
-            "access_log": listener_access_logs(out.options.access_logs),
+            "access_log": listener_access_logs(out.options.access_logs) + ([call_log.access_log()] if call_log else []),
             "connection_balance_config": {"exact_balance": {}} if exact_balance else None,
         }
         out.add(LISTENER, message, authorizes=authorizes)

@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping
 
+from txconsul.connect.envoy.call_log import has_call_log, without_periodic_entries
 from txconsul.connect.envoy.called_clusters import ACCESS_LOG
 from txconsul.connect.envoy.envoy_protobuf import INTEGERS, Message, Prebuilt, declare, prebuilt, typed
 from txconsul.connect.envoy.errors import BadSetting, parsed
@@ -49,7 +50,8 @@ class AddedAccessLog(Extension, frozen=True):
         if direction != self.direction:
             return chain
         config = config_of(chain, HTTP_MANAGER) or config_of(chain, TCP_PROXY)
-        return config and with_config(chain, {**config, "access_log": [*(config.get("access_log") or ()), self.log]})
+        log = without_periodic_entries(self.log) if config and has_call_log(config) else self.log
+        return config and with_config(chain, {**config, "access_log": [*(config.get("access_log") or ()), log]})
 
 
 def otel_access_logging(

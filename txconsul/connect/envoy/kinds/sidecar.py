@@ -109,6 +109,7 @@ class Sidecar(ConfigSnapshot, frozen=True):
             rate_limit=rate_limit_filters(out, proxy.rate_limits, proxy.settings.protocol),
             jwt_providers=self.jwt_providers,
             idle_timeout=proxy.settings.local_idle_timeout,
+            call_log=proxy.call_log,
         )
 
 
@@ -160,6 +161,7 @@ def _add_public_listener(out: Output, proxy: Proxy, inbound: Inbound) -> None:
         listener_filters=[ORIGINAL_DESTINATION] if without_tls else (),
         exact_balance=settings.exact_balance,
         authorizes=True,
+        call_log=inbound.call_log,
     )
 
 

@@ -27,6 +27,7 @@ from txconsul.connect.envoy.builders.routes import (
     hash_policy_fields,
 )
 from txconsul.connect.envoy.builders.secrets import add_leaf, add_roots, linked_leaf_name
+from txconsul.connect.envoy.call_log import CallLog
 from txconsul.connect.envoy.config_snapshot import ConfigSnapshot
 from txconsul.connect.envoy.envoy_protobuf import Message, prebuilt, typed
 from txconsul.connect.envoy.kinds.bind_addresses import gateway_addresses
@@ -83,20 +84,20 @@ class TerminatingGateway(ConfigSnapshot, frozen=True):
 
     def build(self, out: Output) -> Steps[None]:
         add_roots(out, self.proxy.roots)
-        settings = self.proxy.settings.gateway
+        settings, log = self.proxy.settings.gateway, self.proxy.call_log
         by_name: dict[str, Message] = {}
         for linked in self.linked.values():
             yield
             by_name |= (
                 yield from out.part_in_steps(
-                    _add_service, f"service {linked.service.name}", linked, self.proxy.roots, settings
+                    _add_service, f"service {linked.service.name}", linked, self.proxy.roots, settings, log
                 )
             ) or {}
         usable = usable_server_names(by_name)
         for name in sorted(by_name.keys() - usable):
             out.closed(name, "Envoy would reject this server name")
         for name, host_port in gateway_addresses(out, self.proxy).items():
-            out.part(_add_listener, f"listener {name}", name, host_port, [by_name[name] for name in usable])
+            out.part(_add_listener, f"listener {name}", name, host_port, [by_name[name] for name in usable], log)
         for name in self.refused:
             out.missing(f"service {name}, for which the token needs service:write")
 
@@ -104,10 +105,12 @@ class TerminatingGateway(ConfigSnapshot, frozen=True):
         return _inbound(out, self.linked[service], self.proxy.roots) if service in self.linked else None
 
 
-def _add_listener(out: Output, name: str, host_port: HostPort, chains: list[Message]) -> None:
+def _add_listener(out: Output, name: str, host_port: HostPort, chains: list[Message], log: CallLog | None) -> None:
     """The server name (SNI) selects the service; connections without a known one are closed."""
     chains = [*chains, {"filters": [tcp_proxy(out, f"terminating_gateway.{name}")]}]
-    add_listener(out, name, address(*host_port), chains, INBOUND, listener_filters=[TLS_INSPECTOR], authorizes=True)
+    add_listener(
+        out, name, address(*host_port), chains, INBOUND, listener_filters=[TLS_INSPECTOR], authorizes=True, call_log=log
+    )
 
 
 def _inbound(out: Output, linked: RepresentedService, roots: IndexedCARoots) -> Inbound:
@@ -125,13 +128,13 @@ def _inbound(out: Output, linked: RepresentedService, roots: IndexedCARoots) -> 
 
 
 def _add_service(
-    out: Output, linked: RepresentedService, roots: IndexedCARoots, settings: GatewaySettings
+    out: Output, linked: RepresentedService, roots: IndexedCARoots, settings: GatewaySettings, log: CallLog | None
 ) -> Steps[dict[str, Message]]:
     """Add the resources for a service and its subsets, and return their filter chains by server name."""
     service, resolver = linked.service, linked.service.resolver
     if linked.has_rate_limits:
         out.missing(f"the RateLimits of {service.name} have no effect at a terminating gateway")
-    inbound = _inbound(out, linked, roots)
+    inbound = replace(_inbound(out, linked, roots), call_log=log)
     add_leaf(out, linked.leaf, inbound.leaf)
     for extension in linked.extensions:
         out.missing(f"service {service.name}: extension {extension} is not supported at a terminating gateway")

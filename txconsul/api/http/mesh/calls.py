@@ -1,0 +1,35 @@
+"""C{/v1/txconsul/mesh/calls}: who calls whom. C{/v1/txconsul/mesh/report-calls}: the reports of programs."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from txconsul.api.http.actions import API, RouteCall
+from txconsul.api.http.route_definition import Route, calls, datacenter, read_body
+from txconsul.api.methods.mesh.calls import observed_calls, program_calls
+from txconsul.net.http_server.request import Request
+from txconsul.records.mesh.calls import PATH, REPORT_PATH, CallRehearsal, ObservedCallsRequest, ProgramCallsRequest
+
+
+def _query(api: API, call: RouteCall, request: Request) -> ObservedCallsRequest:
+    target = call.target
+    return ObservedCallsRequest(
+        datacenter=datacenter(api, target),
+        destination=target.get("destination"),
+        source=target.get("source"),
+        after=target.get("after"),
+    )
+
+
+def _rehearsal(api: API, call: RouteCall, request: Request) -> ObservedCallsRequest:
+    return replace(_query(api, call, request), rehearsal=read_body(CallRehearsal, request.body))
+
+
+def _report(api: API, call: RouteCall, request: Request) -> ProgramCallsRequest:
+    return replace(read_body(ProgramCallsRequest, request.body), datacenter="", token="")
+
+
+ROUTES = [
+    Route(PATH.encode(), {"GET": calls(observed_calls, _query), "POST": calls(observed_calls, _rehearsal)}),
+    Route(REPORT_PATH.encode(), {"POST": calls(program_calls, _report)}),
+]

@@ -1,0 +1,1 @@
+"""The calls that the mesh has observed: C{intention observed}, and the rehearsals of changes to intentions."""

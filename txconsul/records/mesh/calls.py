@@ -1,0 +1,191 @@
+"""
+Who calls whom in the mesh. Consul has none of these records.
+
+A destination's proxy or program tells its agent, and the agent tells the leader.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from txconsul.records.base import OMIT_JSON, TIME, Record
+from txconsul.records.config_entry.intentions import ServiceIntentionsConfigEntry
+from txconsul.records.query import WriteRequest
+
+#: Where users ask, and where a program reports to its agent.
+PATH, REPORT_PATH = "/v1/txconsul/mesh/calls", "/v1/txconsul/mesh/report-calls"
+#: The key in a proxy's C{Config} that makes Envoy report, and the reason of the gap without it.
+SETTING = "txconsul_observe_calls"
+NOT_SET = f"Envoy reports only with {SETTING} = true"
+#: A proxy or program names each active caller, and each open connection, once in so many seconds.
+SEEN_SECONDS = 30
+#: An agent reports once in so many seconds.
+REPORT_SECONDS = 60
+#: The most calls in one report, and the most instances.
+CALLS_MAX, WATCHED_MAX = 1000, 5000
+#: The longest SPIFFE ID of a caller, and the highest count.
+URI_CHARACTERS_MAX, COUNT_MAX = 1024, 2**53
+#: What a rehearsed change does to a caller: it is denied, or permissions or a JWT decide about each request.
+DENIED, DEPENDS = "denied", "depends"
+
+_Time = Annotated[bytes | None, TIME, OMIT_JSON]
+_Text = Annotated[str, OMIT_JSON]
+
+
+class ProgramCall(Record, frozen=True):
+    """
+    The calls of one caller since a program's last report.
+
+    @ivar count: of requests or connections; 0 for a connection that is only still open.
+    """
+
+    caller_uri: str = ""
+    allowed: bool = False
+    count: int = 0
+
+
+class ProgramCallsRequest(WriteRequest, frozen=True):
+    """
+    The report of a Python program or of the built-in proxy. Its agent finds the instance by C{id} or C{port}.
+
+    @ivar lost: the program has had no room for some callers.
+    """
+
+    service: str = ""
+    id: str = ""
+    port: int = 0
+    calls: tuple[ProgramCall, ...] | None = None
+    lost: bool = False
+
+
+class SeenCall(ProgramCall, frozen=True):
+    """
+    The calls of one caller since an agent's last report.
+
+    @ivar age: the seconds since the last call. It is no time of day, since clocks may differ.
+    """
+
+    instance: str = ""
+    destination: str = ""
+    age: float = 0.0
+
+
+class WatchedInstance(Record, frozen=True):
+    """
+    An instance that reports the calls of a destination to its agent.
+
+    @ivar seconds: for how long it has missed no call.
+    @ivar problem: why it may miss calls now.
+    @ivar lost: a call is known to be lost.
+    """
+
+    instance: str = ""
+    destination: str = ""
+    seconds: float = 0.0
+    problem: str = ""
+    lost: bool = False
+
+
+class CallReport(WriteRequest, frozen=True):
+    """
+    An agent's report to the leader.
+
+    @ivar denies: whether its default policy for intentions is to deny.
+    @ivar watched: all instances that report to it.
+    @ivar confirmed_age: the seconds since a leader has confirmed its last report; 0 if none has.
+    """
+
+    node: str = ""
+    denies: bool = False
+    watched: tuple[WatchedInstance, ...] | None = None
+    calls: tuple[SeenCall, ...] | None = None
+    confirmed_age: float = 0.0
+
+
+class CallReceipt(Record, frozen=True):
+    """
+    The leader's reply to a report.
+
+    @ivar unknown: the instances that the catalog lacks for their destinations. Their calls were not recorded.
+    """
+
+    unknown: tuple[WatchedInstance, ...] | None = None
+
+
+class CallRehearsal(Record, frozen=True):
+    """
+    A change that is only rehearsed.
+
+    @ivar entries: each replaces the stored one. One without sources stands for a deletion.
+    """
+
+    entries: tuple[ServiceIntentionsConfigEntry, ...] | None = None
+    default_policy: str = ""
+
+
+class ObservedCallsRequest(WriteRequest, frozen=True):
+    """
+    Asks for one page of calls; with a rehearsal, only for those that it would cut off.
+
+    @ivar after: the C{next} of the previous page.
+    """
+
+    destination: str = ""
+    source: str = ""
+    after: str = ""
+    rehearsal: CallRehearsal | None = None
+
+
+class ObservedCall(Record, frozen=True):
+    """
+    The calls of one source to one destination that had the same result.
+
+    @ivar source: the name of a service; the SPIFFE ID of a caller that no intention can name.
+    @ivar not_after: set if a change of leaders may have lost later calls. There was none after this time.
+    @ivar intention: the source and destination of the one that decides now, or after the change; empty for none.
+    @ivar effect: only in a rehearsal: L{DENIED} or L{DEPENDS}.
+    """
+
+    source: str = ""
+    source_peer: _Text = ""
+    source_datacenter: str = ""
+    destination: str = ""
+    allowed: bool = False
+    count: int = 0
+    last_seen: _Time = None
+    not_after: _Time = None
+    intention: Annotated[tuple[str, ...], OMIT_JSON] = ()
+    effect: _Text = ""
+
+
+class ObservedDestination(Record, frozen=True):
+    """
+    How far the record of a destination can be trusted.
+
+    @ivar since: earlier calls may be missing; None if that is so for all calls.
+    @ivar unwatched_seconds: the sum of the short times since then in which an instance did not report.
+    @ivar gaps: why calls may be missing now. Each text names some instances, and ends with one reason.
+    @ivar gap_counts: the number of instances for each of these reasons.
+    """
+
+    name: str = ""
+    instances: int = 0
+    since: _Time = None
+    unwatched_seconds: int = 0
+    gaps: tuple[str, ...] = ()
+    gap_counts: Annotated[dict[str, int] | None, OMIT_JSON] = None
+
+
+class ObservedCalls(Record, frozen=True):
+    """
+    One page of calls.
+
+    @ivar hidden: the token may not read all destinations.
+    @ivar next: set if there is another page.
+    """
+
+    calls: tuple[ObservedCall, ...] = ()
+    destinations: tuple[ObservedDestination, ...] = ()
+    now: _Time = None
+    hidden: bool = False
+    next: _Text = ""
