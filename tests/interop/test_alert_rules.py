@@ -1,10 +1,12 @@
 """The alert rules of C{contrib}, evaluated by C{promtool test rules}: each fires for its fault, and for no other."""
 
 from collections.abc import Mapping
+from pathlib import Path
 
 import yaml
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import ROOT
 from tests.interop.alert_rules import assert_rule_tests_pass, firing
 from tests.sources import RULES
 from txconsul.metrics.jobs import KINDS
@@ -173,3 +175,21 @@ class AlertRulesTests(SynchronousTestCase):
         assert_rule_tests_pass(
             self, [group("peer", {job("peering", subject="eu"): changing(0, 1)}, alert_rule_test=expected)]
         )
+
+
+class BackupPageTests(SynchronousTestCase):
+    def test_anyName(self) -> None:
+        """The manual's alert on the last snapshot fires for an old one, with and without the host in its name."""
+        rule = (ROOT / "docs" / "backups.md").read_text().partition("```yaml\n- alert:")[2].partition("```")[0]
+        path = Path(self.mktemp()).absolute()
+        path.write_text(yaml.dump({"groups": [{"name": "backups", "rules": yaml.safe_load(f"- alert:{rule}")}]}))
+        groups: list[dict[str, object]] = [
+            {
+                "interval": "1m",
+                "input_series": [{"series": series(f"consul_{host}snapshot_agent_last_success"), "values": values}],
+                "promql_expr_test": firing(alerts, at="130m"),
+            }
+            for host in ("", "db_1_")
+            for values, alerts in (("0+0x130", "ConsulSnapshotIsOld"), ("0+60x130", ""))
+        ]
+        assert_rule_tests_pass(self, groups, path)
