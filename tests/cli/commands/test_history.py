@@ -56,6 +56,12 @@ class ListingTests(HistoryTestCase):
         self.write("kv/pay/fee", b"1")
         self.assertNotIn("match too", self.command(0, "history", f"-by={self.admin('deploy')[1]}"))
 
+    def test_keysBeginLater(self):
+        """A search says if the events of keys do not reach back far enough."""
+        self.write("snapshot", self.ask("GET", "snapshot").body)
+        self.cluster.advance(5)
+        self.assertIn("keys are recorded only since", self.command(0, "history", "-since=2000-01-01T00:00:00Z"))
+
     def test_keysNotRecorded(self):
         """Without C{kv_events}, a search says that it cannot know about keys."""
         self.start(1, 0)

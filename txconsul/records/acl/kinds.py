@@ -8,7 +8,7 @@ from txconsul.records.acl.objects import ACLAuthMethod, ACLBindingRule, ACLPolic
 from txconsul.records.base import Record
 
 
-class ACLObjectKind(NamedTuple):
+class ACLKindTraits(NamedTuple):
     """
     One kind of ACL objects.
 
@@ -22,9 +22,9 @@ class ACLObjectKind(NamedTuple):
 
 
 ACL_KINDS = {
-    "policy": ACLObjectKind(ACLPolicy, "id"),
-    "role": ACLObjectKind(ACLRole, "id"),
-    "token": ACLObjectKind(ACLToken, "accessor_id", "SecretID"),
-    "auth-method": ACLObjectKind(ACLAuthMethod, "name", "Config"),
-    "binding-rule": ACLObjectKind(ACLBindingRule, "id"),
+    "policy": ACLKindTraits(ACLPolicy, "id"),
+    "role": ACLKindTraits(ACLRole, "id"),
+    "token": ACLKindTraits(ACLToken, "accessor_id", "SecretID"),
+    "auth-method": ACLKindTraits(ACLAuthMethod, "name", "Config"),
+    "binding-rule": ACLKindTraits(ACLBindingRule, "id"),
 }
