@@ -92,6 +92,11 @@ def wildcards(state, for_web, for_all, *more):
     return state.entry("service-intentions", "web", Sources=[{"Name": "*", "Action": for_web}, *more])
 
 
+def before_wildcard(state, last, for_all):
+    entry = permission(state, Action=last, HTTP={"PathPrefix": "/v1/"})
+    return entry.entry("service-intentions", "*", Sources=[{"Name": "*", "Action": for_all}])
+
+
 def extension(state, name, service="db", **fields):
     return state.entry("service-defaults", service, EnvoyExtensions=[{"Name": name, "Arguments": {}, **fields}])
 
@@ -247,6 +252,12 @@ CASES = {
     "exactSource": (lambda s: wildcards(s, "deny", "allow", {"Name": "admin", "Action": "deny"}),),
     "noWildcardSource": (lambda s: inverted(wildcards(s, "deny", "allow"), "allow"),),
     "overriddenInOldConsul": (lambda s: wildcards(s, "deny", "allow").service("consul", meta={"version": "1.8.4"}),),
+    "lastAllowBeforeDeny": (
+        lambda s: before_wildcard(s, "allow", "deny"),
+        "differs config entry service-intentions/web: If the default policy allows, * => * can deny",
+    ),
+    "lastAllowBeforeAllow": (lambda s: before_wildcard(s, "allow", "allow"),),
+    "lastDenyBeforeDeny": (lambda s: before_wildcard(s, "deny", "deny"),),
     "jwt": (
         lambda s: permission(s, Action="allow", HTTP={"PathPrefix": "/"}, JWT={"Providers": [{"Name": "a"}]}),
         "differs config entry service-intentions/web: A request without",

@@ -101,9 +101,9 @@ class IntentionRules:
                 return self.denial(caller)
             as_sent, as_decoded = checkers
             if not as_sent.allows(request):
-                return "the permissions of its intention do not allow the request"
+                return "its intentions do not allow the request"
             if not all(map(as_decoded.allows, _as_applications_see(request))):
-                return "the permissions of its intention do not allow the decoded path"
+                return "its intentions do not allow the decoded path"
         except PATTERN_ERRORS as error:
             return f"{CANNOT_APPLY}: {error}"
         return ""

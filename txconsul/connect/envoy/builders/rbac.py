@@ -17,9 +17,9 @@ Source: Consul's documentation of intentions; Envoy's documentation of role base
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import cache, partial
-from itertools import pairwise, takewhile
+from itertools import takewhile
 
 from msgspec.structs import replace
 
@@ -118,6 +118,14 @@ def passes_on(intention: Intention) -> bool:
     return [one.action for one in permissions_of(intention)[-1:]] == ["allow"] and not denial_reason(intention)
 
 
+def later_restrictions(intentions: Sequence[Intention]) -> Iterator[Intention]:
+    """Yield each intention that can deny requests which an earlier one passes on, once for each such caller."""
+    for _, _, _, position in _steps(intentions):
+        later = intentions[position]
+        if "deny" in (later.action, *(one.action for one in permissions_of(later))) or providers_of(later):
+            yield later
+
+
 def allows_tcp(intention: Intention) -> bool:
     """Whether an intention allows connections without HTTP. With permissions or a JWT, it does not."""
     return not permissions_of(intention) and not _is_restriction(intention)
@@ -157,6 +165,22 @@ def _positions(intentions: Sequence[Intention]) -> dict[str, dict[str, list[int]
     return positions
 
 
+def _steps(intentions: Sequence[Intention]) -> Iterator[tuple[str, str, list[int], int]]:
+    """
+    Yield each way on which requests come to a later intention.
+
+    @return: the caller's peer and name, the positions of the intentions that it passes, and that of the later one. The
+        name C{*} stands for the callers that no intention names.
+    """
+    goes_on = cache(lambda position: passes_on(intentions[position]))
+    for peer, positions in _positions(intentions).items():
+        for name in positions:
+            matching = sorted({*positions[name], *positions.get(_EVERYBODY, ())})
+            passed = [*takewhile(goes_on, matching[:-1])]
+            for count in range(1, len(passed) + 1):
+                yield peer, name, passed[:count], matching[count]
+
+
 def _passed_on(
     intentions: Sequence[Intention], domains: Mapping[str, str], forwarded: Mapping[str, _Forwarded]
 ) -> dict[int, list[Message]]:
@@ -167,25 +191,20 @@ def _passed_on(
     Callers that pass the same wildcards and then get equal intentions share a principal, so that the paths of those
     wildcards are not repeated.
     """
-    goes_on = cache(lambda position: passes_on(intentions[position]))
     unmatched = cache(lambda position: as_principal(other_requests(intentions[position])))
+    sources = _positions(intentions)
     first_equal: dict[object, int] = {}
     groups: dict[tuple[int, tuple[int, ...]], list[Message]] = {}
-    for peer, positions in _positions(intentions).items():
-        for name in positions if peer in domains else ():
-            matching = sorted({*positions[name], *positions.get(_EVERYBODY, ())})
-            others = [other for other in positions if other != _EVERYBODY] if name == _EVERYBODY else []
-            own_paths: list[Message] = []
-            wildcards: tuple[int, ...] = ()
-            for passed, position in takewhile(lambda pair: goes_on(pair[0]), pairwise(matching)):
-                if intentions[passed].source_name == _EVERYBODY:
-                    wildcards += (passed,)
-                else:
-                    own_paths.append(unmatched(passed))
-                later = intentions[position]
-                receiver = first_equal.setdefault((later.action, later.permissions, later.jwt), position)
-                caller = _principal(name, others, domains[peer], forwarded.get(peer))
-                groups.setdefault((receiver, wildcards), []).append(_all_of(caller, *own_paths))
+    for peer, name, passed, position in _steps(intentions):
+        if peer not in domains:
+            continue
+        others = [other for other in sources[peer] if other != _EVERYBODY] if name == _EVERYBODY else []
+        caller = _principal(name, others, domains[peer], forwarded.get(peer))
+        wildcards = tuple(one for one in passed if intentions[one].source_name == _EVERYBODY)
+        own_paths = [unmatched(one) for one in passed if one not in wildcards]
+        later = intentions[position]
+        receiver = first_equal.setdefault((later.action, later.permissions, later.jwt), position)
+        groups.setdefault((receiver, wildcards), []).append(_all_of(caller, *own_paths))
     principals: dict[int, list[Message]] = {}
     for (receiver, wildcards), callers in groups.items():
         group = _all_of(*map(unmatched, wildcards), {"or_ids": {"ids": callers}})

@@ -1,0 +1,1 @@
+`migrate check` names the intentions whose callers can lose paths to a later intention.
