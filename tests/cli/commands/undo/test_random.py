@@ -133,6 +133,16 @@ class RandomTests(UndoTestCase):
                 self.former[index] = changed
         return response
 
+    def grant_and_delete(self, rng):
+        """Give a new policy to a token or a role, and delete that policy, as in an emergency."""
+        policy = self.noting(self.write, "acl/policy", {"Name": f"wrong{len(self.former)}"})["ID"]
+        holders = [("role", one) for one in self.read("acl/roles")]
+        holders += [("token", one) for one in self.read("acl/tokens") if "Manage" not in one["Description"]]
+        kind, holder = rng.choice(holders)
+        granted = holder | {"Policies": [*(holder.get("Policies") or ()), {"ID": policy}]}
+        self.noting(self.write, f"acl/{kind}/{holder.get('ID') or holder['AccessorID']}", granted)
+        self.noting(self.delete, f"acl/policy/{policy}")
+
     def check_undo(self, index, seed):
         """Undo a change, check its effect, and return the status."""
         old, predicted = self.state(), self.status("undo", "-dry-run", index)
@@ -157,8 +167,8 @@ class RandomTests(UndoTestCase):
             for _ in range(100):
                 if (chance := rng.random()) < 0.05:
                     self.status("apply", "-adopt=all", "-prune", self.folder(self.random_files(rng)))
-                elif chance < 0.12:
-                    self.noting(self.ask, "DELETE", "acl/policy/" + rng.choice(self.read("acl/policies"))["ID"])
+                elif chance < 0.15:
+                    self.grant_and_delete(rng)
                 elif chance < 0.6 or not self.former:
                     self.noting(self.ask, *self.random_request(rng))
                 else:
