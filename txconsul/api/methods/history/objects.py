@@ -22,6 +22,9 @@ from txconsul.state.history.sources import with_sources
 if TYPE_CHECKING:
     from txconsul.state.history.recorder import ChangeHistory
 
+#: Lists show so many characters of a token's accessor ID.
+_SHORT_ID_LENGTH = 8
+
 
 def read_objects(page: PageBuilder, history: ChangeHistory, applied_index: int) -> Steps[None]:
     """Fill a page."""
@@ -56,11 +59,12 @@ def _ids_with_name(page: PageBuilder, rows: list[RecordedChange]) -> Steps[set[s
     """Return the IDs of the objects that have or had the requested name or ID, in lower case."""
     kind, ids = page.request.kind, set[str]()
     name = short_name(page.request.name.decode("utf-8", "replace")).lower()
+    id_length = _SHORT_ID_LENGTH if kind == "token" and len(name) == _SHORT_ID_LENGTH else None
     for batch in long_reads.in_steps(rows):
         ids |= {
             row.id.lower()
             for row in batch
-            if row.kind == kind and name in (row.id.lower(), row.name.lower(), row.former_name.lower())
+            if row.kind == kind and name in (row.id[:id_length].lower(), row.name.lower(), row.former_name.lower())
         }
         yield
     return ids

@@ -15,11 +15,11 @@ function withChosen(options, chosen) {
   return [...options, [chosen, texts.join(" or ")]];
 }
 
-export function Choice({ name, label, options, chosen }) {
+export function Choice({ name, label, options, chosen, choose = (value) => setQuery({ [name]: value }) }) {
   const [[usual]] = options;
   return html`<label><span>${label}</span>
     <select value=${chosen || usual} class=${chosen ? "chosen" : ""}
-      onChange=${({ target }) => setQuery({ [name]: target.value === usual ? "" : target.value })}>
+      onChange=${({ target }) => choose(target.value === usual ? "" : target.value)}>
       ${withChosen(options, chosen).map(([value, text]) => html`<option key=${value} value=${value}>${text}</option>`)}
     </select></label>`;
 }

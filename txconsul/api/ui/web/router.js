@@ -7,7 +7,7 @@ const SAVE_MS = 100;
 const base = document.querySelector("base").getAttribute("href");
 const listeners = new Set();
 
-function decoded(part) {
+export function decoded(part) {
   try {
     return decodeURIComponent(part);
   } catch {
@@ -98,13 +98,23 @@ export function setQuery(changes) {
   changed();
 }
 
+// Like setQuery, but Back returns to the present filters. state: see remember.
+export function pushQuery(changes, state) {
+  savePlace();
+  history.pushState(state, "");
+  setQuery(changes);
+}
+
 // ---- scroll and focus, for Back ----
+
+// Keep fields in history.state, where the page finds them after Back.
+export const remember = (fields) => history.replaceState({ ...history.state, ...fields }, "");
 
 export const place = { rows: 0 }; // how many rows the list on the page shows
 
 function savePlace() {
   const focus = document.activeElement?.getAttribute("href") || null;
-  history.replaceState({ scroll: scrollY, rows: place.rows, focus }, "");
+  remember({ scroll: scrollY, rows: place.rows, focus });
 }
 
 // Data may need a moment: try for a second.

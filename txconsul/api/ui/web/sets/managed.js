@@ -9,7 +9,7 @@ import { digestOf, readRecords } from "./records.js";
 // The folder of each kind that is no config entry's, and whether the primary datacenter has its record.
 const FOLDERS = { key: ["keys"], policy: ["policies", true], role: ["roles", true], "auth-method": ["auth-methods"] };
 
-async function primaryOf(dc) {
+export async function primaryOf(dc) {
   const source = options.accessControl && (await readEvenIfStale(url`/v1/acl/replication?dc=${dc}`)).SourceDatacenter;
   return source || (options.primaryDatacenter === homeDatacenter ? dc : options.primaryDatacenter);
 }

@@ -146,13 +146,14 @@ function Version({ of, change, older, author, isFirst }) {
   const facts = [
     change.Index && `index ${change.Index}`,
     Number(change.Flags) > 0 && `flags ${change.Flags}`,
+    change.ExpiresAt && `until ${dateAndTime(new Date(change.ExpiresAt))}`,
     size(sizeOf(versionOf(change).Value)),
   ];
   return html`<li><button class="row key-change" aria-expanded=${open} onClick=${() => setOpen(!open)}>
       <strong>${TYPES[change.Type] || "Earlier value"}</strong>
       <span>${change.Time ? html`<${When} change=${change} />` : "time not known"}
         ${author && html` · <${Author} author=${author} />`}
-        ${isFirst && change.Index === of.entry?.ModifyIndex && html` <span class="tag yours">current</span>`}</span>
+        ${isFirst && !isDeletion(change) && change.Index >= of.entry?.ModifyIndex && html` <span class="tag yours">current</span>`}</span>
       <span class="soft">${facts.filter(Boolean).join(" · ")}</span></button>
     ${open && html`<${Details} of=${of} change=${change} older=${older} />`}</li>`;
 }

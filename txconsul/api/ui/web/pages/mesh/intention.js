@@ -183,8 +183,9 @@ export function Intention({ dc, id }) {
   const result = useIntention(dc, ends);
   if (!ends && id !== "create") return html`<${Heading} title="Intention" trail=${trail} /><${Absent} />`;
   const title = ends ? `${sourceOf(ends.source, ends.peer)} → ${nameOf(ends.destination)}` : "New intention";
+  const source = ends?.peer ? `peer:${ends.peer}/${ends.source}` : ends?.source;
   const form = (stored) => html`<${Form} key=${id} dc=${dc} stored=${stored} ends=${ends} />`;
-  return html`<${Heading} title=${title} trail=${trail}><${HistoryLink} dc=${dc} kind=${KIND} name=${ends?.destination} /><//>
+  return html`<${Heading} title=${title} trail=${trail}><${HistoryLink} dc=${dc} kind=${KIND} name=${ends?.destination} source=${source} /><//>
     <${Managed} dc=${dc} kind=${KIND} object=${result.data && { ...result.data, Name: ends.destination }} />
     ${ends ? html`<${Loaded} of=${result} what="The intention">${form}<//>` : form(null)}`;
 }
