@@ -6,10 +6,13 @@ import ssl
 from pathlib import Path
 from unittest.mock import Mock, patch
 
+from OpenSSL import crypto
+from twisted.internet.ssl import CertificateOptions
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.net.tls.issued import CA, STRANGER, certificate_pem
 from tests.sources import modules
+from txconsul.net.tls.contexts import SystemTrustRoot
 from txconsul.system import authorities
 
 
@@ -40,6 +43,37 @@ class AuthoritiesTests(SynchronousTestCase):
         """The variables of OpenSSL replace the distribution's paths."""
         with patch.dict(os.environ, SSL_CERT_FILE="a", SSL_CERT_DIR="b:c"):
             self.assertEqual(authorities.authority_paths(), ("a", ["b", "c"]))
+
+    def directory(self, **files):
+        """Return a new directory with these files, a damaged certificate, a folder and a broken link."""
+        (directory := Path(self.mktemp()).absolute() / "certs" / "folder").mkdir(parents=True)
+        files["damaged"] = b"-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"
+        for name, content in files.items():
+            (directory.parent / name).write_bytes(content)
+        (directory.parent / "broken").symlink_to("none")
+        return directory.parent
+
+    def test_anyName(self):
+        """A file of a directory counts under any name and as people save it, for both libraries."""
+        self.distribution(b"")
+        pem = certificate_pem(CA[0])
+        for name, content in ("company.crt", pem), ("00000000.0", pem), ("windows", pem.decode().encode("utf-16")):
+            os.environ["SSL_CERT_DIR"] = f"none{os.pathsep}{self.directory(**{name: content})}"
+            authorities.trust_system(context := ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT))
+            self.assertEqual(context.get_ca_certs(binary_form=True), [ssl.PEM_cert_to_DER_cert(pem.decode())])
+            other = CertificateOptions(trustRoot=SystemTrustRoot()).getContext()
+            store = other.get_cert_store()
+            crypto.X509StoreContext(store, crypto.load_certificate(crypto.FILETYPE_PEM, pem)).verify_certificate()
+
+    def test_distributionsDirectory(self):
+        """Of the distribution's directory, only a file that its tools do not know is read."""
+        known, added = certificate_pem(STRANGER[0]), certificate_pem(CA[0])
+        directory = self.directory(known=known, bundle=known, added=added)
+        (directory / "damaged").unlink()
+        (directory / "0123abcd.0").symlink_to("known")
+        self.patch(authorities, "_FILES", (str(directory / "bundle"),))
+        self.patch(authorities, "_DIRECTORY", str(directory))
+        self.assertEqual(authorities.AuthorityPaths("none", [str(directory)]).other_certificates(), [added])
 
     def test_onePlace(self):
         """No other module asks a library for its own idea of the system's authorities."""

@@ -8,9 +8,10 @@ their own paths, which the machine's administrator does not maintain.
 from __future__ import annotations
 
 import os
+import re
 import ssl
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import NamedTuple
 
@@ -25,6 +26,8 @@ _FILES = (
     "/etc/ssl/cert.pem",
 )
 _DIRECTORY = "/etc/ssl/certs"
+#: The names of the links that C{openssl rehash} makes. Unlike Go, OpenSSL looks for no others in a directory.
+_HASHED = re.compile(r"[0-9a-f]{8}\.\d+")
 
 
 class AuthorityPaths(NamedTuple):
@@ -38,6 +41,39 @@ class AuthorityPaths(NamedTuple):
         for file, directory in [(self.file, None), *[(None, directory) for directory in self.directories]]:
             with suppress(error):
                 load_verify_locations(file, directory)
+
+    def other_certificates(self) -> list[bytes]:
+        """Return, as PEM, the certificates of the directories that a context may not find after L{load}."""
+        paths = {path for directory in self.directories for path in _unlinked_files(directory)}
+        blocks = _certificates_in(paths - {os.path.realpath(self.file)})
+        return sorted(blocks and blocks - _certificates_in([self.file]))
+
+
+def _unlinked_files(directory: str) -> set[str]:
+    """
+    Return the files of a directory. In that of the distribution, leave out those that its tools have linked under a
+    hashed name or collected in one file: reading them would slow each command down.
+    """
+    try:
+        names = set(os.listdir(directory))
+    except OSError:
+        return set()
+    collections: set[str] = set()
+    if os.path.realpath(directory) == os.path.realpath(_DIRECTORY):
+        for name in [*filter(_HASHED.fullmatch, names)]:
+            with suppress(OSError):  # it is no link
+                names -= {name, os.readlink(os.path.join(directory, name))}
+                collections = collections or {*map(os.path.realpath, _FILES)}
+    return {os.path.realpath(os.path.join(directory, name)) for name in names} - collections
+
+
+def _certificates_in(paths: Iterable[str]) -> set[bytes]:
+    """Return the PEM blocks of the certificates in those paths that are readable files."""
+    blocks: set[bytes] = set()
+    for path in filter(os.path.isfile, paths):
+        with suppress(OSError), open(path, "rb") as opened:
+            blocks.update(certificate_blocks(opened.read()))
+    return blocks
 
 
 def authority_paths() -> AuthorityPaths:
@@ -59,8 +95,12 @@ def trust_system(context: ssl.SSLContext) -> None:
     """Let a context of Python trust the system's authorities."""
     if sys.platform == "win32":  # it has them in a store instead of files
         context.load_default_certs()
-    else:
-        authority_paths().load(context.load_verify_locations, OSError)
+        return
+    paths = authority_paths()
+    paths.load(context.load_verify_locations, OSError)
+    for block in paths.other_certificates():
+        with suppress(ssl.SSLError, ValueError):  # a damaged one
+            context.load_verify_locations(cadata=block.decode("ascii"))
 
 
 def system_authorities() -> bytes | None:
@@ -74,10 +114,7 @@ def system_authorities() -> bytes | None:
     for directory in directories:
         with suppress(OSError):
             paths += [os.path.join(directory, name) for name in os.listdir(directory)]
-    blocks: set[bytes] = set()
-    for path in filter(os.path.isfile, {*map(os.path.realpath, paths)}):
-        with suppress(OSError), open(path, "rb") as opened:
-            blocks.update(certificate_blocks(opened.read()))
+    blocks = _certificates_in({*map(os.path.realpath, paths)})
     # One damaged certificate would make OpenSSL refuse the whole file.
     context, usable = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), []
     for block in sorted(blocks):

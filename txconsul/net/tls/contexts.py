@@ -9,6 +9,7 @@ Source: the C{tls} block of Consul's agent configuration; OpenSSL's names of cip
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -236,7 +237,12 @@ class SystemTrustRoot(OpenSSLDefaultPaths):
     """The system's authorities in the form for L{CertificateOptions}."""
 
     def _addCACertsToContext(self, context: SSL.Context) -> None:
-        authority_paths().load(context.load_verify_locations, SSL.Error)
+        paths, store = authority_paths(), context.get_cert_store()
+        assert store is not None
+        paths.load(context.load_verify_locations, SSL.Error)
+        for block in paths.other_certificates():
+            with suppress(crypto.Error):  # a damaged one
+                store.add_cert(crypto.load_certificate(crypto.FILETYPE_PEM, block))
 
 
 def version_arguments(min_version: str) -> dict[str, Any]:
