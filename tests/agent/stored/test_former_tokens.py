@@ -84,6 +84,53 @@ class FormerTokenTests(_TokensTestCase):
         self.register(self.new)
         self.assertFalse(self.is_stored(self.old))
 
+    def roll(self, secret):
+        """Add a second instance with a token, while the first one still asks for its certificate."""
+        self.register(secret, ID="web2")
+        self.assertEqual([self.leaf(secret), self.leaf(self.old)], [200, 200])
+        self.cluster.advance(1)
+
+    def restart_with_instance(self, secret):
+        """Start the agent again, with only the second instance."""
+        self.client.kill()
+        self.client.configuration["services"] = [{"name": "web", "id": "web2", "token": secret}]
+        self.client.start()
+        self.cluster.advance(5)
+
+    def deregister(self, id):
+        self.assertEqual(ask(self.client, "PUT", f"agent/service/deregister/{id}", secret=self.own).status, 200)
+        self.cluster.advance(1)
+
+    def test_replacedInstance(self):
+        """The token of a deregistered instance gets no private key without servers, and that of its successor does."""
+        self.roll(self.new)
+        self.deregister("web")
+        self.stop_servers()
+        self.restart_with_instance(self.new)
+        self.assertEqual([self.leaf(secret) == 200 for secret in (self.old, self.new)], [False, True])
+
+    def test_instanceReplacedInFile(self):
+        """The token of an instance that is gone after a restart is dropped."""
+        self.roll(self.new)
+        self.restart_with_instance(self.new)
+        self.assertFalse(self.is_stored(self.old))
+
+    def test_successorWithSameToken(self):
+        """The token of a deregistered instance stays if one of the remaining instances has it."""
+        self.register(self.own, ID="web3")
+        self.roll(self.old)
+        self.deregister("web")
+        self.assertTrue(self.is_stored(self.old))
+
+    def test_successorUsesToken(self):
+        """The token of a deregistered instance stays across a restart if an application goes on using it."""
+        self.roll(self.new)
+        self.deregister("web")
+        self.leaf(self.old)
+        self.cluster.advance(1)
+        self.restart_with_instance(self.new)
+        self.assertTrue(self.is_stored(self.old))
+
     def test_shared(self):
         """A token of two registrations is dropped with the second, also if that has used it in between."""
         self.register(self.old, "api")

@@ -240,8 +240,12 @@ class ItemOwners(Service):
 
     def of_same_names(self, service_ids: Iterable[str]) -> set[str]:
         """Return the IDs of all local instances and sidecars of the services that some of them belong to."""
-        services = [self._local.services[id].service for id in service_ids]
-        return {id for one in services for id in self.of_name(one.proxy.destination_service_name or one.service)}
+        return {id for one in service_ids for id in self.of_name(self.name_of(one))}
+
+    def name_of(self, service_id: str) -> str:
+        """Return the name of a local service; for a sidecar, that of its service."""
+        service = self._local.services[service_id].service
+        return service.proxy.destination_service_name or service.service
 
     def natives_of_token(self, token: str) -> set[str]:
         """Return the IDs of the local native services that were registered with a token."""
@@ -272,7 +276,7 @@ class ItemOwners(Service):
 
     def _keys_of(self, id: str) -> Iterator[tuple[str, str]]:
         entry = self._local.services[id]
-        yield "name", entry.service.proxy.destination_service_name or entry.service.service
+        yield "name", self.name_of(id)
         yield "kind", entry.service.kind
         if entry.service.connect.native:
             yield "native", entry.token

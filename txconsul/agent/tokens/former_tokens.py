@@ -1,5 +1,6 @@
 """
-Deletes the stored token that a service was registered with, when the service has got another one.
+Deletes the stored token that a service was registered with, when the service has got another one. That includes a
+deregistered instance's token, if the remaining instances of its name have others.
 
 Such a I{former token} is usually deleted at the servers soon. After a restart the agent knows only its hash, and could
 never find that out. So the item of each token names its I{holders}, by which a replacement in a file is noticed too.
@@ -25,14 +26,16 @@ _DELETED_MAX = 1000
 
 class TokenHolders(msgspec.Struct, frozen=True):
     """
-    The fields of a token's item beside its permissions. Both have the IDs of local services.
+    The fields of a token's item beside its permissions.
 
-    @ivar registrations: those that are registered with it, or were so and have not used it since.
-    @ivar proxies: those whose proxies have last presented it.
+    @ivar registrations: the IDs of the services that are registered with it, or were so and have not used it since.
+    @ivar names: the names of those services. A name stays when its instance is deregistered, while it has others.
+    @ivar proxies: the IDs of the services whose proxies have last presented it.
     """
 
     registrations: tuple[str, ...] = ()
     proxies: tuple[str, ...] = ()
+    names: tuple[str, ...] = ()
 
 
 class FormerTokens:
@@ -52,7 +55,9 @@ class FormerTokens:
         owners, before = self._owners, _holders_in(item)
         ids = {*owners.registered_with(secret), *owners.former_tokens.get(secret, ()), *before.registrations}
         proxies = self._proxies.proxies_of(secret) | self._awaited_proxies(before)
-        return TokenHolders(tuple(sorted(filter(owners.is_registered, ids))), tuple(sorted(proxies)))
+        registrations = sorted(filter(owners.is_registered, ids))
+        names = {*map(owners.name_of, registrations), *filter(owners.of_name, before.names)}
+        return TokenHolders(tuple(registrations), tuple(sorted(proxies)), tuple(sorted(names)))
 
     def update_holders(self, secret: str, item: StoredItem) -> None:
         """Write the present holders into a token's item."""
@@ -70,7 +75,7 @@ class FormerTokens:
         ids = self._deleted.pop(key, set()) | owners.former_tokens.pop(secret, set())
         if item is not None and (lost := self._former_services(item)):
             ids |= lost
-            self._write_holders(item, msgspec.structs.replace(_holders_in(item), registrations=()))
+            self._write_holders(item, msgspec.structs.replace(_holders_in(item), registrations=(), names=()))
         for id in ids:
             owners.add_token(id, secret)
 
@@ -116,9 +121,15 @@ class FormerTokens:
         return secret in owners.agent_tokens or bool(owners.registered_with(secret) or self._proxies.proxies_of(secret))
 
     def _former_services(self, item: StoredItem) -> set[str]:
-        """Return the IDs of the services that were registered with a stored token, and have another one now."""
-        tokens = {id: self._owners.token_of(id) for id in _holders_in(item).registrations}
-        return {id for id, token in tokens.items() if token is not None and secret_hash(token) != item.key}
+        """
+        Return the IDs of the services that were registered with a stored token, and have another one now. If no
+        instance of a name is left of those, the remaining instances take their place.
+        """
+        owners, holders = self._owners, _holders_in(item)
+        ids = set(filter(owners.is_registered, holders.registrations))
+        for name in set(holders.names).difference(map(owners.name_of, ids)):
+            ids |= owners.of_name(name)
+        return {id for id in ids if secret_hash(owners.token_of(id) or "") != item.key}
 
     def _awaited_proxies(self, holders: TokenHolders) -> set[str]:
         """Return those of a token's proxies that have not presented any token since the start."""

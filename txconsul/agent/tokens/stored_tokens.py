@@ -84,6 +84,7 @@ class StoredTokens:
         self._verified_at = -inf
         stored.on_dropped(TOKEN_KIND, lambda item: self._dropped.add(item.key))
         owners.listen(self._store_cached)
+        stored.on_services_removed.append(owners.call_listeners)  # their tokens may be former ones now
         stored.on_checked += [former_tokens.delete_unneeded, self._confirm_current]
 
     @property
