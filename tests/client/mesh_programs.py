@@ -6,12 +6,10 @@ from twisted.internet.error import ConnectError
 from twisted.internet.protocol import Factory, Protocol
 from twisted.logger import formatEvent, globalLogPublisher
 
-from simulation.agents_tls import openssl_time
 from tests.agent.cluster.memory_mesh import ACL, MeshTestCase
 from txconsul.client import Client, MeshClientEndpoint, MeshServerEndpoint
 from txconsul.testing import MemoryCluster
 from txconsul.testing.cache_disk import CacheDisk
-from txconsul.testing.memory_agent import BEGAN_UTC
 
 
 class Recorder(Protocol):
@@ -58,8 +56,6 @@ class ProgramsTestCase(MeshTestCase):
         self.agent = cluster["client1"]
         self.agent.cache_disk = CacheDisk()
         self.agent.configuration |= self.settings
-        for name in ("server1", "client1"):
-            cluster[name].wall_offset = openssl_time() - 3600 - BEGAN_UTC - cluster.clock.now
         cluster.start()
         self.addCleanup(cluster.stop)
         cluster.advance(3)

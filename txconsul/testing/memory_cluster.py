@@ -70,6 +70,7 @@ class MemoryCluster:
         self.plugins = tuple(plugins)
         self.clock = SimulatedClock(1000.0)
         self.wire = Wire(self.clock, Random(f"{seed} wire"), conditions)
+        self.wire.date_at = self._date_at
         self.client = self.wire.host("test", CLIENT_ADDRESS)
         self.agents: dict[str, MemoryAgent] = {}
         self._random = Random(f"{seed} cluster")
@@ -121,6 +122,10 @@ class MemoryCluster:
 
     def _host_name(self, name: str) -> str:
         return name if name in self.agents else name.removeprefix(f"{self._datacenters[0]}-")
+
+    def _date_at(self, host: str) -> float:
+        """Return the date of a host's agent. Hosts without an agent have that of the first one."""
+        return (self.agents.get(host) or next(iter(self.agents.values()))).date
 
     @property
     def servers(self) -> list[MemoryAgent]:

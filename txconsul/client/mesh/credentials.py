@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Mapping, Sequence
-from datetime import datetime
-from functools import cached_property, partial
+from datetime import UTC, datetime
+from functools import lru_cache, partial
 from typing import Any
 
+from OpenSSL import SSL
 from twisted.internet.ssl import CertificateOptions
 
 from txconsul.client.mesh.connection_requirements import NO_ENTRY, Entry, Requirements
@@ -16,7 +17,7 @@ from txconsul.connect.ca.spiffe import ServiceID, SpiffeID, parse_spiffe_id
 from txconsul.connect.envoy.unsupported_listeners import INBOUND, OUTBOUND
 from txconsul.errors import PermissionDenied, Unavailable
 from txconsul.net.dialing import OutgoingTLS
-from txconsul.net.tls.certificates import TLSUnusable, certificates, pair
+from txconsul.net.tls.certificates import Identity, TLSUnusable, certificates, pair
 from txconsul.net.tls.contexts import server_options
 from txconsul.records.mesh import subscriptions as kinds
 from txconsul.records.mesh.subscriptions import MeshSubscription
@@ -34,13 +35,18 @@ class MeshCredentials:
     @ivar expires_at: the end of the certificate, in seconds since 1970.
     """
 
-    def __init__(self, service: str, roots: Mapping[str, Any], leaf: Mapping[str, Any], *entries: Entry) -> None:
+    def __init__(
+        self, service: str, roots: Mapping[str, Any], leaf: Mapping[str, Any], *entries: Entry, network: object = None
+    ) -> None:
         """
-        Read the agent's responses. @param entries: those for L{Requirements}.
+        Read the agent's responses.
 
+        @param entries: those for L{Requirements}.
+        @param network: of the client. If it has a simulated date, certificates are checked by that.
         @raise UnusableCertificate: the certificates are not valid.
         """
         self.service = service
+        self._network = network
         self.requirements = Requirements(*entries)
         self.leaf = (leaf["CertPEM"].encode(), leaf["PrivateKeyPEM"].encode())
         self.roots = "\n".join(root["RootCert"] for root in roots["Roots"] or ()).encode()
@@ -51,17 +57,23 @@ class MeshCredentials:
         except TLSUnusable as error:
             raise UnusableCertificate(f"the agent has sent no valid certificates: {error}") from None
         self.expires_at = datetime.fromisoformat(leaf["ValidBefore"]).timestamp()
+        self._outgoing = lru_cache(1)(partial(_outgoing, self._identity, self.requirements))
+        self._incoming = lru_cache(1)(partial(_incoming, self._identity, self.requirements))
 
-    @cached_property
+    @property
+    def simulated_date(self) -> float | None:
+        """The date in a simulated network, in seconds since 1970; None in a real one."""
+        return getattr(self._network, "simulated_date", None)
+
+    @property
     def outgoing(self) -> OutgoingTLS:
-        """Return Twisted's settings for connections to upstreams."""
-        return OutgoingTLS(self._identity, "", self.requirements.limits(OUTBOUND))
+        """Twisted's settings for a new connection to an upstream."""
+        return self._outgoing(self.simulated_date)
 
-    @cached_property
+    @property
     def incoming(self) -> CertificateOptions:
-        """Return Twisted's settings for a listener."""
-        limits = self.requirements.limits(INBOUND)
-        return server_options(self._identity, verify_incoming=True, protocols=(), customize=limits.apply)
+        """Twisted's settings for a new connection to a listener."""
+        return self._incoming(self.simulated_date)
 
     def check_direction(self, direction: str, upstream: str = "", registered: Entry = NO_ENTRY) -> None:
         """
@@ -94,6 +106,19 @@ class MeshCredentials:
             raise PermissionDenied(f"{peer} answers instead of {expected.path()}")
 
 
+def _outgoing(identity: Identity, requirements: Requirements, date: float | None) -> OutgoingTLS:
+    return OutgoingTLS(identity, "", requirements.limits(OUTBOUND), now=date)
+
+
+def _incoming(identity: Identity, requirements: Requirements, date: float | None) -> CertificateOptions:
+    def customize(context: SSL.Context) -> None:
+        requirements.limits(INBOUND).apply(context)
+        if date is not None and (store := context.get_cert_store()) is not None:
+            store.set_time(datetime.fromtimestamp(date, UTC))
+
+    return server_options(identity, verify_incoming=True, protocols=(), customize=customize)
+
+
 class MeshIdentity:
     """
     The subscriptions for the credentials of one service. Servers, callers and proxies of a process share their values.
@@ -101,12 +126,12 @@ class MeshIdentity:
     @ivar defaults: those of C{proxy-defaults} and C{service-defaults}, which are among the C{keys}.
     """
 
-    def __init__(self, service: str, proxy_id: str = "", now_utc: Callable[[], float] = time.time) -> None:
+    def __init__(self, service: str, proxy_id: str = "", now_utc: Callable[[], float] | None = None) -> None:
         """
         Name the subscriptions.
 
         @param proxy_id: that of a built-in proxy's registration. The agent then keeps all that this proxy needs.
-        @param now_utc: returns seconds since 1970.
+        @param now_utc: returns seconds since 1970. By default the date is the real one, or that of a simulated network.
         """
         self.service = service
         self._now_utc = now_utc
@@ -128,7 +153,8 @@ class MeshIdentity:
             values = view.values(*self.keys)
         else:
             values = [*view.values(*self._basic), *(view.subscribe(key).value or NO_ENTRY for key in self.defaults)]
-        credentials = view.derived(self._leaf, partial(MeshCredentials, self.service), *values)
+        make = partial(MeshCredentials, self.service, network=view.plane.connection.network)
+        credentials = view.derived(self._leaf, make, *values)
         if self.has_ended(credentials):
             cause = f"the agent is away: {view.plane.absence}" if view.plane.absence else "the agent has no new one"
             raise UnusableCertificate(f"the certificate of {self.service} has ended, and {cause}")
@@ -136,4 +162,5 @@ class MeshIdentity:
 
     def has_ended(self, credentials: MeshCredentials) -> bool:
         """Return whether the certificate of some credentials is no longer valid."""
-        return credentials.expires_at <= self._now_utc()
+        now = self._now_utc() if self._now_utc else credentials.simulated_date or time.time()
+        return credentials.expires_at <= now
