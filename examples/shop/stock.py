@@ -28,11 +28,8 @@ class Stock(amp.AMP):
 
 async def main(reactor, client):
     endpoint = serverFromString(reactor, "mesh:stock:tcp:0:interface=127.0.0.1")
-    listener = await endpoint.listen(Factory.forProtocol(lambda: Stock(client.kv)))
-    try:
-        await Deferred()  # until the program is stopped
-    finally:
-        await listener.stopListening()
+    await endpoint.listen(Factory.forProtocol(lambda: Stock(client.kv)))
+    await Deferred()  # until the program is stopped
 
 
 if __name__ == "__main__":

@@ -1,7 +1,5 @@
 """A web server that is registered as the service "shop" while it runs."""
 
-from contextlib import asynccontextmanager
-
 from twisted.internet.defer import Deferred
 from twisted.web.resource import Resource
 from twisted.web.server import Site
@@ -10,19 +8,13 @@ from twisted.web.static import Data
 from running import run
 
 
-@asynccontextmanager
-async def serving(reactor, client, port, page):
-    """Serve a page. The instance is deregistered before its port closes."""
+def serving(reactor, client, port, page):
+    """Serve a page, and return its registration. The instance is deregistered before its port closes."""
     root = Resource()
     root.putChild(b"", page)
-    listener = reactor.listenTCP(int(port), Site(root), interface="127.0.0.1")
-    port = listener.getHost().port
-    try:
-        async with client.services.registered("shop", port, address="127.0.0.1") as registration:
-            print(f"Serving http://127.0.0.1:{port}/")
-            yield registration
-    finally:
-        await listener.stopListening()
+    port = reactor.listenTCP(int(port), Site(root), interface="127.0.0.1").getHost().port
+    print(f"Serving http://127.0.0.1:{port}/")
+    return client.services.registered("shop", port, address="127.0.0.1")
 
 
 async def main(reactor, client, port=8080):

@@ -4,16 +4,18 @@ from __future__ import annotations
 
 import logging
 from abc import ABC, abstractmethod
-from collections.abc import Container
+from collections.abc import Awaitable, Container, Coroutine
 from contextlib import suppress
+from math import inf
 from typing import TYPE_CHECKING, Any, Self
 from weakref import WeakValueDictionary
 
 from txconsul.client.connection import Connection
 from txconsul.client.errors import ClientError
 from txconsul.client.operations import Asynchronous, Part
+from txconsul.client.reactor_stop import end_with_reactor
 from txconsul.client.runtime.call import ExternalTask, run_blocking
-from txconsul.client.runtime.tasks import Future, Runtime, Task, TaskCancelled
+from txconsul.client.runtime.tasks import Future, Runtime, Scope, Task, TaskCancelled
 
 if TYPE_CHECKING:
     from asyncio import AbstractEventLoop
@@ -24,11 +26,17 @@ if TYPE_CHECKING:
 CLEANUP_SECONDS = 1.0
 #: Seconds between two attempts to open a suspended block again.
 _REOPEN_SECONDS = 2.0
+#: Seconds for which a Twisted program waits for its agent when its reactor begins to stop, and again when it exits.
+STOP_SECONDS = 3.0
 
 
 #: The blocks that this process has opened, by their C{id}.
 _opened: WeakValueDictionary[int, Block[Any]] = WeakValueDictionary()
 _log = logging.getLogger(__name__)
+
+
+class _ProcessExits(Exception):
+    """Ends the wait for a block, such as that of a candidate for its lock."""
 
 
 class Use:
@@ -38,7 +46,7 @@ class Use:
     @ivar body: the coroutine that is inside C{async with} now, and C{loop} its event loop.
     @ivar is_awaited: whether there is such a coroutine, also while it is still entering.
     @ivar is_cancelled: whether the body was cancelled because of a loss.
-    @ivar opened: done when the first attempt to open has ended.
+    @ivar opened: done when the first attempt to open has ended, and C{opening} interrupts that attempt.
     @ivar is_suspended: see L{suspend_blocks}. Afterwards, C{reopening} opens the block again.
     """
 
@@ -48,6 +56,7 @@ class Use:
         self.loop: AbstractEventLoop | None = None
         self.is_awaited = self.is_cancelled = self.is_suspended = False
         self.opened = Future[None](runtime)
+        self.opening: Scope
         self.reopening: Task[None] | None = None
         self.closing: Task[None] | None = None
 
@@ -63,6 +72,7 @@ class Block[Mode = Asynchronous](Part[Mode], ABC):
     Subclasses say how to open and close it. Wherever its user is cancelled, it is closed again.
 
     It belongs to the process that has opened it: the child of a fork leaves the block without closing anything.
+    L{txconsul.client.reactor_stop} closes the blocks of a Twisted program that is stopped.
     """
 
     def __init__(self, connection: Connection, description: str) -> None:
@@ -117,7 +127,12 @@ class Block[Mode = Asynchronous](Part[Mode], ABC):
         self._use = current_use = use or Use(self._connection.runtime)
         _opened[id(self)] = self
         try:
-            await self._connection.until_closed(self._open())
+            with Scope(current_use.runtime) as current_use.opening:
+                await self._connection.until_closed(self._open())
+        except _ProcessExits:
+            self._start_closing(current_use)
+            current_use.opened.set_result(None)
+            await self._connection.sleep(inf)  # see _on_process_exit
         except Exception, TaskCancelled:
             self._start_closing(current_use)
             raise
@@ -167,7 +182,35 @@ class Block[Mode = Asynchronous](Part[Mode], ABC):
                 with suppress(TimeoutError), self._connection.runtime.timeout(seconds):
                     await use.closing
 
+    async def _on_reactor_stop(self) -> None:
+        """The user's reactor begins to stop. Most blocks last until L{_on_process_exit}."""
+
+    async def _on_process_exit(self) -> None:
+        """
+        Close the block, or end the wait for it. A timer that never fires keeps the user's coroutine alive. Otherwise
+        Python would run its C{finally} clauses, when nothing can be awaited any more.
+        """
+        if (use := self._use) is not None and self._is_in_use:
+            use.runtime.call_later(inf, lambda: use)
+            use.opening.fail(_ProcessExits())
+        await self._suspend_within(STOP_SECONDS)
+
+    async def _suspend_within(self, seconds: float) -> None:
+        """Close the block while its user stays inside. After these seconds, nobody waits for that any more."""
+        try:
+            with self._connection.runtime.timeout(seconds):
+                await self._suspend()
+        except TimeoutError:
+            _log.warning("%s is left to expire: the agent has not responded within %g s", self._description, seconds)
+            if self._last_closing is not None:
+                self._last_closing.set_result(None)
+
     # ---- in the user's thread or loop ----
+
+    def _call[T](self, coroutine: Coroutine[Any, Any, T]) -> Awaitable[T]:
+        if not self._connection.is_blocking and not self._is_in_use:  # this call may open the block
+            end_with_reactor(self)
+        return super()._call(coroutine)
 
     async def _enter(self) -> Self:
         use, body = Use(self._connection.runtime), None
