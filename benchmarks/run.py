@@ -74,6 +74,7 @@ BENCHMARKS = (
     Benchmark("dev_start", "--times 5", "--times 1", 10),
     Benchmark("client_start", "", "--times 3", 15),
     Benchmark("idle_client", "", "--rounds 1 --seconds 0", 30, takes_turns=True),
+    Benchmark("mesh_agent", "", "--seconds 1", 30),
     Benchmark("registrations", "", "--times 1 --count 100", 45),
     Benchmark("store", "", "1000", 25),
     Benchmark("http_edge", "--seconds 2", "--seconds 1", 12),

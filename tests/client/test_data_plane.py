@@ -149,7 +149,7 @@ class StreamTests(DataPlaneTestCase):
         self.agent.kill()
         port._admission.inbound.identity._now_utc = lambda: 2.0**40
         self.assertNoConnection("10.9.0.1:8443", endpoint)
-        endpoint._source._now_utc = lambda: 2.0**40
+        self.cluster["server1"].wall_offset = 100 * 3600  # the programs' host has its date
         self.assertNoConnection("the certificate of web has ended, and the agent is away", endpoint)
 
     def test_callersTokenRefused(self):

@@ -38,16 +38,17 @@ class InstanceQuery(NamedTuple):
 class RecentFailures:
     """The addresses at which requests have failed in the last seconds. Threads can share it."""
 
-    def __init__(self) -> None:
+    def __init__(self, seconds: Callable[[], float] = time.monotonic) -> None:
+        self._seconds = seconds
         self._times: dict[Address, float] = {}
 
     def add(self, address: Address) -> None:
         """Note a failure."""
-        self._times = {**self.present(), address: time.monotonic()}  # replaced, since other threads read it
+        self._times = {**self.present(), address: self._seconds()}  # replaced, since other threads read it
 
     def present(self) -> dict[Address, float]:
         """Return the times of the failures, by their addresses."""
-        since = time.monotonic() - AVOID_SECONDS
+        since = self._seconds() - AVOID_SECONDS
         return {address: when for address, when in self._times.items() if when > since}
 
 

@@ -33,7 +33,7 @@ class MeshLists:
         self._make_client = make_client
         self._source = MeshIdentity(source)
         self._routing = routing
-        self._failed = RecentFailures()
+        self._failed: RecentFailures | None = None
         self._subscriber: Subscriber | None = None
         self._random, self._lock, self._process = Random(), threading.Lock(), os.getpid()
         ADDRESS_READERS[self] = MeshLists.close
@@ -45,11 +45,12 @@ class MeshLists:
         with self._lock:  # a second client, made by another thread, would never be closed
             subscriber = self._subscriber or Subscriber(self._make_client()._connection, watches=True)
             self._subscriber = subscriber
+            failed = self._failed = self._failed or RecentFailures(subscriber.connection.seconds)
         datacenter = query.datacenter or subscriber.connection.datacenter
         upstream = MeshUpstream(
             query.service, self._random, tag=query.tag, datacenter=datacenter, routing=self._routing
         )
-        instance_list, view = _MeshList(self._failed, self._source, upstream), subscriber.view()
+        instance_list, view = _MeshList(failed, self._source, upstream), subscriber.view()
         try:
             instance_list.fill(view)
         except NotArrived:

@@ -1,0 +1,1 @@
+`txconsul.client.web.twisted.MeshAgent` calls the mesh from treq and twisted.web, and routes each request.

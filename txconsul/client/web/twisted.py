@@ -1,0 +1,204 @@
+"""An agent for twisted.web and treq that sends requests for C{http://web.service.consul/} through the mesh."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from typing import Any
+
+from twisted.internet.defer import CancelledError, Deferred, gatherResults
+from twisted.internet.interfaces import IProtocol, IProtocolFactory
+from twisted.web.client import (
+    URI,
+    Agent,
+    HTTPConnectionPool,
+    RequestNotSent,
+    RequestTransmissionFailed,
+    ResponseNeverReceived,
+)
+from twisted.web.http_headers import Headers
+from twisted.web.iweb import IAgent, IBodyProducer, IResponse
+from zope.interface import implementer
+
+from txconsul.client import Client, Instance
+from txconsul.client.endpoint import TIMEOUT, NoInstance
+from txconsul.client.mesh.descriptions import client_on
+from txconsul.client.mesh.dialing import dial_instance
+from txconsul.client.mesh.ssl_contexts import MeshDestination
+from txconsul.client.web.attempts import ATTEMPTS, WATCHES_MAX, Attempts, RequestOutline, ServiceFinder, check_address
+from txconsul.client.web.instance_lists import Address
+from txconsul.client.web.pools import VerifiedPools
+from txconsul.errors import Unavailable
+from txconsul.interfaces import INetwork
+from txconsul.net.dialing import CannotDial
+from txconsul.net.reactor import ReactorNetwork
+
+__all__ = ["MeshAgent"]
+
+#: Idle connections that stay open to one instance.
+IDLE_MAX = 20
+
+_NOT_SENT = (CannotDial, RequestNotSent)
+_CONNECTION_LOST = (RequestTransmissionFailed, ResponseNeverReceived)
+
+
+@implementer(IAgent)
+class MeshAgent:
+    """
+    Calls the services of the mesh by mutual TLS, and no other hosts.
+
+    It chooses an instance for each request, and repeats a request at another one as the transports for httpx do. It
+    keeps idle connections, so make one agent for all requests.
+    """
+
+    def __init__(
+        self,
+        reactor: Any,
+        *,
+        source: str,
+        routing: bool | None = None,
+        make_client: Callable[[], Client] | None = None,
+        domain: str = "consul",
+        attempts: int = ATTEMPTS,
+        timeout: float = TIMEOUT,
+    ) -> None:
+        """
+        The other arguments are as for L{ConsulTransport<txconsul.client.web.httpx.ConsulTransport>}.
+
+        @param reactor: in a simulation, its clock.
+        @param source: the caller's own service, whose certificate is presented.
+        @param make_client: makes the client that follows the mesh. If that has a C{network}, the requests use it too.
+        @param timeout: seconds for finding the instances, and for the connection to each.
+        """
+        client = make_client() if make_client else client_on(reactor)
+        self._finder = ServiceFinder(
+            source=source or "",  # without one, the finder would leave the mesh
+            routing=routing,
+            make_client=lambda: client,
+            domain=domain,
+            attempts=attempts,
+            watches_max=WATCHES_MAX,
+        )
+        self._reactor = reactor
+        self._connection = client._connection
+        self._network = self._connection.network or ReactorNetwork(reactor)
+        self._domain = domain
+        self._timeout = timeout
+        self._pools = VerifiedPools(lambda name: _InstancePool(reactor), WATCHES_MAX)
+
+    def request(
+        self, method: bytes, uri: bytes, headers: Headers | None = None, bodyProducer: IBodyProducer | None = None
+    ) -> Deferred[IResponse]:
+        """
+        See L{IAgent}.
+
+        @return: fails with a C{ConnectError} that names the cause if no instance has accepted a connection, or the host
+            is not a service. It can be cancelled.
+        """
+        return Deferred.fromCoroutine(self._request(method, uri, headers, bodyProducer))
+
+    def close(self) -> Deferred[Any]:
+        """End the subscriptions, and close the idle connections. The agent can be used again."""
+        self._finder.lists.close(wait=False)
+        return gatherResults([pool.closeCachedConnections() for pool in self._pools.all()])
+
+    async def _request(
+        self, method: bytes, uri: bytes, headers: Headers | None, body: IBodyProducer | None
+    ) -> IResponse:
+        url = URI.fromBytes(uri)
+        outline = RequestOutline(method.decode(), url.scheme.decode(), url.host.decode(), url.port, body is not None)
+        try:
+            attempts = await self._attempts(outline)
+            address = attempts.first()
+            send = partial(self._send, method, uri, _with_added(headers, attempts), body)
+            while True:
+                try:
+                    return await send(_InstanceEndpoint(self._network, attempts, address, self._timeout))
+                except (*_NOT_SENT, *_CONNECTION_LOST) as error:
+                    address = _next_address(attempts, error)
+        except Unavailable as error:
+            raise NoInstance("; ".join([str(error), *getattr(error, "__notes__", ())])) from None
+
+    async def _attempts(self, outline: RequestOutline) -> Attempts:
+        """Return the attempts for a request, as soon as the instances are known or the time is over."""
+        if (attempts := self._finder.attempts(outline)) is None:
+            example = f"http://web.service.{self._domain}/"
+            raise Unavailable(f"{outline.scheme}://{outline.host}/ names no service in the mesh, as {example} does")
+        if not attempts.ready.done():
+            ready: Deferred[None] = Deferred()
+
+            def fire() -> None:
+                if not ready.called:
+                    ready.callback(None)
+
+            runtime = self._connection.runtime
+            attempts.ready.add_done_callback(lambda _: runtime.call_outside(fire) or self._reactor.callFromThread(fire))
+            await ready.addTimeout(self._timeout, self._reactor, lambda result, seconds: None)
+        return attempts
+
+    async def _send(
+        self, method: bytes, uri: bytes, headers: Headers, body: IBodyProducer | None, endpoint: _InstanceEndpoint
+    ) -> IResponse:
+        agent = Agent.usingEndpointFactory(self._reactor, endpoint, self._pools.acquire(endpoint.destination))
+        try:
+            response: IResponse = await agent.request(method, uri, headers, body)
+            return response
+        finally:
+            for pool in self._pools.release(endpoint.destination):
+                pool.closeCachedConnections()
+
+
+def _with_added(headers: Headers | None, attempts: Attempts) -> Headers:
+    """Return a copy of the caller's headers, with those that an instance in the mesh expects."""
+    result, added = Headers() if headers is None else headers.copy(), dict[str, str]()
+    attempts.add_headers(added)
+    for name, value in added.items():
+        if not result.hasHeader(name):
+            result.addRawHeader(name, value)
+    return result
+
+
+def _next_address(attempts: Attempts, error: Exception) -> Address:
+    if any(reason.check(CancelledError) for reason in getattr(error, "reasons", ())):
+        raise CancelledError() from None
+    return attempts.after(error, is_unsent=isinstance(error, _NOT_SENT), is_lost=isinstance(error, _CONNECTION_LOST))
+
+
+class _InstancePool(HTTPConnectionPool):
+    """Finds a connection by the address of its instance, instead of the URL."""
+
+    maxPersistentPerHost = IDLE_MAX
+    retryAutomatically = False  # Twisted would also repeat a DELETE, and at the same instance
+
+    def getConnection(self, key: object, endpoint: Any) -> Deferred[Any]:
+        return super().getConnection(endpoint.address, endpoint)
+
+
+class _InstanceEndpoint:
+    """Connects to one instance and verifies it, whatever the URL."""
+
+    def __init__(self, network: INetwork, attempts: Attempts, address: Address, seconds: float) -> None:
+        assert attempts.destination is not None
+        self.destination: MeshDestination = attempts.destination
+        self.address = address
+        self._network = network
+        self._seconds = seconds
+
+    def endpointForURI(self, uri: URI) -> _InstanceEndpoint:
+        return self
+
+    def connect(self, factory: IProtocolFactory) -> Deferred[IProtocol]:
+        return Deferred.fromCoroutine(self._connect(factory))
+
+    async def _connect(self, factory: IProtocolFactory) -> IProtocol:
+        try:
+            check_address(self.address)
+        except ValueError as error:
+            raise CannotDial(str(error)) from None
+        credentials, service, datacenter, _ = self.destination
+        instance = Instance(service, "", *self.address, datacenter=datacenter)
+        protocol: Any = await dial_instance(self._network, credentials, instance, factory, self._seconds)
+        with suppress(AttributeError, OSError):  # or a body would wait for the acknowledgement of its headers
+            protocol.transport.setTcpNoDelay(True)
+        return protocol  # type: ignore[no-any-return]
