@@ -13,6 +13,10 @@ from contextlib import suppress
 
 from txconsul.net.http_client.errors import TransportFailed
 from txconsul.net.http_client.sockets import AgentDialer
+lazy from txconsul.client.agents.connections import AgentAddress, AgentConnections
+lazy from txconsul.client.runtime.call import BlockingCall
+lazy from txconsul.client.runtime.sockets import SocketConnector
+lazy from txconsul.client.runtime.thread import thread_runtime
 
 #: Seconds without a response before the agent is asked whether it runs.
 QUIET_SECONDS = 10.0
@@ -48,16 +52,7 @@ class Watchdog:
                 return
 
     def _is_silent(self) -> bool:
-        """
-        Return whether a tokenless probe times out. A refusal is not silence: a stopping agent ends its requests.
-
-        The Python client, whose probe this uses, is imported late so that commands start quickly.
-        """
-        from txconsul.client.agents.connections import AgentAddress, AgentConnections
-        from txconsul.client.runtime.call import BlockingCall
-        from txconsul.client.runtime.sockets import SocketConnector
-        from txconsul.client.runtime.thread import thread_runtime
-
+        """Return whether a tokenless probe times out. A refusal is not silence: a stopping agent ends its requests."""
         runtime, settings = thread_runtime(), self._dialer.settings._replace(token="", auth=None)
         address = AgentAddress(settings, None, SocketConnector(self._dialer).connect)
         agent = AgentConnections(runtime, address, idle_max=0, connect_seconds=None)

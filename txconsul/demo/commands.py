@@ -15,6 +15,7 @@ from txconsul.cli.tables import table
 from txconsul.demo.cluster import VARIABLE, DemoCluster
 from txconsul.demo.tour import Tour
 from txconsul.language.go.flags import INT, Flag
+from txconsul.system.lazy_imports import resolve_lazy_imports
 from txconsul.testing.supervisor import ClusterError
 
 _READY = """
@@ -40,6 +41,7 @@ def _new_demo(call: Call, datacenters: int = 2, servers: int = 3, clients: int =
     """Run a demo during the block, which a signal interrupts."""
     # On a busy machine, an agent without CPU time must not count as failed at once.
     settings = {"dns_config": {"use_cache": True}, "gossip_lan": {"suspicion_mult": 10}}
+    resolve_lazy_imports()
     try:
         cluster = DemoCluster(
             datacenters=datacenters, servers=servers, clients=clients, configuration=settings, progress=call.print

@@ -14,6 +14,7 @@ from twisted.internet.error import DNSLookupError
 from twisted.internet.interfaces import IListeningPort, IProtocol, IProtocolFactory, IResolutionReceiver, ITCPTransport
 from twisted.internet.protocol import DatagramProtocol
 from zope.interface import implementer
+lazy from twisted.internet.endpoints import clientFromString, serverFromString  # most agents need no endpoints
 
 from txconsul.interfaces import INetwork
 from txconsul.language.endpoint_strings import parse_datagrams
@@ -68,13 +69,9 @@ class ReactorNetwork:
         self.clock = reactor
 
     def listen(self, description: str, factory: IProtocolFactory) -> Deferred[IListeningPort]:
-        from twisted.internet.endpoints import serverFromString  # most agents need no endpoints
-
         return maybeDeferred(lambda: serverFromString(self.clock, description).listen(factory))
 
     def connect(self, description: str, factory: IProtocolFactory) -> Deferred[IProtocol]:
-        from twisted.internet.endpoints import clientFromString
-
         if (target := parse_tcp(description)) is not None and target.is_name:
             return NameConnector(target, factory, self.resolve_all(target.host), self.connect, self.clock).connected
         return maybeDeferred(lambda: clientFromString(self.clock, description).connect(factory)).addCallback(_no_delay)

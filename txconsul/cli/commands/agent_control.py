@@ -13,6 +13,7 @@ from txconsul.cli.http_flags import CLIENT_FLAGS
 from txconsul.cli.interrupts import Interrupted, interruptible
 from txconsul.language.go.flags import BOOL, STRING, Flag
 from txconsul.records.codec.apipath import api_path
+from txconsul.system.lazy_imports import resolve_lazy_imports
 
 
 @command(FORMAT_FLAG, *CLIENT_FLAGS)
@@ -61,6 +62,7 @@ def monitor(call: Call) -> int:
     params = {"loglevel": call.flags["log-level"]} if call.flags["log-level"] else {}
     if as_json:
         params["logjson"] = "true"
+    resolve_lazy_imports()
     with interruptible():
         try:
             _show_log(call, client.call("GET", "/v1/agent/monitor", params))

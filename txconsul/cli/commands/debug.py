@@ -14,13 +14,14 @@ from dataclasses import dataclass
 from txconsul.cli.api_client import APIClient, ApiError, APIResponse
 from txconsul.cli.arguments import Arguments
 from txconsul.cli.command_call import Call, Failed, command, failing, failing_on_os_error
-from txconsul.cli.commands.operator.raft import peers_table
+from txconsul.cli.commands.operator.raft_peers import peers_table
 from txconsul.cli.files import check_replaceable, replacement
 from txconsul.cli.http_flags import CLIENT_FLAGS
 from txconsul.cli.interrupts import Interrupted, interruptible, sleep
 from txconsul.language.duration import SECOND, format_duration
 from txconsul.language.go.flags import BOOL, DURATION, LIST, STRING, Flag
 from txconsul.net.os_errors import file_error
+from txconsul.system.lazy_imports import resolve_lazy_imports
 
 #: What can be recorded; by default all.
 TARGETS = ("metrics", "logs", "pprof", "host", "agent", "members")
@@ -91,6 +92,7 @@ def run(call: Call) -> None:
       a token with operator:read. 'go tool pprof' reads them. -collect-garbage needs
       the same, but with operator:write, and works once a minute.
     """
+    resolve_lazy_imports()
     try:
         with interruptible():
             record(call, sleep)

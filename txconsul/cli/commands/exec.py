@@ -33,6 +33,7 @@ from txconsul.records.remote_exec import (
     RETRY_SECONDS,
     CommandSpec,
 )
+from txconsul.system.lazy_imports import resolve_lazy_imports
 
 _BAD_EXIT = 2
 _SESSION_ENDED = "Failed to read results: the session has ended, or its keys were deleted or may not be read"
@@ -87,6 +88,7 @@ def run(call: Call) -> int | None:
     config = client.call("GET", "/v1/agent/self", error_prefix="Error querying Consul agent").fields().get("Config")
     config = config if isinstance(config, dict) else {}
     session = ExecSession(call)
+    resolve_lazy_imports()
     with interruptible() as interruptions:
         try:
             with failing("Failed to create session", ApiError, ClientError):

@@ -13,6 +13,7 @@ from txconsul.language.duration import SECOND
 from txconsul.language.go.flags import BOOL, DURATION, Flag
 from txconsul.records.acl.builtin_policies import ANONYMOUS
 from txconsul.records.operator.doctor import COUNTED_SECONDS_MAX
+from txconsul.system.lazy_imports import resolve_lazy_imports
 
 #: The most rows of a table.
 _ROWS_MAX = 15
@@ -114,6 +115,8 @@ def run(call: Call) -> None:
         raise Failed(f"-interval must be whole seconds from 1s to {COUNTED_SECONDS_MAX}s")
     as_json, client = call.wants_json(), call.client()
     clear = _CLEAR if not call.flags["once"] and _can_clear(call) else ""
+    if not as_json and not call.flags["once"]:
+        resolve_lazy_imports()
     while True:
         counts = client.call(
             "GET", "/v1/txconsul/requests", {"seconds": str(interval)}, error_prefix="Error counting the requests"

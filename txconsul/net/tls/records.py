@@ -17,6 +17,7 @@ from OpenSSL import SSL
 
 from txconsul.net.tls.errors import clear_error_queue
 from txconsul.system.private_names import has_private_names
+lazy from txconsul.net.tls.direct_records import DirectRecords
 
 #: The most plaintext in one record (RFC 8446, section 5.1).
 RECORD_BYTES_MAX = 1 << 14
@@ -116,7 +117,5 @@ def _implementation() -> Callable[[SSL.Connection], Records]:
         and has(binding.lib, _FUNCTIONS)
         and has(SSL.Connection(SSL.Context(SSL.TLS_METHOD), None), _ATTRIBUTES)
     ):
-        from txconsul.net.tls.direct_records import DirectRecords
-
         return DirectRecords
     return PublicRecords

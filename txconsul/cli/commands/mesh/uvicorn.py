@@ -10,6 +10,7 @@ from txconsul.cli.arguments import PROGRAM
 from txconsul.cli.command_call import Call, Failed, command
 from txconsul.cli.http_flags import CLIENT_FLAGS
 from txconsul.language.go.flags import INT, LIST, STRING, Flag
+from txconsul.system.lazy_imports import resolve_lazy_imports
 
 #: The variable for each flag. Workers read these, and so do the application's own clients.
 _VARIABLES = {
@@ -71,6 +72,7 @@ def run(call: Call) -> int:
     os.environ.update({variable: call.flags[flag] for flag, variable in _VARIABLES.items() if call.flags[flag]})
     if call.flags["token-file"] and os.environ.get(_VARIABLES["token"]) != call.settings().token:
         os.environ.pop(_VARIABLES["token"], None)  # workers must not find two tokens
+    resolve_lazy_imports()
     try:
         run_command_line(call.rest, service=service, meta={name: value for name, _, value in pairs}, **instance)
     except (UnsafeServer, CannotExpose) as error:

@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 lazy from pathlib import Path
 
 from txconsul.cli.api_client import ApiError
 from txconsul.cli.arguments import Arguments
 from txconsul.cli.command_call import FORMAT_FLAG, Call, Failed, command
+from txconsul.cli.commands.operator.raft_peers import peers_table
 from txconsul.cli.go_error_messages import go_quoted
 from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS, SERVER_WRITE_FLAGS
-from txconsul.cli.tables import table
 from txconsul.errors import TxconsulError
 from txconsul.language.go.flags import BOOL, KEY_VALUES, STRING, UINT, Flag
 from txconsul.remedies.data_directory import choose_newest_data, continue_alone
@@ -18,44 +17,6 @@ lazy from txconsul.cli.commands.operator.raft_recovery import recover_directory,
 lazy from txconsul.configuration.own_files import SECURED_AGENT_FILE
 lazy from txconsul.system.owners import explain_denial
 lazy from txconsul.system.paths import exists
-
-_COLUMNS = ("Node", "ID", "Address", "State", "Voter", "RaftProtocol", "Commit Index", "Trails Leader By")
-
-
-def peers_table(configuration: Mapping[str, object]) -> str:
-    """
-    A table of the Raft servers, and how far each is behind the leader.
-
-    @param configuration: the response of C{/v1/operator/raft/configuration}.
-    """
-    rows = configuration.get("Servers")
-    servers = [server for server in rows if isinstance(server, dict)] if isinstance(rows, list) else []
-    leader_index = next((_last_index(server) for server in servers if server.get("Leader")), None)
-    return table([_COLUMNS, *(_server_row(server, leader_index) for server in servers)])
-
-
-def _last_index(server: Mapping[str, object]) -> int:
-    index = server.get("LastIndex")
-    return index if isinstance(index, int) else 0
-
-
-def _server_row(server: Mapping[str, object], last: int | None) -> list[str]:
-    return [
-        *(str(server.get(name, "")) for name in ("Node", "ID", "Address")),
-        "leader" if server.get("Leader") else "follower",
-        str(bool(server.get("Voter"))).lower(),
-        str(server.get("ProtocolVersion") or "<=1"),
-        str(_last_index(server)),
-        "-" if server.get("Leader") else _lag(_last_index(server), last),
-    ]
-
-
-def _lag(index: int, leader_index: int | None) -> str:
-    """Say how far a follower trails. Its index can be above the leader's, because they are read at different times."""
-    if leader_index is None:
-        return "no leader"
-    behind = max(leader_index - index, 0)
-    return f"{behind} commit{'' if behind == 1 else 's'}"
 
 
 @command(FORMAT_FLAG, *CLIENT_FLAGS, *SERVER_FLAGS)
