@@ -30,7 +30,7 @@ HARMLESS = {
 }
 PROGRAM = """
 import importlib, sys
-from txconsul.system.lazy_imports import resolve_lazy_imports
+from txconsul.system.process.lazy_imports import resolve_lazy_imports
 
 for name in ["cli.main", "cli.dispatch", "cli.transport", *sys.argv[1:]]:
     importlib.import_module(f"txconsul.{name}")

@@ -65,6 +65,7 @@ OPTIONAL = {
     "Stores.verify_archive": "the default verifies too, in this process",
     "TokenAuthorizer.may": "the default denies, and the constructor replaces it by that of the token's rules",
     "Watch.verify": "it belongs to the client library, which guards nothing",
+    "Wire.date_at": "it belongs to the network in memory, whose hosts have the real date without it",
     "Wire.paused": "it belongs to the network in memory",
     "command.check_surplus": "it declares a command, and only maint has a check of its own",
     "context.verify_mode": "it is a number of Python's ssl module",

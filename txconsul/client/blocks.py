@@ -13,8 +13,8 @@ from weakref import WeakValueDictionary
 from txconsul.client.connection import Connection
 from txconsul.client.errors import ClientError
 from txconsul.client.operations import Asynchronous, Part
-from txconsul.client.reactor_stop import end_with_reactor
 from txconsul.client.runtime.call import ExternalTask, run_blocking
+from txconsul.client.runtime.reactor_stop import end_with_reactor
 from txconsul.client.runtime.tasks import Future, Runtime, Scope, Task, TaskCancelled
 
 if TYPE_CHECKING:
@@ -72,7 +72,7 @@ class Block[Mode = Asynchronous](Part[Mode], ABC):
     Subclasses say how to open and close it. Wherever its user is cancelled, it is closed again.
 
     It belongs to the process that has opened it: the child of a fork leaves the block without closing anything.
-    L{txconsul.client.reactor_stop} closes the blocks of a Twisted program that is stopped.
+    L{txconsul.client.runtime.reactor_stop} closes the blocks of a Twisted program that is stopped.
     """
 
     def __init__(self, connection: Connection, description: str) -> None:
@@ -113,6 +113,10 @@ class Block[Mode = Asynchronous](Part[Mode], ABC):
             turn = Future[None](use.runtime)
             call_in_loop(use.runtime, use.loop, lambda: use.runtime.submit(lambda: turn.set_result(None)))
             await turn
+
+    @property
+    def _runtime(self) -> Runtime:
+        return self._connection.runtime
 
     @property
     def _is_in_use(self) -> bool:
@@ -209,7 +213,7 @@ class Block[Mode = Asynchronous](Part[Mode], ABC):
 
     def _call[T](self, coroutine: Coroutine[Any, Any, T]) -> Awaitable[T]:
         if not self._connection.is_blocking and not self._is_in_use:  # this call may open the block
-            end_with_reactor(self)
+            end_with_reactor(self, self._connection.network)
         return super()._call(coroutine)
 
     async def _enter(self) -> Self:

@@ -15,7 +15,7 @@ from txconsul.cli.tables import table
 from txconsul.demo.cluster import VARIABLE, DemoCluster
 from txconsul.demo.tour import Tour
 from txconsul.language.go.flags import INT, Flag
-from txconsul.system.lazy_imports import resolve_lazy_imports
+from txconsul.system.process.lazy_imports import resolve_lazy_imports
 from txconsul.testing.supervisor import ClusterError
 
 _READY = """

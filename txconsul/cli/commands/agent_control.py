@@ -13,7 +13,7 @@ from txconsul.cli.http_flags import CLIENT_FLAGS
 from txconsul.cli.interrupts import Interrupted, interruptible
 from txconsul.language.go.flags import BOOL, STRING, Flag
 from txconsul.records.codec.apipath import api_path
-from txconsul.system.lazy_imports import resolve_lazy_imports
+from txconsul.system.process.lazy_imports import resolve_lazy_imports
 
 
 @command(FORMAT_FLAG, *CLIENT_FLAGS)

@@ -21,7 +21,7 @@ from txconsul.cli.interrupts import Interrupted, interruptible, sleep
 from txconsul.language.duration import SECOND, format_duration
 from txconsul.language.go.flags import BOOL, DURATION, LIST, STRING, Flag
 from txconsul.net.os_errors import file_error
-from txconsul.system.lazy_imports import resolve_lazy_imports
+from txconsul.system.process.lazy_imports import resolve_lazy_imports
 
 #: What can be recorded; by default all.
 TARGETS = ("metrics", "logs", "pprof", "host", "agent", "members")

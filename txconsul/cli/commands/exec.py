@@ -33,7 +33,7 @@ from txconsul.records.remote_exec import (
     RETRY_SECONDS,
     CommandSpec,
 )
-from txconsul.system.lazy_imports import resolve_lazy_imports
+from txconsul.system.process.lazy_imports import resolve_lazy_imports
 
 _BAD_EXIT = 2
 _SESSION_ENDED = "Failed to read results: the session has ended, or its keys were deleted or may not be read"

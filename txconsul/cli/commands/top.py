@@ -13,7 +13,7 @@ from txconsul.language.duration import SECOND
 from txconsul.language.go.flags import BOOL, DURATION, Flag
 from txconsul.records.acl.builtin_policies import ANONYMOUS
 from txconsul.records.operator.doctor import COUNTED_SECONDS_MAX
-from txconsul.system.lazy_imports import resolve_lazy_imports
+from txconsul.system.process.lazy_imports import resolve_lazy_imports
 
 #: The most rows of a table.
 _ROWS_MAX = 15

@@ -15,7 +15,7 @@ from txconsul.connect.proxy_listeners import bound_hosts, loopback_host
 from txconsul.errors import InvalidRequest
 from txconsul.language.go.flags import BOOL, LIST, STRING, Flag
 from txconsul.language.host_port import split_address
-from txconsul.system.lazy_imports import resolve_lazy_imports
+from txconsul.system.process.lazy_imports import resolve_lazy_imports
 
 if TYPE_CHECKING:
     from txconsul.cli.proxy.settings import BuiltinProxySettings, Public

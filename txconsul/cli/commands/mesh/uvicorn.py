@@ -10,7 +10,7 @@ from txconsul.cli.arguments import PROGRAM
 from txconsul.cli.command_call import Call, Failed, command
 from txconsul.cli.http_flags import CLIENT_FLAGS
 from txconsul.language.go.flags import INT, LIST, STRING, Flag
-from txconsul.system.lazy_imports import resolve_lazy_imports
+from txconsul.system.process.lazy_imports import resolve_lazy_imports
 
 #: The variable for each flag. Workers read these, and so do the application's own clients.
 _VARIABLES = {

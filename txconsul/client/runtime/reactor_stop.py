@@ -11,20 +11,25 @@ from __future__ import annotations
 import atexit
 import sys
 import typing
-from typing import Any
+from typing import TYPE_CHECKING, Any
 from weakref import WeakSet
 
-from txconsul.client.connection import Connection
 from txconsul.client.runtime.call import BlockingCall, ExternalTask
+from txconsul.client.runtime.tasks import Runtime
+from txconsul.client.runtime.thread import ThreadRuntime
+
+if TYPE_CHECKING:
+    from txconsul.interfaces import INetwork
 
 #: The modules of C{twistd} and C{twist}. After a signal, they kill their process with it, which skips C{atexit}.
 _RUNNERS = {"twisted.scripts.twistd", "twisted.application.twist._twist"}
 
 
 class Stoppable(typing.Protocol):
-    """What is held at an agent. Both coroutines run in the runtime of its connection, for a limited time."""
+    """What is held at an agent. Both coroutines run in its runtime, for a limited time."""
 
-    _connection: Connection
+    @property
+    def _runtime(self) -> Runtime: ...
 
     async def _on_reactor_stop(self) -> None: ...
 
@@ -46,36 +51,36 @@ class _ReactorStop:
 
         if getattr(self._reactor, "_exitSignal", None) and _RUNNERS & sys.modules.keys():
             self._reactor.addSystemEventTrigger("after", "shutdown", self.on_exit)  # behind the program's triggers
-        tasks = [ExternalTask(block._connection.runtime, block._on_reactor_stop()) for block in self.blocks]
+        tasks = [ExternalTask(block._runtime, block._on_reactor_stop()) for block in self.blocks]
         return DeferredList([AwaitableResult(task) for task in tasks])
 
     def on_exit(self) -> None:
         """End all blocks and wait for that, unless the reactor still runs in another thread."""
         if not self._reactor.running:
             # A client with a network of its own can send nothing without the reactor.
-            blocks = [block for block in self.blocks if block._connection.network is None]
-            for call in [BlockingCall(block._connection.runtime, block._on_process_exit()) for block in blocks]:
+            blocks = [block for block in self.blocks if isinstance(block._runtime, ThreadRuntime)]
+            for call in [BlockingCall(block._runtime, block._on_process_exit()) for block in blocks]:
                 call.wait()
 
 
 _stops: dict[object, _ReactorStop] = {}
 
 
-def end_with_reactor(block: Stoppable) -> None:
+def end_with_reactor(block: Stoppable, network: INetwork | None) -> None:
     """Let a block end when the caller's reactor stops. In a loop of asyncio alone or a simulation, do nothing."""
-    if (reactor := _callers_reactor(block._connection)) is not None:
+    if (reactor := _callers_reactor(network)) is not None:
         if reactor not in _stops:
             _stops[reactor] = _ReactorStop(reactor)
         _stops[reactor].blocks.add(block)
 
 
-def _callers_reactor(connection: Connection) -> object:
+def _callers_reactor(network: INetwork | None) -> object:
     from twisted.internet.interfaces import IReactorCore
 
     from txconsul.client.runtime.async_results import running_loop
 
-    if connection.network is not None:
-        return IReactorCore(connection.network.clock, None)
+    if network is not None:
+        return IReactorCore(network.clock, None)
     reactor = sys.modules.get("twisted.internet.reactor")
     return reactor if running_loop() in (None, getattr(reactor, "_asyncioEventloop", None)) else None
 
