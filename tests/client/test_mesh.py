@@ -12,6 +12,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from zope.interface.verify import verifyObject
 
 from tests import slow
+from tests.agent.certificates.lockout import LOCK_OUT, run_ca
 from tests.agent.cluster.memory_mesh import ACL
 from tests.client.mesh_programs import Greeter, ProgramsTestCase, Recorder
 from txconsul.cli.proxy.local_agent import ProxyAgent
@@ -195,6 +196,22 @@ class EndpointTests(ProgramsTestCase):
         first.transport.write(b" again")
         self.cluster.advance(1)
         self.assertEqual((first.heard, second.heard), (b"HELLO AGAIN", b"HELLO"))
+
+    def test_droppedRoots(self):
+        """A server closes the connections from before a drop of old roots, and accepts new ones."""
+        self.serve()
+        first = self.call(endpoint := self.endpoint())
+        outcome = run_ca(self, self.cluster, self.agent, *LOCK_OUT, token=ACL["tokens"]["agent"])
+        self.assertEqual((outcome.status, first.is_lost), (0, True))
+        self.assertWorks(endpoint)
+
+    def test_dropDuringHandshake(self):
+        """A caller whose handshake began before a drop of old roots is refused, since those have verified it."""
+        port, _ = self.serve()
+        self.assertWorks(endpoint := self.endpoint())
+        credentials, _ = port._admission.inbound.present()
+        credentials.closing_mark += 1  # the context for handshakes has the earlier one
+        self.assertRefused("old roots were dropped during its handshake", endpoint)
 
     def test_withoutServers(self):
         """Programs restart during an outage, and then their agent too. The intentions still apply."""

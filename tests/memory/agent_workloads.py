@@ -128,11 +128,13 @@ def invited_datacenters(churn: Churn) -> None:
 
 
 def rotations(churn: Churn) -> None:
-    """Replace the root of the agents' authority, and the gossip keys."""
+    """Replace the root of the agents' authority, the gossip keys, and the mesh's key."""
     churn.ok("PUT", "operator/authority/rotate?distrust")
     churn.cluster.advance(5)
     churn.ok("PUT", "operator/keyring/rotation")
-    churn.cluster.advance(5)
+    churn.ok("PUT", "connect/ca/rotation")
+    churn.ok("PUT", "connect/ca/distrust", {"RootID": churn.ok("GET", "connect/ca/rotation")["ActiveRootID"]})
+    churn.cluster.advance(6)
 
 
 def leaders(churn: Churn) -> None:

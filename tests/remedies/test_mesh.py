@@ -1,18 +1,18 @@
 """The remedies that change a certificate authority, or a cluster peering."""
 
-import os
 import re
 
 from tests import slow
+from tests.agent.certificates.lockout import use_cluster_time
 from tests.agent.cluster.mesh_trust import chain_problem
 from tests.remedies import follows
 from tests.remedies.federations import FederationTestCase, command_in, primary_in
-from txconsul.connect.ca.signing import new_key
 from txconsul.remedies import certificates, datacenters, mesh
 from txconsul.testing import MemoryCluster
 from txconsul.testing.memory_agent import BEGAN_UTC
 
 UNTESTED = {
+    mesh.replace_foreign_root: "tests/providers/vault/test_distrust follows it",
     certificates.replace_agents_authority: "it changes only files of the operator, and trusts both CAs meanwhile",
     mesh.replace_expiring_root: "tests/agent/doctor/test_advice runs its command, but not in a secondary",
     mesh.renew_peering_token: "it keeps the peering and its data",
@@ -157,8 +157,8 @@ class SecuredTests(PromotionTestCase):
     @follows(datacenters.replace_secrets_of_datacenter, mesh.end_signing_of_lost_key)
     def test_forgottenKey(self):
         """
-        What a forgotten datacenter signs is accepted until two hours after the steps that C{forget} prints, and then
-        refused in all datacenters, whose own certificates still work.
+        What a forgotten datacenter signs is refused in all datacenters after the steps that C{forget} prints. Their
+        own certificates still work.
         """
         self.federate(3)
         client, stolen = self.cluster["dc2-client1"], self.token
@@ -172,14 +172,9 @@ class SecuredTests(PromotionTestCase):
         self.token = re.search(r"SecretID: +(\S+)", clone)[1]
         self.command(self.one, *command_in(text, "acl token delete"), accessor)
         self.command(self.one, *command_in(text, "operator rotate-gossip-key"))
-        self.command(self.one, *SET_CONFIG, self.ca_file(self.one, PrivateKey=new_key("ec", 256, os.urandom)[1]))
-        setting, value = re.search(r'set (\w+) to "(\w+)" in each datacenter', text).groups()
-        for server in (self.one, self.two):
-            self.command(server, *SET_CONFIG, self.ca_file(server, **{setting: value}))
-
-        self.cluster.advance(7100)
         self.assertEqual([self.accepts(agent, forged) for agent in (self.one, client)], [True, True])
-        self.cluster.advance(200)
+        use_cluster_time(self, self.cluster)
+        self.command(self.one, *command_in(text, "connect ca replace-key -distrust"))
         self.assertEqual([self.accepts(agent, forged) for agent in (self.one, client)], [False, False])
         self.assertTrue(self.accepts(self.one, self.do(client, "GET", "agent/connect/ca/leaf/web")["CertPEM"]))
         self.assertEqual(client.ask("GET", "/v1/acl/tokens", b"", {"X-Consul-Token": stolen}).status, 403)

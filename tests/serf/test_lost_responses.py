@@ -1,4 +1,4 @@
-"""Key queries whose responses are lost."""
+"""Queries whose responses are lost."""
 
 from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
@@ -7,7 +7,8 @@ from tests.serf.pool import SerfPool
 from tests.swim.pool import VSN
 from txconsul.serf import queries
 from txconsul.serf.keyring_queries import INSTALL, LIST, REMOVE, request
-from txconsul.serf.outputs import QueryAnswer, RingChanged
+from txconsul.serf.outputs import QueryAnswer, QueryReceived, RingChanged
+from txconsul.serf.query import QueryParameters
 from txconsul.swim.keyring import Keyring
 from txconsul.swim.members import Base, SwimMember
 from txconsul.swim.messages import MemberState
@@ -49,6 +50,15 @@ class LostResponseTests(SynchronousTestCase):
         self.pool.run(5.0)
         responses = [(response.key, response.sender) for response in self.pool.outputs("n0", QueryAnswer)]
         self.assertCountEqual(responses, [(key, name) for name in self.pool.nodes])
+
+    def test_otherQuery(self) -> None:
+        """A query of the agent is repeated only if its parameters say so."""
+        pool, node = self.pool, self.pool.nodes["n0"]
+        for name, repeats in (("once", False), ("twice", True)):
+            node.query(name, b"", pool.now, QueryParameters(repeats=repeats))
+            pool.drain(node)
+            pool.run(7.0)
+        self.assertEqual([query.name for query in pool.outputs("n1", QueryReceived)], ["once", "twice", "twice"])
 
     def test_nothingLost(self) -> None:
         """Members that have responded are not asked again."""

@@ -21,12 +21,12 @@ class GuardedAppTests(SynchronousTestCase):
         self.patch(guarded_app, "REVIEW_SECONDS", 0)
         self.inbound = Mock(has_outdated_intentions=lambda: False, subscriber=Mock(change_of=AsyncMock()))
         self.set_default(allow=True)
-        self.connection = Mock(peer=ConnectedService(ServiceID("trust.consul", "dc1", "shop"), 1, b""))
+        self.connection = Mock(peer=ConnectedService(ServiceID("trust.consul", "dc1", "shop"), 1, b""), closing_mark=0)
         self.app, self.send = AsyncMock(), AsyncMock()
         self.guarded = GuardedApp(self.app, Mock(inbound=self.inbound), "", has_lifespan=False)
 
-    def set_default(self, *, allow):
-        credentials = Mock(requirements=Requirements({}, {}, {"Protocol": "http"}))
+    def set_default(self, *, allow, closing_mark=0):
+        credentials = Mock(requirements=Requirements({}, {}, {"Protocol": "http"}), closing_mark=closing_mark)
         self.inbound.present.return_value = credentials, IntentionRules("web", [], allow)
 
     def request(self, kind, *headers):
@@ -58,6 +58,23 @@ class GuardedAppTests(SynchronousTestCase):
             await self.request("websocket")
             self.assertIn(self.connection, self.guarded._sockets)
             self.set_default(allow=False)
+            await eventually_in_asyncio(lambda: self.connection.abort.called)
+
+        asyncio.run(run())
+
+    def test_requestAfterDrop(self):
+        """A connection from before a drop of old roots is aborted at its next request."""
+        self.set_default(allow=True, closing_mark=1)
+        asyncio.run(self.request("http"))
+        self.assertEqual((self.connection.abort.called, self.app.called), (True, False))
+
+    def test_webSocketAfterDrop(self):
+        """A drop of old roots closes an open WebSocket, even while the intentions are outdated."""
+
+        async def run():
+            await self.request("websocket")
+            self.inbound.has_outdated_intentions = lambda: True
+            self.set_default(allow=True, closing_mark=1)
             await eventually_in_asyncio(lambda: self.connection.abort.called)
 
         asyncio.run(run())

@@ -141,11 +141,11 @@ GROUP_HELP = {
       $ txconsul connect envoy -sidecar-for web
 """,
     "connect ca": """
-  Shows and changes the configuration of the CA that signs the mesh's
-  certificates.
+  Configures the CA that signs the mesh's certificates, and replaces its key.
 
       $ txconsul connect ca get-config > ca.json
       $ txconsul connect ca set-config -config-file=ca.json
+      $ txconsul connect ca replace-key -distrust
 """,
     "intention": """
   Manages intentions: which services may connect to each other in the mesh.

@@ -22,6 +22,7 @@ from txconsul.records.catalog.coordinates import DatacenterMap, Position
 from txconsul.records.catalog.services import NodeService, ServiceDefinition
 from txconsul.records.event import UserEvent
 from txconsul.records.health import HealthCheck
+from txconsul.records.mesh.ca_rotation import CARotationProgress, ConnectedProxies
 from txconsul.records.mesh.calls import ProgramCallsRequest
 from txconsul.records.mesh.certificate_requests import IssuedCert
 from txconsul.records.mesh.subscriptions import MeshSubscribeRequest
@@ -50,6 +51,16 @@ class MemberPool(typing.Protocol):
 
         @param operation: C{install}, C{use}, C{remove} or C{list}.
         """
+
+
+class RotationSurveying(typing.Protocol):
+    """The renewals after a change of the mesh's roots; C{txconsul.agent.ca_rotation.rotation_survey} implements it."""
+
+    async def progress(self, token: str, authorizer: Authorizer) -> CARotationProgress:
+        """At the leader: ask all agents, and return the answers so far. @param token: to ask the other servers."""
+
+    def connected_proxies(self) -> ConnectedProxies:
+        """Return the proxies without an agent that have a stream at this server."""
 
 
 class MemberPools(typing.Protocol):
@@ -367,6 +378,7 @@ class AgentContext:
     @ivar tokens: those that it uses for its own requests.
     @ivar cache: its cache, as an L{ICaller}.
     @ivar leaves: the certificates of its services.
+    @ivar rotation_survey: only on a server.
     @ivar subscribe: returns the stream for a Python program in the mesh.
     @ivar program_reported: takes the calls that such a program has seen, and returns whether its instance is known.
     @ivar call_authorized: called with the service, the caller and the result of C{/v1/agent/connect/authorize}.
@@ -395,6 +407,7 @@ class AgentContext:
     tokens: OwnTokens | None = None
     cache: ICaller | None = None
     leaves: Leaves | None = None
+    rotation_survey: RotationSurveying | None = None
     builtin_proxy_runs: Callable[[str, str, str], object] = lambda id, service, token: None
     subscribe: Callable[[MeshSubscribeRequest], Iterator[bytes | Deferred[bytes]]] | None = None
     program_reported: Callable[[ProgramCallsRequest], bool] = lambda request: False

@@ -8,6 +8,8 @@ from txconsul.remedies.wording import manual
 
 #: The command that changes the certificate authority.
 SET_CONFIG = "txconsul connect ca set-config -config-file FILE"
+#: The command that ends the trust in all present certificates of the mesh.
+LOCK_OUT = "txconsul connect ca replace-key -distrust"
 _SAVE_CONFIG = "save the output of txconsul connect ca get-config in a file"
 _FORCE = "-force-without-cross-signing"
 
@@ -15,11 +17,17 @@ _FORCE = "-force-without-cross-signing"
 def end_signing_of_lost_key() -> str:
     """Return the steps for a machine that has a key of the mesh's certificate authority, as several lines."""
     return (
-        "A key there still signs for any service of the mesh, and proxies accept that.\n"
-        "    This ends only when you have replaced the mesh's key, and twice LeafCertTTL has passed since:\n"
-        '    six days by default. To make that two hours, also set LeafCertTTL to "1h" in each datacenter.\n'
-        "    Until you set it back, the mesh may survive only minutes without its servers.\n"
+        "A key there still signs for any service of the mesh, until you run:\n"
+        f"        {LOCK_OUT}\n"
         f"    See {manual('mesh/certificates.md', 'Replace the key')}."
+    )
+
+
+def replace_foreign_root() -> str:
+    """Return the steps that lock out old certificates if the built-in CA has not generated the root."""
+    return (
+        "the root is your own RootCert, or that of Vault or a plugin. Give the CA a root with another key by"
+        f" {SET_CONFIG}, and then run txconsul connect ca distrust"
     )
 
 

@@ -50,7 +50,7 @@ PROBLEM_CHARACTERS_MAX = 200
 _NUMBERS = 16
 _KEY_CHANGES = (INSTALL, USE, REMOVE)
 _KEY_QUERIES = (*_KEY_CHANGES, LIST)
-#: A key query is repeated after this share of its timeout. By then gossip has spread it.
+#: A query is repeated after this share of its timeout. By then gossip has spread it.
 _REPEAT_SHARE = 1 / 3
 #: It is repeated to so many members at a time, with so many seconds between two steps.
 REPEAT_STEP_MEMBERS, _REPEAT_PAUSE = 16, 0.002
@@ -132,14 +132,14 @@ class SerfQueries:
         self._later(now + timeout, lambda later: self._end_query(key))
         self.receive_query(message, now)
         self.queue.queue("", raw)
-        if name in _KEY_QUERIES:
+        if name in _KEY_QUERIES or parameters.repeats:
             members, running = list(self._members), self._running[key]
             self._later(now + timeout * _REPEAT_SHARE, lambda later: self._repeat(message, running, members, later))
         return key
 
     def _repeat(self, query: Query, running: SentQuery, members: list[Member], now: float) -> None:
         """
-        Send a key query directly to each member whose response is missing, a few at a time.
+        Send a query directly to each member whose response is missing, a few at a time.
 
         Gossip can miss a member by chance. And all members respond within about a second, so in a large pool the kernel
         drops what exceeds the socket's buffer. The repeated query has another ID, because members ignore one that they
@@ -157,7 +157,8 @@ class SerfQueries:
         self._later(running.deadline, lambda _: self._running.pop(key, None))
 
         def send_some(now: float) -> None:
-            if missing and now < running.deadline and (query.name == LIST or query is self._last_key_change):
+            is_superseded = query.name in _KEY_CHANGES and query is not self._last_key_change
+            if missing and now < running.deadline and not is_superseded:
                 for member in missing[-REPEAT_STEP_MEMBERS:]:
                     self._send(member.address, raw, member.name)
                 del missing[-REPEAT_STEP_MEMBERS:]

@@ -31,6 +31,7 @@ class QueryParameters(msgspec.Struct, frozen=True, kw_only=True):
     @ivar wants_acks: whether members acknowledge the query at once.
     @ivar relay_factor: the number of members that relay a copy of each response.
     @ivar timeout: seconds; None for the default.
+    @ivar repeats: whether it is sent once more, directly, to each member whose response is missing.
     """
 
     nodes: Sequence[str] = ()
@@ -38,6 +39,7 @@ class QueryParameters(msgspec.Struct, frozen=True, kw_only=True):
     wants_acks: bool = False
     relay_factor: int = 0
     timeout: float | None = None
+    repeats: bool = False
 
 
 class _TagFilter(Record, frozen=True):

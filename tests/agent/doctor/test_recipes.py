@@ -1,19 +1,17 @@
 """Follows the recipes of the page on troubleshooting, with the commands that it prints, until nothing is wrong."""
 
-import json
 import re
 import shlex
 import shutil
 from pathlib import Path
 
-from cryptography.hazmat.primitives.asymmetric import ec
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import long_search, slow
+from tests.agent.certificates.lockout import use_cluster_time
 from tests.agent.damage.deployment_case import DeploymentTestCase
 from tests.agent.damage.deployments import BY_HAND, INVITATION, KEYS, THREE, Kind
 from tests.agent.doctor.faults import UNKNOWN, FaultTestCase, Operator, SecuredFaultTestCase
-from tests.net.tls.issued import key_pem
 
 DOCS = Path(__file__).parents[3] / "docs"
 #: The test of each section of the page that tells how to repair something.
@@ -175,18 +173,14 @@ class MemoryRecipes:
 
     def test_keyOfMesh(self):
         """
-        The documented commands that replace the key of the mesh's CA give both datacenters the same new root
-        certificate, and the doctor finds nothing wrong. The test does in Python what the page does with openssl and jq.
+        The documented command that replaces the key of the mesh's CA gives both datacenters the same new root
+        certificate, and the doctor finds nothing wrong.
         """
         self.start(1, 0, ("dc1", "dc2"))
-        _, read, write, _ = commands("Replace the key", "mesh/certificates.md")
-        configuration = json.loads(self.command(self.leader, *shlex.split(read.partition("|")[0])[1:]))
-        configuration["Config"]["PrivateKey"] = key_pem(ec.derive_private_key(7, ec.SECP256R1())).decode()
-        configuration["Config"].pop("RootCert", None)
-        (self.folder / "ca.json").write_text(json.dumps(configuration))
+        [line] = commands("Replace the key", "mesh/certificates.md")
         old = self.do(self.leader, "GET", "connect/ca/roots")["ActiveRootID"]
-        self.command(self.leader, *shlex.split(write)[1:-1], str(self.folder / "ca.json"))
-        self.cluster.advance(5)
+        use_cluster_time(self, self.cluster)
+        self.command(self.leader, *shlex.split(line)[1:])
         [new] = {self.do(server, "GET", "connect/ca/roots")["ActiveRootID"] for server in self.cluster.servers}
         self.assertNotEqual(new, old)
         self.until_found(self.leader, None)

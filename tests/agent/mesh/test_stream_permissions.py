@@ -43,7 +43,7 @@ class StreamTests(SynchronousTestCase):
         for name in ("Queries", "envoy_version", "named_admin_address"):
             self.patch(xds_stream, name, MagicMock())
         self.context = context = Mock(
-            sources=Mock(clock=self.clock, authorizer=self.resolve), entrance=Mock(requests=0)
+            sources=Mock(clock=self.clock, authorizer=self.resolve), entrance=Mock(requests=0), registered=MagicMock()
         )
         context.sources.on_refused.return_value = succeed(None)
         context.first_rate.request = lambda update: self.clock.callLater(0, update)

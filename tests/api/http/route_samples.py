@@ -266,6 +266,7 @@ SAMPLES = [
     Sample("POST", "discovery-chain/web", {"OverrideProtocol": "http", "OverrideConnectTimeout": "3s"}),
     *_reads("connect/ca/roots", "connect/ca/roots?pem=true", "connect/ca/configuration"),
     Sample("PUT", "connect/ca/configuration", {"Provider": "consul", "Config": {"LeafCertTTL": "72h"}}),
+    Sample("PUT", "connect/ca/distrust", {"RootID": "replaced"}, 400),
     *_reads("connect/intentions", "connect/intentions/match?by=destination&name=web", _exact("db")),
     *_reads("connect/intentions/check?source=db&destination=web"),
     Sample("PUT", _exact("new"), {"Action": "deny", "Description": "d"}),

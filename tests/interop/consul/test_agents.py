@@ -99,6 +99,7 @@ _OURS = frozenset(
         "KVS.Search",
         "Operator.AgentReport",
         "Operator.AuthorityStatus",
+        *("ConnectCA.ConnectedProxies", "ConnectCA.Distrust", "ConnectCA.ReplaceKey", "ConnectCA.RotationProgress"),
         "Operator.ChangeGossipKeys",
         "Operator.CheckPromotion",
         "Operator.ConfirmSource",

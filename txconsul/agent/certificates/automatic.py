@@ -5,7 +5,7 @@ The I{initial request} needs no certificate. Renewals are normal RPC calls with 
 expires nevertheless, the initial request is repeated.
 
 After a restart, a stored certificate is used at once. The initial request replaces it if the servers refuse it or are
-another cluster, or if the settings have changed.
+another cluster, or if the settings have changed. The same check follows whenever TLS with a server fails.
 
 Source: C{auto_encrypt} and C{auto_config} in Consul's "Agent configuration file reference".
 """
@@ -41,6 +41,7 @@ from txconsul.language.go.time import unpack_time
 from txconsul.metrics.jobs import Job
 from txconsul.net.tls.certificates import Identity, TLSUnusable, certificates, pair
 from txconsul.records.mesh.certificate_requests import IndexedCARoots, IssuedCert, SignedResponse
+from txconsul.rpc.dialer import Peer
 from txconsul.system.scheduling.timers import ReportingMultiService, cancel, in_background
 
 #: Timeout in seconds for the initial request to one server.
@@ -190,6 +191,7 @@ class AutomaticCertificate(ReportingMultiService):
     Keeps a client agent's certificate valid while this service runs.
 
     @ivar first: fires when there is a certificate for the first time.
+    @ivar leaves: renews the certificate.
     @ivar is_refused: TLS to the servers fails with the stored certificate or the stored CAs.
     """
 
@@ -224,10 +226,10 @@ class AutomaticCertificate(ReportingMultiService):
         self.is_refused = False
         stored.on_other_cluster(self._save_again)
         self._job = Job("agent_certificate", signing_context.clock.seconds)
-        self._leaves = LeafCertificates(
+        self.leaves = LeafCertificates(
             configuration.datacenter, cache, signing_context, wait=configuration.default_query_time, job=self._job
         )
-        self._leaves.setServiceParent(self)
+        self.leaves.setServiceParent(self)
         self._work: Deferred[None] | None = None
         self.first: Deferred[None] = Deferred()
 
@@ -292,6 +294,12 @@ class AutomaticCertificate(ReportingMultiService):
         self._stored.report_use()
         self._start_replacing(self._check_stored())
 
+    def on_tls_error(self, server: Peer) -> None:
+        """Check the certificate like a stored one. Its root may have been dropped while this agent was cut off."""
+        if self.running and self._signed is not None and (self._replacing is None or self._replacing.called):
+            self._is_loaded = True
+            self._start_replacing(self._check_stored())
+
     def _start_replacing(self, work: Coroutine[Any, Any, None]) -> None:
         self._replacing = in_background(work, _log, "The check of the agent's stored certificate stopped")
 
@@ -352,7 +360,7 @@ class AutomaticCertificate(ReportingMultiService):
     def _adopt(self, signed: SignedResponse) -> None:
         """Use the response to an initial request, and renew its certificate from now on."""
         self._use(signed)
-        self._leaves.adopt(own_subject(self._configuration), signed.issued_cert, self._on_renewal)
+        self.leaves.adopt(own_subject(self._configuration), signed.issued_cert, self._on_renewal)
         if not self.first.called:
             self.first.callback(None)
 

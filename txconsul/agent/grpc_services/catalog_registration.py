@@ -55,6 +55,7 @@ class CatalogRegistration:
         contact.require()
         contact.subscribe(changed)
         self.missing = ""
+        self.node = node.lower()
         self._store = store
         self._capacity = capacity
         self._contact = contact

@@ -223,6 +223,7 @@ class Agent(ReportingMultiService):
                 self._received,
                 self._reloadable_for_new_certificate,
             )
+            self._serving.renewals.leaves.append(self._certificate.leaves)
         elif self.tls.is_mutual and not configuration.server:
             # This agent has certificate files, but must also accept agents whose certificates the servers have issued.
             MeshRoots(self.tls, self.pools, self.door, configuration.datacenter, basic.clock).setServiceParent(self)

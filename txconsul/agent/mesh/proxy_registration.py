@@ -33,9 +33,11 @@ class RegistrationSource(typing.Protocol):
     The source of one proxy's registration.
 
     @ivar missing: for the log, while there is none; empty if that is no problem.
+    @ivar node: for a proxy without an agent, the name of its node in lower case; otherwise empty.
     """
 
     missing: str
+    node: str
 
     def get(self, queries: Queries) -> RegisteredProxy | None:
         """Return the present registration. This is called at each update; a change of a query's result causes one."""
@@ -48,6 +50,7 @@ class LocalRegistration:
     """A service of this agent; see L{RegistrationSource}."""
 
     missing = "its proxy is not registered at this agent"
+    node = ""
 
     def __init__(self, sources: ProxySources, id: str, changed: Callable[[], object]) -> None:
         """@param changed: called at each change of the service, and of the checks that it exposes."""

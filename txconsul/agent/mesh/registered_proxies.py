@@ -10,6 +10,7 @@ A native service needs the data of a built-in proxy. It counts as one that has t
 
 from __future__ import annotations
 
+import typing
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
@@ -40,11 +41,27 @@ from txconsul.metrics.jobs import NoJob
 from txconsul.records.operator.entrances import NO_ROUTE
 
 
+class ConnectedEnvoy(typing.Protocol):
+    """
+    The stream of one Envoy.
+
+    @ivar id: of its proxy's registration.
+    @ivar node: for a proxy without an agent, the name of its node in lower case; otherwise empty.
+    """
+
+    id: str
+    node: str
+
+    def outdated_since(self) -> float:
+        """Return the time of the oldest change that Envoy was not sent; infinite if it has no configuration yet."""
+
+
 class RegisteredProxies(Service):
     """
     The proxies of an agent that have no stream.
 
     @ivar watches: the queries of all proxies, also of those with a stream.
+    @ivar envoys: the open streams, also those of proxies without an agent.
     """
 
     jobs = NoJob("its queries only fill the cache; a proxy's stream logs their errors")
@@ -58,6 +75,7 @@ class RegisteredProxies(Service):
         entrance: Entrance,
     ) -> None:
         self.watches = SharedWatches(sources)
+        self.envoys: dict[ConnectedEnvoy, None] = {}
         self._sources = sources
         self._local = local
         self._tokens = tokens
@@ -113,6 +131,10 @@ class RegisteredProxies(Service):
             self._last_tokens[id] = (token, True)
             self._sources.on_authorized(id, token)
             self._review(id)
+
+    def was_connected(self, id: str) -> bool:
+        """Return whether an Envoy or a built-in proxy has run for a registration since this agent's start."""
+        return id in self._last_tokens
 
     def _is_kept(self, id: str) -> bool:
         service = self._local.service(id)

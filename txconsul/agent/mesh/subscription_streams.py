@@ -22,7 +22,7 @@ from txconsul.door.door_context import DoorContext
 from txconsul.errors import PermissionDenied, StoredDataDropped, TxconsulError, is_acl_not_found
 from txconsul.metrics.jobs import NoJob
 from txconsul.records.codec import json
-from txconsul.records.mesh.subscriptions import HEARTBEAT_SECONDS, MeshSubscribeRequest
+from txconsul.records.mesh.subscriptions import HEARTBEAT_SECONDS, LEAF, MeshSubscribeRequest, MeshSubscription
 from txconsul.system.scheduling.alarm import Alarm
 from txconsul.system.scheduling.query_loop import follow
 
@@ -65,6 +65,10 @@ class SubscriptionStreams(Service):
         for stream in [*self._streams]:
             if stream.token == token:
                 stream.start_queries()
+
+    def served_leaves(self) -> list[MeshSubscription]:
+        """Return the subscriptions for certificates whose last query has not failed."""
+        return [wanted for stream in self._streams for wanted in stream.served_leaves()]
 
     def stopService(self) -> None:
         """End all streams."""
@@ -119,6 +123,11 @@ class _Stream(Iterator["bytes | Deferred[bytes]"]):
         self._heartbeat.start(HEARTBEAT_SECONDS)
         self._waiting = Deferred(lambda _: self._on_cancelled())
         return self._waiting
+
+    def served_leaves(self) -> Iterator[MeshSubscription]:
+        """See L{SubscriptionStreams.served_leaves}."""
+        pairs = zip(self._subscriptions, self._errors, strict=True)
+        return (wanted for wanted, error in pairs if wanted.kind == LEAF and not error)
 
     def _use_token(self, token: str) -> None:
         self.token, self._reader = token, self._make_reader(token)

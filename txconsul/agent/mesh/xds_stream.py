@@ -101,7 +101,8 @@ class XDSStream:
         @raise TooManyRequests: the proxy must use another server.
         """
         self._source = context.registration_source(node, self.schedule_update)
-        self._id: str = node.id
+        self.id: str = node.id
+        self.node = self._source.node
         self._token = token = token if context.sources.uses_tokens else ""
         self._sources = context.sources
         self._rate, self._later_rate = context.first_rate, context.rate
@@ -118,7 +119,7 @@ class XDSStream:
         self._registered = context.registered
         #: Whether this stream runs the queries in the place of L{RegisteredProxies}.
         self._has_taken_over = False
-        self._queries = Queries(self._id, token, context.watches, self.schedule_update)
+        self._queries = Queries(self.id, token, context.watches, self.schedule_update)
         self._state = ProxyState(self._queries, envoy_version(node), named_admin_address(node))
         self._calls = context.logs.proxy(node, token)
         self._output: Output | None = None
@@ -130,6 +131,8 @@ class XDSStream:
         self._is_scheduled = False
         self._updating: Deferred[ProxyResources | None] | None = None
         self._is_outdated = False
+        #: The time of the oldest change that Envoy was not sent, and of the oldest since the present update began.
+        self._unsent_since = self._changed_at = context.sources.clock.seconds()
         #: What the log says about the present problems.
         self._logged: set[_LogLine] = set()
         self._logged_faults: set[tuple[str, str]] = set()
@@ -144,10 +147,12 @@ class XDSStream:
         #: The timer for the next change that these two need.
         self._changing: IDelayedCall | None = None
         self._authorizing = context.sources.clock.callLater(0, self._resolve_token)
+        self._registered.envoys[self] = None
 
     def stop(self) -> None:
         """Stop the timers, queries and updates of this stream, because Envoy has disconnected."""
         self._is_stopped = True
+        self._registered.envoys.pop(self, None)
         self._entrance.requests -= 1
         self._entrance.forget(self)
         self._source.stop()
@@ -159,7 +164,7 @@ class XDSStream:
         if self._updating is not None:
             self._updating.cancel()
         if self._has_taken_over:
-            self._registered.disconnected(self._id, self._queries)
+            self._registered.disconnected(self.id, self._queries)
         else:
             self._rate.slices.run(self._queries.stop_in_steps())
         self._output = None
@@ -196,17 +201,23 @@ class XDSStream:
         if self._registration is not None:
             authorizer.require("write", "service", service_name_of(self._registration.service))
         elif authorizer.decision is not None and not authorizer.decision.may_some("write", "service"):
-            authorizer.require("write", "service", self._id)
+            authorizer.require("write", "service", self.id)
 
     # ---- updates ----
 
     def schedule_update(self) -> None:
         """Compute the configuration again soon."""
+        self._changed_at = min(self._changed_at, self._sources.clock.seconds())
+        self._unsent_since = min(self._unsent_since, self._changed_at)
         if self._updating is not None:
             self._is_outdated = True
         elif not self._is_scheduled and not self._is_stopped:
             self._is_scheduled = True
             self._rate.request(self._update)
+
+    def outdated_since(self) -> float:
+        """See L{txconsul.agent.mesh.registered_proxies.ConnectedEnvoy}."""
+        return self._unsent_since if self._output is not None or self._envoy.has_earlier_resources() else inf
 
     def _update(self) -> None:
         """Start an update. Changes during it cause another one, so that frequent changes cannot keep it from ending."""
@@ -216,6 +227,7 @@ class XDSStream:
             self._rate.refund()
             return
         self._is_outdated = self._is_permitted = False
+        self._changed_at = inf
         self._updating = self._rate.slices.queue(self._build_configuration(self._authorizer))
         sent: Deferred[Any] = self._updating.addCallback(self._send).addErrback(self._store_refusal)
         sent.addErrback(self._update_failed).addCallback(self._on_update_done)
@@ -226,6 +238,7 @@ class XDSStream:
             return False
         self._calls.configured(lambda: self._envoy.would_drain(config.resources))
         is_changed = self._configured(self._for_open_connections(config))
+        self._unsent_since = self._changed_at
         self._log_problems(config)
         self._failure, self._denied = _failure_in(config), config.denied
         self._skipped = config.skipped
@@ -253,7 +266,7 @@ class XDSStream:
         if isinstance(reason.value, InvalidRequest | PermissionDenied | TooManyRequests):
             self._refused(reason.value)
         elif not reason.check(CancelledError):
-            self._log.failure("Cannot compute Envoy's configuration proxy={id}", reason, id=self._id)
+            self._log.failure("Cannot compute Envoy's configuration proxy={id}", reason, id=self.id)
             self._failure = FAULT, "its configuration cannot be computed"
             self.update_entrance()
 
@@ -273,7 +286,7 @@ class XDSStream:
         self._registration = self._source.get(self._queries) or self._registration
         self._authorize(authorizer)
         self._is_permitted = True
-        self._sources.on_authorized(self._id, self._token)
+        self._sources.on_authorized(self.id, self._token)
         snapshot = None if self._registration is None else (yield from self._state.snapshot(self._registration))
         self._log_failures()
         if self._registration is None and self._source.missing and not self._queries.was_pending():
@@ -286,7 +299,7 @@ class XDSStream:
         cancel(self._waiting)
         self._waiting = None
         if not self._has_taken_over and self._registration is not None and not self._queries.was_pending():
-            self._has_taken_over = self._registered.connected(self._id, self._queries)
+            self._has_taken_over = self._registered.connected(self.id, self._queries)
         if snapshot is None:
             return None
         self._envoy.keeps_ports_open = snapshot.proxy.service.kind in ("api-gateway", "ingress-gateway")
@@ -343,9 +356,7 @@ class XDSStream:
         """Note whether the proxy has a configuration that works, and log the values that Envoy newly rejects."""
         bad_values, bad_logs = dict.fromkeys(self._envoy.rejected_values()), dict.fromkeys(self._envoy.rejected_logs())
         for value in sorted({*bad_values, *bad_logs} - self._logged_values):
-            self._log.error(
-                "Envoy's configuration has an invalid value proxy={id}: {detail}", id=self._id, detail=value
-            )
+            self._log.error("Envoy's configuration has an invalid value proxy={id}: {detail}", id=self.id, detail=value)
         self._logged_values = {*bad_values, *bad_logs}
         rejection = (FAULT, "Envoy has rejected a part of its configuration") if self._envoy.has_rejected() else None
         failure = self._failure or rejection
@@ -355,7 +366,7 @@ class XDSStream:
         if self._is_stopped or failure is None:
             self._entrance.forget(self)
         else:
-            self._entrance.keeps_failing(self, failure[0], f"proxy {self._id}: {failure[1]}")
+            self._entrance.keeps_failing(self, failure[0], f"proxy {self.id}: {failure[1]}")
 
     def _log_failures(self) -> None:
         failures = self._queries.failures()
@@ -364,11 +375,11 @@ class XDSStream:
             self._log.warn(
                 "A query for {query} failed and is repeated proxy={id}: {error}",
                 query=query,
-                id=self._id,
+                id=self.id,
                 error=failures[query],
             )
         if omitted := len(new_failures[LOGGED_QUERIES_MAX:]):
-            self._log.warn("More queries failed and are repeated proxy={id} count={count}", id=self._id, count=omitted)
+            self._log.warn("More queries failed and are repeated proxy={id} count={count}", id=self.id, count=omitted)
         self._logged_failures = {*failures}
 
     def _log_problems(self, config: ProxyResources) -> None:
@@ -382,7 +393,7 @@ class XDSStream:
         for (subject, text), error in faults.items():
             if (subject, text) not in self._logged_faults:
                 message = "Cannot build {subject} for Envoy, so it is left out proxy={id}"
-                self._log.failure(message, Failure(error), LogLevel.error, subject=subject, id=self._id)
+                self._log.failure(message, Failure(error), LogLevel.error, subject=subject, id=self.id)
         self._logged_faults = {*faults}
 
     def _log_once(self, lines: list[_LogLine]) -> None:
@@ -390,7 +401,7 @@ class XDSStream:
         for line in dict.fromkeys(lines):
             if line not in self._logged:
                 level, problem, detail = line
-                self._log.emit(level, "{problem} proxy={id}: {detail}", problem=problem, id=self._id, detail=detail)
+                self._log.emit(level, "{problem} proxy={id}: {detail}", problem=problem, id=self.id, detail=detail)
         self._logged = {*lines}
 
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 from txconsul import errors
 from txconsul.api.methods.catalog.prepared_queries import QueryNotFound
 from txconsul.api.methods.mesh.ca import SigningTooOften, StateReadOnly
+from txconsul.api.methods.mesh.ca_rotation import KeyNotReplaced, RootsNotDropped
 from txconsul.api.methods.mesh.intentions import IntentionNotFound
 from txconsul.api.methods.secure.errors import (
     AgentNotFound,
@@ -45,7 +46,7 @@ _ERROR_CLASSES: tuple[tuple[str, type[errors.TxconsulError]], ...] = (
     (QueryNotFound.text, QueryNotFound),
     (IntentionNotFound.text, IntentionNotFound),
     (SigningTooOften.text, SigningTooOften),
-    (StateReadOnly.text, StateReadOnly),
+    *((kind.text, kind) for kind in (StateReadOnly, KeyNotReplaced, RootsNotDropped)),
     ("Invalid key name", errors.BadRequest),
     (errors.EventsGone.text, errors.EventsGone),
     *((kind.text, kind) for kind in (NotSecured, BadInvitationRequest, InvitationNotFound, TooManyInvitations)),

@@ -26,10 +26,16 @@ _log = Logger("txconsul.proxy")
 
 
 class _Admitted(NamedTuple):
-    """@ivar serial: the number of the caller's certificate."""
+    """
+    An open connection.
+
+    @ivar serial: the number of the caller's certificate.
+    @ivar closing_mark: that of the roots which have verified it.
+    """
 
     caller: ServiceID
     serial: int
+    closing_mark: int
 
 
 class CallerAdmission(Service):
@@ -110,7 +116,10 @@ class CallerAdmission(Service):
             raise PermissionDenied(f"{caller} may not come in: {denial}")
         if limit and len(self._admitted) >= limit:
             raise Unavailable(f"{caller} may not come in: {limit} connections are open (max_inbound_connections)")
-        self._admitted[transport] = _Admitted(caller, serial)
+        closing_mark = transport.getHandle().get_context().get_app_data()
+        if closing_mark < self.inbound.present()[0].closing_mark:
+            raise PermissionDenied(f"{caller} may not come in: old roots were dropped during its handshake")
+        self._admitted[transport] = _Admitted(caller, serial, closing_mark)
         if self._rules is not rules:  # they have changed while the agent was asked
             self._schedule_review()
         return caller
@@ -153,18 +162,27 @@ class CallerAdmission(Service):
         Deferred.fromCoroutine(self._review()).addErrback(self._on_error)
 
     async def _review(self) -> None:
-        """Close connections whose callers the intentions now deny, unless the intentions are missing or outdated."""
+        """
+        Close the connections from before a drop of old roots. Also close those whose callers the intentions now deny,
+        unless the intentions are missing or outdated.
+        """
         transports_by_caller: dict[ServiceID, list[Any]] = {}
         serials = {admitted.caller: admitted.serial for admitted in self._admitted.values()}
         for transport, admitted in self._admitted.items():
             transports_by_caller.setdefault(admitted.caller, []).append(transport)
         try:
-            _, rules = self.inbound.present()
+            credentials, rules = self.inbound.present()
+            if old := [one for one, of in self._admitted.items() if of.closing_mark < credentials.closing_mark]:
+                _log.warn("Closing {count} connections, since the CA's old roots were dropped", count=len(old))
+                self._close(old)
             for caller in () if self.inbound.has_outdated_intentions() else transports_by_caller:
                 if denial := await self.inbound.denial(rules, caller, serials[caller]):
                     _log.warn("Closing the connections of {caller}: {denial}", caller=str(caller), denial=denial)
-                    for transport in transports_by_caller[caller]:
-                        if self._admitted.pop(transport, None) is not None:
-                            transport.abortConnection()
+                    self._close(transports_by_caller[caller])
         except Unavailable:  # an agent without streams may fail to respond, and no change follows that
             self._schedule_review()
+
+    def _close(self, transports: list[Any]) -> None:
+        for transport in transports:
+            if self._admitted.pop(transport, None) is not None:
+                transport.abortConnection()

@@ -20,6 +20,7 @@ from txconsul.net.dialing import OutgoingTLS
 from txconsul.net.tls.certificates import Identity, TLSUnusable, certificates, pair
 from txconsul.net.tls.contexts import server_options
 from txconsul.records.mesh import subscriptions as kinds
+from txconsul.records.mesh.closing_mark import closing_mark
 from txconsul.records.mesh.subscriptions import MeshSubscription
 
 
@@ -33,6 +34,7 @@ class MeshCredentials:
 
     @ivar leaf: the certificate and its key as PEM, like C{roots}.
     @ivar expires_at: the end of the certificate, in seconds since 1970.
+    @ivar closing_mark: incoming connections whose handshake began with a lower one must be closed.
     """
 
     def __init__(
@@ -50,6 +52,8 @@ class MeshCredentials:
         self.requirements = Requirements(*entries)
         self.leaf = (leaf["CertPEM"].encode(), leaf["PrivateKeyPEM"].encode())
         self.roots = "\n".join(root["RootCert"] for root in roots["Roots"] or ()).encode()
+        active = next((root for root in roots["Roots"] or () if root.get("Active")), {})
+        self.closing_mark = closing_mark(active.get("Name", ""))
         self.uri = leaf["ServiceURI"]
         self.trust_domain = roots["TrustDomain"].lower()
         try:
@@ -58,7 +62,7 @@ class MeshCredentials:
             raise UnusableCertificate(f"the agent has sent no valid certificates: {error}") from None
         self.expires_at = datetime.fromisoformat(leaf["ValidBefore"]).timestamp()
         self._outgoing = lru_cache(1)(partial(_outgoing, self._identity, self.requirements))
-        self._incoming = lru_cache(1)(partial(_incoming, self._identity, self.requirements))
+        self._incoming = lru_cache(1)(partial(_incoming, self._identity, self.requirements, self.closing_mark))
 
     @property
     def simulated_date(self) -> float | None:
@@ -72,7 +76,7 @@ class MeshCredentials:
 
     @property
     def incoming(self) -> CertificateOptions:
-        """Twisted's settings for a new connection to a listener."""
+        """Twisted's settings for a new connection to a listener. Their context's application data is C{closing_mark}."""
         return self._incoming(self.simulated_date)
 
     def check_direction(self, direction: str, upstream: str = "", registered: Entry = NO_ENTRY) -> None:
@@ -110,9 +114,10 @@ def _outgoing(identity: Identity, requirements: Requirements, date: float | None
     return OutgoingTLS(identity, "", requirements.limits(OUTBOUND), now=date)
 
 
-def _incoming(identity: Identity, requirements: Requirements, date: float | None) -> CertificateOptions:
+def _incoming(identity: Identity, requirements: Requirements, mark: int, date: float | None) -> CertificateOptions:
     def customize(context: SSL.Context) -> None:
         requirements.limits(INBOUND).apply(context)
+        context.set_app_data(mark)
         if date is not None and (store := context.get_cert_store()) is not None:
             store.set_time(datetime.fromtimestamp(date, UTC))
 

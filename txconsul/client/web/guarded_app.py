@@ -25,6 +25,7 @@ from txconsul.records.config_entry.base import HTTP_LIKE
 CONNECTION_KEY = "txconsul.connection"
 HEADER = b"x-forwarded-client-cert"
 
+_DROPPED = "it is from before the CA's old roots were dropped"
 _SMALL_LETTER = re.compile("[a-z]")
 _TEXTS = {400: b"Bad Request", 403: b"RBAC: access denied", 503: b"The caller cannot be authorized now"}
 
@@ -93,6 +94,9 @@ class GuardedApp:
         if (peer := connection.peer) is None:
             raise PermissionDenied(connection.refusal)
         credentials, rules = self._inbound.present()
+        if connection.closing_mark < credentials.closing_mark:
+            connection.abort()
+            raise PermissionDenied(f"Closing a connection of {peer.id}: {_DROPPED}")
         if refusal := credentials.requirements.inbound_refusal:
             raise PermissionDenied(refusal)
         request = self._read(scope, peer, credentials)
@@ -127,17 +131,21 @@ class GuardedApp:
         return rules.request_denial(peer.id, request, is_normalized=is_normalized)
 
     async def _keep_reviewing(self) -> None:
-        """Close the WebSockets that changed intentions deny, unless the intentions are missing or outdated."""
+        """
+        Close the WebSockets from before a drop of old roots. Also close those that changed intentions deny, unless the
+        intentions are missing or outdated.
+        """
         subscriber = self._inbound.subscriber
         while True:
             state = subscriber.state()  # before the pause, since present() has a new value a little later than this
             await asyncio.sleep(REVIEW_SECONDS)
             with suppress(Unavailable):  # then the review is repeated
                 credentials, rules = self._inbound.present()
-                for connection, (peer, request) in (
-                    [] if self._inbound.has_outdated_intentions() else [*self._sockets.items()]
-                ):
-                    if denial := await self._denial(peer, request, credentials, rules):
+                for connection, (peer, request) in [*self._sockets.items()]:
+                    denial = _DROPPED if connection.closing_mark < credentials.closing_mark else ""
+                    if not denial and not self._inbound.has_outdated_intentions():
+                        denial = await self._denial(peer, request, credentials, rules)
+                    if denial:
                         self._listener.warn(f"Closing a WebSocket of {peer.id}: {denial}")
                         connection.abort()
                 await subscriber.change_of(state)

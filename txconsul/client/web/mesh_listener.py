@@ -14,6 +14,7 @@ from math import inf
 from socket import SHUT_RDWR, fromfd
 from typing import Any, NamedTuple
 from urllib.parse import quote
+from weakref import WeakKeyDictionary
 
 from cryptography import x509
 
@@ -51,12 +52,14 @@ class MeshConnection:
     One accepted connection.
 
     @ivar peer: None if it is no service of the mesh. C{refusal} then says why.
+    @ivar closing_mark: that of the roots with which its handshake began.
     """
 
     transport: asyncio.Transport
     socket: Any
     peer: ConnectedService | None = None
     refusal = "the connection was not verified"
+    closing_mark = 0
 
     def is_open(self) -> bool:
         """Return whether the socket is open. It is so after the transport's C{close}, until all is sent."""
@@ -99,6 +102,7 @@ class MeshListener(ssl.SSLContext):
         self.inbound = inbound
         self._speaks_http2, self._offers_http2 = speaks_http2, offers_http2
         self._present: tuple[MeshCredentials, ssl.SSLContext] | None = None
+        self._closing_marks: WeakKeyDictionary[ssl.SSLContext, int] = WeakKeyDictionary()
         self._warned: set[str] = set()
         self._warned_since = 0.0
         self._server: asyncio.Server | None = None
@@ -150,6 +154,7 @@ class MeshListener(ssl.SSLContext):
             uses_http2 = self._speaks_http2 and (self._offers_http2 or protocol in _NEED_HTTP2)
             self._present = credentials, server_context(credentials, ["h2", "http/1.1"] if uses_http2 else ["http/1.1"])
             self._present[1].sslobject_class = self.sslobject_class
+            self._closing_marks[self._present[1]] = credentials.closing_mark
             if protocol in _NEED_HTTP2 and not uses_http2:
                 self.warn(
                     f"The protocol of {credentials.service} is {protocol}, so Envoy's callers speak HTTP/2 and will"
@@ -167,8 +172,9 @@ class MeshListener(ssl.SSLContext):
         connection.transport, connection.socket = transport, transport.get_extra_info("socket")
         try:
             credentials, _ = self.inbound.present()
-            certificate = transport.get_extra_info("ssl_object").getpeercert(binary_form=True)
-            peer = _identify(credentials, certificate)
+            tls = transport.get_extra_info("ssl_object")
+            connection.closing_mark = self._closing_marks.get(tls.context, 0)
+            peer = _identify(credentials, tls.getpeercert(binary_form=True))
         except TxconsulError as error:
             connection.refusal = str(error)
             return

@@ -17,6 +17,7 @@ from collections.abc import Iterable, Sequence
 
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature
+from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from cryptography.x509.oid import NameOID
 from msgspec.structs import replace
 
@@ -32,6 +33,7 @@ from txconsul.connect.ca.spiffe import AuthorityID, trust_domain
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time, unpack_time
 from txconsul.records.mesh.ca import CARoot
+from txconsul.records.mesh.closing_mark import closing_mark, with_closing_mark
 from txconsul.records.raft.log import NO_TIME
 
 _YEAR_SECONDS = 365 * 86400.0
@@ -39,14 +41,53 @@ _YEAR_SECONDS = 365 * 86400.0
 REPLACE_SECONDS = 2 * _YEAR_SECONDS
 
 
-def with_active(roots: Iterable[CARoot], root: CARoot, now: float) -> tuple[CARoot, ...]:
-    """The roots with C{root} as the active one. It replaces a record with the same ID."""
+def with_active(roots: Sequence[CARoot], root: CARoot, now: float) -> tuple[CARoot, ...]:
+    """
+    The roots with C{root} as the active one. It replaces a record with the same ID.
+
+    It gets the closing mark of the root that was active, since another mark would close all connections.
+    """
     packed_now = pack_time(int(now * SECOND))
     others = [other for other in roots if other.id != root.id]
     inactive = [
         _unannounced(replace(one, active=False, rotated_out_at=packed_now)) if one.active else one for one in others
     ]
-    return (*inactive, root)
+    return (*inactive, replace(root, name=with_closing_mark(root.name, active_closing_mark(roots))))
+
+
+def active_closing_mark(roots: Iterable[CARoot]) -> int:
+    """Return the L{closing_mark} of the active root."""
+    return next((closing_mark(root.name) for root in roots if root.active), 0)
+
+
+def without_old(active: CARoot, lowest_mark: int) -> tuple[CARoot, ...]:
+    """
+    Return the roots that remain after a drop: the active one, with a higher closing mark.
+
+    It keeps its cross-signed certificate. That leads only from its key to the old root, for peers that were away.
+    """
+    mark = max(lowest_mark, closing_mark(active.name) + 1)
+    return (replace(active, name=with_closing_mark(active.name, mark)),)
+
+
+def distrust_obstacle(roots: Sequence[CARoot]) -> str:
+    """Return why the roots that are not active cannot be dropped; empty if they can."""
+    active = next((root for root in roots if root.active), None)
+    if active is None:
+        return "the CA has no root yet"
+    if announced(roots):
+        return "this datacenter has become the primary, and its own root is not active yet"
+    keys = _public_keys(active)
+    for old in roots:
+        if not old.active and (old.signing_key_id == active.signing_key_id or keys & _public_keys(old)):
+            return "the active root shares a key with an old one, whose certificates stay valid. Replace the key first"
+    return ""
+
+
+def _public_keys(root: CARoot) -> set[bytes]:
+    """Return the keys of all certificates that proxies trust for a root. One from Vault may come with its issuers."""
+    certificates = x509.load_pem_x509_certificates(root.root_cert.encode())
+    return {one.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo) for one in certificates}
 
 
 def _unannounced(root: CARoot) -> CARoot:

@@ -23,6 +23,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.api.methods.mesh.ca import StateReadOnly
+from txconsul.api.methods.mesh.ca_rotation import KeyNotReplaced, RootsNotDropped
 from txconsul.connect.ca import root_records
 from txconsul.connect.ca.ca_settings import INTERMEDIATE_TTL, AuthoritySettings, changes_key, with_api_names
 from txconsul.connect.ca.certificate_parsing import read_certificate, root_record
@@ -36,7 +37,7 @@ from txconsul.language.duration import SECOND, format_duration
 from txconsul.leader.mesh.ca_state import CAChanges, CAState
 from txconsul.leader.mesh.leaf_signing import LeafSigner
 from txconsul.leader.mesh.provider_maintenance import ProviderMaintenance
-from txconsul.leader.mesh.root_replacement import end_replacement, replace_root_if_due
+from txconsul.leader.mesh.root_replacement import end_replacement, replace_root, replace_root_if_due
 from txconsul.leader.proposals import Propose
 from txconsul.leader.waits import ObservedWaits
 from txconsul.metrics.jobs import Job
@@ -49,8 +50,8 @@ from txconsul.providers.verified_ca import VerifiedExternalCA, current_intermedi
 from txconsul.records.command import Command
 from txconsul.records.mesh.ca import CAConfiguration, CARequest, CARoot
 from txconsul.records.mesh.certificate_requests import IssuedCert
-from txconsul.records.weak_decode import folded
-from txconsul.remedies.mesh import skip_cross_signing
+from txconsul.records.weak_decode import folded, plain_name
+from txconsul.remedies.mesh import replace_foreign_root, skip_cross_signing
 from txconsul.state.store import Store
 from txconsul.storage.disk_thread import Worker
 
@@ -409,6 +410,49 @@ class CertificateAuthority(Service):
 
     def _leaf_seconds(self) -> float:
         return AuthoritySettings.read(self._state.configuration().config).leaf_cert_ttl / SECOND
+
+    # ---- locking out old certificates ----
+
+    def other_datacenters(self) -> list[str]:
+        return []
+
+    def replace_key(self) -> Deferred[None]:
+        return self._state.changing.run(self._replace_key)
+
+    async def _replace_key(self) -> None:
+        await self._initialize()
+        present = self._state.configuration()
+        if await self._state.signs_as_secondary():
+            raise KeyNotReplaced(f"{KeyNotReplaced.text}: this datacenter has not taken over as the primary yet")
+        settings = AuthoritySettings.read(present.config)
+        if present.provider != "consul" or settings.root_cert:
+            raise KeyNotReplaced(f"{KeyNotReplaced.text}: {replace_foreign_root()}")
+        if settings.private_key:  # a new root would get that key again
+            config = {name: value for name, value in (present.config or {}).items() if plain_name(name) != "privatekey"}
+            requested = replace(present, config=config, force_without_cross_signing=False)
+            await (await self._state.provider(requested)).forget()  # or a key from an earlier time could return
+            await self._configure(requested)
+        else:
+            provider = await self._state.provider(present)
+            assert isinstance(provider, BuiltinCA)
+            await replace_root(self._state, provider, self._now())
+
+    def distrust(self, root_id: str, closing_mark: int) -> Deferred[None]:
+        return self._state.changing.run(self._distrust, root_id, closing_mark)
+
+    async def _distrust(self, root_id: str, closing_mark: int) -> None:
+        await end_replacement(self._state, self._now())
+        roots, active = self._state.roots(), self._state.active_root()
+        if active is None or active.id != root_id:
+            raise RootsNotDropped(f"{RootsNotDropped.text}: RootID is not the ID of the active root")
+        if obstacle := root_records.distrust_obstacle(roots):
+            raise RootsNotDropped(f"{RootsNotDropped.text}: {obstacle}")
+        if len(roots) == 1:  # a repeated request closes no connections
+            return
+        await self._state.store_roots(root_records.without_old(active, closing_mark))
+        if len(self._state.roots()) > 1:
+            raise Unavailable("the roots were changed in the meantime")
+        self._log.warn("The certificate authority has dropped its old roots, and trusts only id={id}", id=root_id)
 
     # ---- the intermediate certificate ----
 

@@ -91,6 +91,9 @@ class PrimaryAuthority(CertificateAuthority):
         self._is_followed = True
         return await super().sign_intermediate(csr)
 
+    def other_datacenters(self) -> list[str]:
+        return self._distribution.other_datacenters()
+
     # ---- the own root ----
 
     async def _continue_takeover(self) -> bool:

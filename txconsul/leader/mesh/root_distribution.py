@@ -97,14 +97,20 @@ class RootDistribution:
         if replaced := self._agreement.replaced():
             lost = [name for name in lost if name == replaced]
         # Forgotten datacenters are left out only now. Otherwise another one could be taken for the lost primary.
+        return self._remaining([name for name in silent if lost != [name]], datacenters)
+
+    def other_datacenters(self) -> list[str]:
+        """Return the other datacenters, without those that have left or are forgotten."""
+        datacenters = self._datacenters()
+        return self._remaining(datacenters, datacenters)
+
+    def _remaining(self, names: Iterable[str], datacenters: Mapping[str, list[ServerParts]]) -> list[str]:
         cluster = secure_state(self._store).cluster
         forgotten = () if cluster is None else [other.name for other in cluster.forgotten]
         return [
             name
-            for name in silent
-            if lost != [name]
-            and name not in forgotten
-            and {server.status for server in datacenters[name]} != {MemberStatus.LEFT}
+            for name in names
+            if name not in forgotten and {server.status for server in datacenters[name]} != {MemberStatus.LEFT}
         ]
 
     def advice(self) -> str:

@@ -1,5 +1,5 @@
 """
-Replaces a root that the built-in certificate authority has generated, before it ends.
+Replaces a root that the built-in certificate authority has generated: before it ends, or on request.
 
 The configuration stays the same, so the new key takes the place of the old one in the state. That needs three writes,
 all with Consul's commands:
@@ -29,18 +29,23 @@ _log = Logger("txconsul.leader")
 
 
 async def replace_root_if_due(state: CAState, provider: BuiltinCA, now: float) -> None:
+    """Replace the active root, if the provider has generated it and it ends soon."""
+    configuration, active = state.configuration(), state.active_root()
+    if active is None or not root_records.is_due_for_replacement(active, _root_lifetime(configuration), now):
+        return
+    if _has_generated(provider, configuration, active):
+        await replace_root(state, provider, now)
+
+
+async def replace_root(state: CAState, provider: BuiltinCA, now: float) -> None:
     """
-    Replace the active root, if the provider has generated it and it ends soon.
+    Replace the active root, which the provider has generated.
 
     @raise Unavailable: another leader has changed the CA while this one made the key.
     """
     configuration, roots, active = state.configuration(), state.roots(), state.active_root()
-    lifetime = AuthoritySettings.read(configuration.config).root_cert_ttl / SECOND
-    if active is None or not root_records.is_due_for_replacement(active, lifetime, now):
-        return
-    if not _has_generated(provider, configuration, active):
-        return
-    next_root = await provider.next_root(root_records.successor_begins(active, lifetime, now))
+    assert active is not None
+    next_root = await provider.next_root(root_records.successor_begins(active, _root_lifetime(configuration), now))
     root = root_record(next_root.certificate, configuration.provider, configuration.cluster_id)
     if (state.configuration(), state.roots()) != (configuration, roots):
         raise Unavailable("the CA was changed in the meantime")
@@ -59,9 +64,13 @@ async def end_replacement(state: CAState, now: float) -> None:
     provider = await state.provider(configuration) if configuration.provider == "consul" else None
     if isinstance(provider, BuiltinCA) and _has_generated(provider, configuration, successor):
         await state.store_roots(root_records.with_active(state.roots(), replace(successor, active=True), now))
-        _log.info("The certificate authority has replaced its root, which was near its end")
+        _log.info("The certificate authority has replaced its root")
     else:
         await state.store_roots([root for root in state.roots() if root.id != successor.id])
+
+
+def _root_lifetime(configuration: CAConfiguration) -> float:
+    return AuthoritySettings.read(configuration.config).root_cert_ttl / SECOND
 
 
 def _has_generated(provider: BuiltinCA, configuration: CAConfiguration, root: CARoot) -> bool:

@@ -28,7 +28,7 @@ from txconsul.connect.ca import root_records
 from txconsul.connect.ca.ca_settings import changes_key
 from txconsul.door.door_context import Ask
 from txconsul.door.method_registry import call_method
-from txconsul.errors import InvalidRequest, TxconsulError
+from txconsul.errors import InvalidRequest, TxconsulError, Unavailable
 from txconsul.interfaces import ICAProvider
 from txconsul.language.duration import SECOND
 from txconsul.leader.mesh.ca import RETRY_SECONDS, CertificateAuthority
@@ -150,6 +150,12 @@ class SecondaryAuthority(CertificateAuthority):
     def _old_roots(self) -> set[str]:
         listed = {root.id for root in self._primary_roots}
         return super()._old_roots() - listed if listed else set()  # otherwise it is not known which are in use
+
+    async def _distrust(self, root_id: str, closing_mark: int) -> None:
+        """Refuse while the primary may still list the old roots, since they would be copied again."""
+        if len(self._primary_roots) != 1:
+            raise Unavailable("this datacenter has not seen the primary datacenter drop the old roots")
+        await super()._distrust(root_id, closing_mark)
 
     # ---- the intermediate certificate ----
 

@@ -64,6 +64,7 @@ ALWAYS = {
         Operator.ServerTimeline""",
     "operator:write": """
         Agent.ForceLeave ConnectCA.ConfigurationGet ConnectCA.ConfigurationSet ConnectCA.SignIntermediate
+        ConnectCA.ReplaceKey ConnectCA.Distrust ConnectCA.RotationProgress ConnectCA.ConnectedProxies
         FederationState.Apply Operator.RaftRemovePeerByAddress Operator.RaftRemovePeerByID Operator.TransferLeader
         Operator.AutopilotSetConfiguration Operator.DismissServer Operator.FeatureGateSet Operator.ConfirmSource
         Operator.CompareStates Operator.StateDigests""",

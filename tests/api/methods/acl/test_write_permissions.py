@@ -63,6 +63,9 @@ NOT_SAMPLED = {
     "they change agents and their authority, with acl:write; see tests/agent/secure": (
         *("Operator.RemoveAgent", "Operator.RotateAuthority"),
     ),
+    "they change only the mesh's roots and keys, with operator:write; see test_lockout": (
+        *("ConnectCA.ReplaceKey", "ConnectCA.Distrust"),
+    ),
     "it needs the agent's own token; see tests/leader/secure/test_name_takeover": ("Operator.ReportPresence",),
     "they issue certificates, and only count serial numbers": (
         *("AutoEncrypt.Sign", "ConnectCA.Leaf", "ConnectCA.Sign", "ConnectCA.SignIntermediate"),

@@ -16,8 +16,9 @@ Source: Consul's documentation of C{/v1/agent/connect/ca/leaf}.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Container, Iterator
 from functools import partial
+from math import inf
 
 from msgspec.structs import replace
 from twisted.application.service import Service
@@ -29,7 +30,7 @@ from twisted.python.failure import Failure
 
 from txconsul.agent.cache.leaves.leaf_requests import SigningContext, Subject, key_and_request
 from txconsul.agent.cache.leaves.stored_leaves import StoredLeaves
-from txconsul.agent.cache.leaves.trusted_keys import TrustedKeys
+from txconsul.agent.cache.leaves.trusted_keys import TrustedKeys, roots_digest
 from txconsul.api.methods.mesh import ca
 from txconsul.basics.backoff import Backoff
 from txconsul.basics.sized_cache import Budget, Held, SizedCache
@@ -121,7 +122,11 @@ class _CachedLeaf:
 
 
 class LeafCertificates(Service):
-    """All leaf certificates of an agent. The first of them starts the query for the CA's roots."""
+    """
+    All leaf certificates of an agent. The first of them starts the query for the CA's roots.
+
+    @ivar rotated_at: when the roots last changed, or a certificate was replaced by one that another key has signed.
+    """
 
     _log = Logger("txconsul.agent")
 
@@ -174,6 +179,7 @@ class LeafCertificates(Service):
         self._stored = stored
         self._signer, self._trusted = "", TrustedKeys(())
         self._first_roots_until = 0.0
+        self.rotated_at = -inf
         if stored is not None:
             stored.listen(self._save_all)
 
@@ -460,7 +466,9 @@ class LeafCertificates(Service):
         valid_from, valid_until = (
             unpack_time(moment) / SECOND - self._offset for moment in (issued.valid_after, issued.valid_before)
         )
-        leaf.signer = authority_key_id(read_certificate(issued.cert_pem))
+        signer_before, leaf.signer = leaf.signer, authority_key_id(read_certificate(issued.cert_pem))
+        if signer_before not in ("", leaf.signer):
+            self.rotated_at = now
         if self._signer not in ("", leaf.signer) and not _is_of(issued, self._roots.trust_domain):
             leaf.life.root(leaf.signer, now)  # the roots of another cluster are no reason to renew it early
         leaf.life.signed(leaf.signer, valid_from, valid_until, now)
@@ -549,6 +557,29 @@ class LeafCertificates(Service):
 
     # ---- the CA ----
 
+    def renewal_problems(self, digest: str, registered: Container[str]) -> Iterator[str]:
+        """
+        Say what lacks the roots with this L{roots_digest}, or a certificate under the active one.
+
+        A certificate whose token is refused counts only for the agent itself, and for a C{registered} service that has
+        no other. Otherwise that of a leaked token would be awaited until it expires.
+        """
+        if self._cached and roots_digest(self._roots.roots) != digest:
+            yield "does not have the present roots"
+            return
+        now, active = self._clock.seconds(), TrustedKeys(root for root in self._roots.roots if root.active)
+        permitted = {subject.service for subject, leaf in self._cached.items() if not leaf.is_refused}
+        for subject, leaf in self._cached.items():
+            if leaf.issued is None or not leaf.life.valid(now) or leaf.signer == self._signer:
+                continue
+            if active.covers(leaf.signer, leaf.issued.cert_pem):
+                continue
+            name = subject.service or ("the mesh gateway" if subject.is_mesh_gateway else "the agent itself")
+            if not leaf.is_refused:
+                yield f"{name} waits for a new certificate" + (f" ({leaf.failure})" if leaf.failure else "")
+            elif leaf.changed or (subject.service in registered and subject.service not in permitted):
+                yield f"the token of {name} is refused"
+
     def _follow_roots(self) -> None:
         if self._watching is None:
             warn = partial(self._log.debug, "Cannot get the CA's roots: {error}")
@@ -566,10 +597,13 @@ class LeafCertificates(Service):
         if self._stored is not None:
             self._stored.delete_unusable(self._trusted, self._signing_context.now())
         if changed:
+            self.rotated_at = self._clock.seconds()
             for leaf in self._cached.values():
                 if leaf.is_loaded and leaf.issued is not None and not _is_of(leaf.issued, roots.trust_domain):
                     self._discard(leaf)
                 leaf.life.root(self._signer, self._clock.seconds())
+                if not leaf.idle and leaf.issued is not None and not self._is_usable(leaf):  # its root was dropped
+                    leaf.life.want(self._clock.seconds())
                 leaf.driver.schedule_drain()
                 self._notify(leaf)
             if self._stored is not None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from contextlib import suppress
+from hashlib import sha256
 from typing import cast
 
 from cryptography import x509
@@ -19,6 +20,11 @@ from txconsul.connect.ca.certificate_parsing import (
     signing_key_id,
 )
 from txconsul.records.mesh.ca import CARoot
+
+
+def roots_digest(roots: Iterable[CARoot]) -> str:
+    """Return a short text that differs if other roots are trusted, another is active, or its closing mark differs."""
+    return sha256(repr(sorted((root.id, root.active, root.name) for root in roots)).encode()).hexdigest()[:16]
 
 
 class TrustedKeys:

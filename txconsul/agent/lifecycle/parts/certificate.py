@@ -95,6 +95,7 @@ def add_certificate(
         ),
         acceptance=AcceptanceCheck(configuration.datacenter, cluster.dialer, basic.clock),
     )
+    cluster.dialer.on_tls_error = certificate.on_tls_error
     certificate.setServiceParent(basic.parent)
     return certificate
 

@@ -29,7 +29,7 @@ from txconsul.api.http.route_definition import (
     render_result,
     render_value,
 )
-from txconsul.api.methods.mesh import ca
+from txconsul.api.methods.mesh import ca, ca_rotation
 from txconsul.api.methods.mesh.ca import StateReadOnly
 from txconsul.door.read_responses import ReadResponse
 from txconsul.errors import BadRequest
@@ -39,6 +39,7 @@ from txconsul.net.http_server.response import HTTPResponse
 from txconsul.records.base import OMIT_JSON, Record, Uint
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.mesh.ca import CAConfiguration, CARequest
+from txconsul.records.mesh.ca_rotation import CARotationRequest, DistrustRequest
 from txconsul.records.mesh.certificate_requests import IndexedCARoots, LeafRequest
 
 #: RFC 8555, 9.1.
@@ -130,6 +131,15 @@ def _translate_state_error(reason: Failure) -> NoReturn:
     reason.raiseException()
 
 
+def _rotation_request(api: API, call: RouteCall, request: Request) -> CARotationRequest:
+    return CARotationRequest(datacenter=datacenter(api, call.target), token=call.context.token)
+
+
+def _distrust_request(api: API, call: RouteCall, request: Request) -> DistrustRequest:
+    body = read_body(DistrustRequest, request.body)
+    return msgspec.structs.replace(body, datacenter=datacenter(api, call.target), token="")
+
+
 ROUTES = [
     Route(
         b"/v1/connect/ca/roots", {"GET": reads(ca.roots, _roots_request, _render_roots, IGNORED, meta_on_error=True)}
@@ -140,6 +150,17 @@ ROUTES = [
             "GET": reads(ca.configuration, of_datacenter, tenancy=IGNORED),
             "PUT": Action(_set_configuration, None, IGNORED),
         },
+    ),
+    Route(
+        b"/v1/connect/ca/rotation",
+        {
+            "GET": calls(ca_rotation.progress, _rotation_request, tenancy=IGNORED),
+            "PUT": calls(ca_rotation.replace_key, _rotation_request, render_nothing, tenancy=IGNORED),
+        },
+    ),
+    Route(
+        b"/v1/connect/ca/distrust",
+        {"PUT": calls(ca_rotation.distrust, _distrust_request, render_nothing, tenancy=IGNORED)},
     ),
     Route(b"/v1/agent/connect/ca/leaf/", {"GET": calls(ca.leaf, _with_token, _render_leaf, _leaf_request, BOTH)}),
     Route(b"/v1/agent/connect/ca/roots", {"GET": reads(ca.roots, _cached_roots_request, tenancy=IGNORED, cached=True)}),

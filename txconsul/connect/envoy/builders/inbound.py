@@ -11,6 +11,7 @@ from collections.abc import Mapping, Sequence
 
 from msgspec.structs import replace
 
+from txconsul.connect.ca.root_records import active_closing_mark
 from txconsul.connect.envoy.builders.allowed_certificates import allowed_ids, allows_any
 from txconsul.connect.envoy.builders.ambiguous_certificates import ambiguity_filters
 from txconsul.connect.envoy.builders.filters import (
@@ -111,7 +112,7 @@ def add_inbound_roots(
     """
     if protocol not in HTTP_LIKE:
         peers = [one for one in peers if allows_any(intentions, one.name, default_allow=out.options.default_allow)]
-    return add_roots(out, roots, peers)
+    return add_roots(out, roots, peers, active_closing_mark(roots.roots))
 
 
 def inbound_filter_chain(

@@ -58,18 +58,19 @@ def _add_certificate(out: Output, name: str, chain: str, key: str) -> None:
     out.add(SECRET, {"name": name, "tls_certificate": certificate})
 
 
-def add_roots(out: Output, roots: IndexedCARoots, peers: Sequence[PeerTrust] = ()) -> str:
+def add_roots(out: Output, roots: IndexedCARoots, peers: Sequence[PeerTrust] = (), closing_mark: int = 0) -> str:
     """
     Add the secret with the roots of this cluster; with peers, one that has their roots as well.
 
     @return: its name. It changes with the peers, so that Envoy drains the connections of a peer that loses its access.
+        It also changes with the C{closing_mark}, when old roots are dropped.
     """
-    own = [root.root_cert for root in roots.roots]
+    own, name = [root.root_cert for root in roots.roots], f"{ROOTS}@{closing_mark}" if closing_mark else ROOTS
     if not peers:
-        out.part(_add_trusted, f"secret {ROOTS}", ROOTS, own)
-        return ROOTS
+        out.part(_add_trusted, f"secret {name}", name, own)
+        return name
     bundles = {peer.trust_domain: [*peer.root_pems] for peer in peers}
-    name = "+".join([ROOTS, *sorted(bundles)])
+    name = "+".join([name, *sorted(bundles)])
     out.part(_add_trust_domains, f"secret {name}", name, {roots.trust_domain: own, **bundles})
     return name
 
