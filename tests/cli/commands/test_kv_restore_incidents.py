@@ -9,6 +9,7 @@ from tests.agent.cluster.histories import EVENTS, HistoryTestCase
 from tests.agent.grpc_services.calling import ROOT
 from tests.cli.invoking import invoke
 from txconsul.api.methods.history import page
+from txconsul.records.kv.events import KVEvent
 from txconsul.state.kv_events import changes, large_writes
 from txconsul.testing.memory_agent import BEGAN_UTC
 
@@ -72,6 +73,21 @@ class ExpiryTests(IncidentTestCase):
             self.command(0, "kv", "restore", "-overwrite", at, "a")
             self.assertApproximates(self.expiry(), expiry, 100)
             self.assertIn("1 unchanged", self.command(0, "kv", "restore", at, "a"))
+
+    def test_rowWithoutExpiry(self):
+        """A write of an expiring key can be undone although its event, like those of 0.16.0, lacks the expiry."""
+        self.write("kv/a", b"old")
+        self.patch(changes, "KVEvent", lambda expires_at, **fields: KVEvent(**fields))
+        self.write("txconsul/kv/a?ttl=1h", b"new")
+        self.command(0, "undo", self.last("kind=key"))
+        self.assertEqual((self.value("a"), self.expiry()), (b"old", 0))
+
+    def test_laterExpiry(self):
+        """A write is not undone if its key has got an expiry since."""
+        self.write("kv/a", b"1")
+        index = self.last("kind=key")
+        self.write("txconsul/kv/a?ttl=1h", b"1")
+        self.command(2, "undo", index)
 
     def test_renewed(self):
         """A key that was renewed beyond its former expiry stays, and the output says so."""

@@ -8,12 +8,14 @@ from unittest.mock import patch
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.state.driving import Driven
+from txconsul.basics.steps import finish
 from txconsul.errors import Corrupt, DiskFailed, EventsGone, IndexNotReached, Unavailable
 from txconsul.records.command import Command
 from txconsul.records.kv.keys import DirEntry
 from txconsul.records.raft.log import Entry
 from txconsul.records.txn import TxnKVOp, TxnOp, TxnRequest
 from txconsul.state.kv_events import changes as kv_events
+from txconsul.state.kv_events import large_writes
 from txconsul.state.kv_events.history import READ_ENTRIES_MAX, SIZE_UNIT, EventHistory, HistoryLimits
 from txconsul.state.kv_events.publisher import WOKEN_AT_ONCE, Feed, PrefixReaders
 from txconsul.storage.memory import MemoryDisk, MemoryLogStore
@@ -180,6 +182,45 @@ class EventsTests(SynchronousTestCase):
             self.following.kv("set", b"b", b"%d" % index)
             self.assertEqual([event[0] for event in self.following.events(index)], [index + 1])
             self.patch(kv_events, limit, 1 << 20)
+
+
+class LargeWriteTests(SynchronousTestCase):
+    """A write of over two keys is large."""
+
+    def setUp(self) -> None:
+        self.patch(kv_events, "EVENTS_MAX", 2)
+        self.following = Following()
+
+    def delete_tree(self, keys: int) -> int:
+        """Write and delete some keys, and return the deletion's index."""
+        for number in range(keys):
+            self.following.kv("set", b"a/%d" % number, b"1")
+        self.following.kv("delete-tree", b"a/")
+        return self.following.index
+
+    def test_steps(self) -> None:
+        """Applying a large deletion encodes none of its events, and each later step encodes one piece."""
+        self.patch(large_writes, "PIECE_EVENTS", 4)
+        self.delete_tree(10)
+        (steps,) = self.following.later
+        with patch.object(kv_events, "KVEvent", wraps=kv_events.KVEvent) as event:
+            self.assertEqual([event.call_count for _ in steps][:3], [4, 8, 10])
+
+    def test_waiting(self) -> None:
+        """A large write is not kept while too many others wait for their steps."""
+        self.patch(large_writes, "WAITING_MAX", 2)
+        indexes = [self.delete_tree(3) for _ in range(3)]
+        kept = [finish(self.following.history.large.pieces(index)) is not None for index in indexes]
+        self.assertEqual(kept, [True, True, False])
+
+    def test_trimmed(self) -> None:
+        """A large write leaves the memory when its entry leaves the history."""
+        self.following = Following(limits=HistoryLimits(entries=1))
+        index, history = self.delete_tree(3), self.following.history
+        self.assertTrue(finish(history.large.pieces(index)))
+        self.following.kv("set", b"b", b"1")
+        history.trim()
+        self.assertIsNone(finish(history.large.pieces(index)))
 
 
 class HistoryTests(SynchronousTestCase):

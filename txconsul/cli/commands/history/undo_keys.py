@@ -7,7 +7,7 @@ import time
 from txconsul.cli.api_client import APIClient, StatusError
 from txconsul.cli.command_call import Call, Failed
 from txconsul.cli.commands.history.undo_outcomes import ChangedSince, cannot_undo, warn_of_sets
-from txconsul.cli.commands.history_requests import Row
+from txconsul.cli.commands.history_requests import Row, read_changes
 from txconsul.cli.commands.kv.former_keys import entry_of
 from txconsul.cli.commands.kv.restorer import KeyRestorer, KeyResult, PresentKey, list_present, name_of, read_present
 from txconsul.cli.commands.sets.record_format import RECORDS
@@ -36,7 +36,7 @@ def undo_keys(call: Call, client: APIClient, rows: list[Row]) -> bool:
     if not pending:
         return False
     for name, row in pending.items():
-        if not (_is_as(present[name], row, row["After"]) or _has_expired(present[name], row)):
+        if not (_is_as_after(client, present[name], row) or _has_expired(present[name], row)):
             raise ChangedSince(
                 f"The key {go_quoted(name)} has changed since. Nothing was written.\n"
                 f"To get other keys back, use: txconsul kv restore -before={row['Index']} PREFIX"
@@ -75,6 +75,18 @@ def _is_as(present: PresentKey, row: Row, content: Content | None) -> bool:
         return not present.digest
     entry = entry_of(row, content)
     return present.is_as(entry) and present.is_locked == PresentKey.of(entry).is_locked
+
+
+def _is_as_after(client: APIClient, present: PresentKey, row: Row) -> bool:
+    """Return whether a key is as its change has left it. The rows of 0.16.0 lack the expiry that a write has set."""
+    if _is_as(present, row, after := row["After"]):
+        return True
+    may_lack_expiry = after and "ExpiresAt" not in after and _is_as(present._replace(expires_at=0), row, after)
+    name = name_of(entry_of(row, {}))
+    return (
+        bool(may_lack_expiry)
+        and next(read_changes(client, kind=KEY, name=name, after=str(row["Index"]), limit="1"), None) is None
+    )
 
 
 def _has_expired(present: PresentKey, row: Row) -> bool:
