@@ -2,8 +2,16 @@
 
 import errno
 
+from twisted.internet.address import IPv4Address
 from twisted.internet.defer import TimeoutError as DeferredTimeout
-from twisted.internet.error import ConnectError, ConnectionRefusedError, DNSLookupError, NoRouteError, TimeoutError
+from twisted.internet.error import (
+    ConnectError,
+    ConnectingCancelledError,
+    ConnectionRefusedError,
+    DNSLookupError,
+    NoRouteError,
+    TimeoutError,
+)
 from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -24,6 +32,7 @@ class DialErrorTests(SynchronousTestCase):
             (OSError(errno.EHOSTUNREACH, "x"), "dial tcp h:1: connect: no route to host"),
             (TimeoutError(), "dial tcp h:1: i/o timeout"),
             (DeferredTimeout(), "dial tcp h:1: i/o timeout"),
+            (ConnectingCancelledError(IPv4Address("TCP", "h", 1)), "dial tcp h:1: operation was canceled"),
             (DNSLookupError(), "dial tcp h:1: lookup h: no such host"),
             (ConnectError(string="odd"), "dial tcp h:1: An error occurred while connecting: odd."),
             (ValueError("x"), None),

@@ -57,6 +57,8 @@ def dial_error(reason: Failure, target: str, host: str = "") -> str | None:
         why = "connect: connection refused"
     elif reason.check(TimeoutError, DeferredTimeout):
         why = TIMED_OUT
+    elif reason.check(ConnectingCancelledError):  # its own text is only the address, as a Python object
+        why = "operation was canceled"
     elif reason.check(DNSLookupError):
         why = lookup_error(reason.value, host)
     elif reason.check(OverflowError):  # the catalog accepts any number
