@@ -114,6 +114,7 @@ class ConfirmationTests(WindowTestCase):
         second.kill()
         self.sees("dc1 has no leader")
         self.sees("No change can take effect now.")
+        self.gone_agents()
         self.saved_changes()
         self.last_without_leader()
         self.killed_server(second.name)
@@ -146,6 +147,11 @@ class ConfirmationTests(WindowTestCase):
             return self.browser.execute_script(NOTE) == transferred
 
         until(is_confirmed, self.text)
+
+    def gone_agents(self) -> None:
+        """The overview counts the killed server as failed, although no leader updates its check."""
+        self.open("")
+        self.until(lambda _: re.search(r"Nodes\s+3\s+of 5 healthy", self.text()), "the number of healthy nodes")
 
     def last_without_leader(self) -> None:
         """The warning about the last instance counts the maintenance of the other, which only the agent has saved."""
@@ -194,15 +200,12 @@ class ConfirmationTests(WindowTestCase):
             self.sees("mail is not registered at its agent", "txconsul services register")
 
     def forced_agents(self, server: str) -> None:
-        """Gossip alone removes neither a vote nor a node."""
-        for page, remains in (
-            (f"members?filter={server}", "keeps its vote until there is a leader"),
-            ("nodes/client2", "stay registered until there is a leader"),
-        ):
-            self.open(f"dc1/{page}")
-            self.sees("dc1 has no leader")
-            self.activate("Force leave…")
-            self.assertIn(remains, self.confirm("Force it to leave")[1])
+        """A server cannot be forced to leave, and gossip alone removes no node."""
+        self.open(f"dc1/members?filter={server}")
+        self.is_disabled("Force leave…", "Without a leader, no server can be removed.")
+        self.assertIn(
+            "stay registered until there is a leader", self.act("nodes/client2", "Force leave…", "Force it to leave")[1]
+        )
 
     def saved_changes_take_effect(self) -> None:
         """With a leader, the catalog gets what the agent has saved."""

@@ -66,7 +66,7 @@ class InvitationTests(WindowTestCase):
         self.assertEqual(len(self.api("GET", "invitations")), 1)
         self.click("Delete the invitation")
         self.sees("The invitation for 2 more client agents is deleted.")
-        self.until(lambda _: "Open invitations" not in self.text())
+        self.until(lambda _: "Invitations" not in self.text())
         self.assertEqual(self.api("GET", "invitations"), [])
 
         self.choose("Role", "First server of a new datacenter")
@@ -81,11 +81,21 @@ class InvitationTests(WindowTestCase):
         self.advice_for_datacenters()
         self.start("three", self.own_address()[0], "-server", "-datacenter=dc2", TXCONSUL_INVITATION=line)
         self.datacenter_from_secondary()
+        self.used_invitation()
 
     def advice_for_datacenters(self):
         """The page of datacenters advises an invitation."""
         self.open("dc1/datacenters")
         self.sees("No other datacenter has joined. To add one, create an invitation")
+
+    def used_invitation(self):
+        """An invitation that is used up can be deleted."""
+        self.open("dc1/members")
+        self.click("Add an agent")
+        self.sees("For the first server of dc2", "used up")
+        self.click_at(".invitations li button")
+        self.click("Delete the invitation")
+        self.comes(lambda: self.api("GET", "invitations"), [])
 
     def datacenter_from_secondary(self):
         """The pages of a secondary datacenter say that the primary has such an invitation, and can delete it."""

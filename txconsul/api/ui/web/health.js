@@ -135,7 +135,8 @@ export function cause(row) {
   if (row.Status === "maintenance") return row.Reason;
   if (row.Status === "failed") return "Its agent does not respond";
   if (row.Check === GOSSIP_CHECK) return `Node ${row.Node} has failed`;
-  return row.Sidecars === row.Critical + row.Warning ? `Sidecar: ${row.Check}` : row.Check;
+  const text = row.Sidecars === row.Critical + row.Warning ? `Sidecar: ${row.Check}` : row.Check;
+  return row.Sidecars > 0 && isUnavailable(row) ? `${text} · DNS still serves it` : text;
 }
 
 const countsOf = ({ Instances, Critical, Warning, Maintenance }) => ({

@@ -39,7 +39,7 @@ export function useUnseen() {
 export const hasJobsOfLeader = (summary) => Boolean(summary?.Jobs?.some((job) => job.Node === summary.Leader));
 
 // The number of instances that get requests. row: a service of useFailing or of healthByChecks.
-export const servingOf = (row) => row.Serving ?? row.Instances - row.Critical - row.Maintenance;
+const servingOf = (row) => row.Serving ?? row.Instances - row.Critical - row.Maintenance;
 export const isUnavailable = (row) => servingOf(row) <= 0;
 
 // The worst of the failing services and nodes, and how many there are.

@@ -29,12 +29,13 @@ function keyPaths(dc, search) {
 
 const servicePaths = (dc) => [url`/v1/internal/ui/services?dc=${dc}`];
 
-// All instances would be too many to read, so the servers select them. Those whose IDs only repeat the name of their
-// service are found by that name.
+// All instances would be too many to read, so the servers select them. Most IDs repeat the name of their service, so a
+// part of such a name finds only an ID that equals it, and the whole name finds only the service.
 function instancePaths(dc, search, [, services]) {
   const [word] = search.toLowerCase().split(/\s+/);
-  if (search.length < LETTERS_MIN || !services.texts || services.texts.some((name) => name.includes(word))) return [];
-  const pattern = word.replace(/[!-/:-@[-^`{-~]/g, (sign) => `\\x${sign.charCodeAt(0).toString(16)}`);
+  if (search.length < LETTERS_MIN || !services.texts || services.texts.includes(word)) return [];
+  const text = word.replace(/[!-/:-@[-^`{-~]/g, (sign) => `\\x${sign.charCodeAt(0).toString(16)}`);
+  const pattern = services.texts.some((name) => name.includes(word)) ? `^${text}$` : text;
   return [url`/v1/internal/ui/nodes?dc=${dc}&filter=${`Services.ID matches \`(?i)${pattern}\``}`];
 }
 
@@ -79,7 +80,7 @@ export const KINDS = [
   {
     title: "Nodes",
     paths: (dc) => [url`/v1/catalog/nodes?dc=${dc}`],
-    textOf: (node) => `${node.Node} ${node.Address}`,
+    textOf: (node) => `${node.Node}\n${node.Address}`,
     describe: (dc, { Node, Address }) => ({ name: Node, note: Address, icon: "nodes", to: address(dc, "nodes", Node) }),
     all: (dc) => address(dc, "nodes"),
   },
@@ -127,8 +128,8 @@ export async function readFirstAllowed(kind, paths) {
 // Lower is better: the whole name, its beginning, the beginning of a part, anywhere. Then shorter ones.
 function scoreOf(text, word) {
   const at = text.indexOf(word);
-  const isWhole = at === 0 && (text.length === word.length || text[word.length] === " ");
-  const place = isWhole ? 0 : at === 0 ? 1 : "/-_. ".includes(text[at - 1]) ? 2 : 3;
+  const isWhole = at === 0 && (text.length === word.length || text[word.length] === "\n");
+  const place = isWhole ? 0 : at === 0 ? 1 : "/-_. \n".includes(text[at - 1]) ? 2 : 3;
   return place + 1 - 1 / text.length;
 }
 

@@ -1,9 +1,9 @@
 // The records in which sets list their objects. cli/commands/sets/record_format.py describes them.
-import { bytesOf, url } from "../data/api.js";
-import { readEvenIfStale } from "../data/live.js";
+import { bytesOf, send, url } from "../data/api.js";
+import { isFiltered } from "../data/live_query.js";
 import { sha256 } from "./sha256.js";
 
-const RECORDS = "txconsul/sets/";
+export const RECORDS = "txconsul/sets/";
 const FORMAT = 1;
 const ROW_BYTES = 12;
 const DIGEST_COLUMNS = 8;
@@ -41,9 +41,28 @@ async function decode({ Key, Value }) {
   return { set: Key.split("/")[2], keyPrefix: String(KeyPrefix), digests };
 }
 
-// The records of one folder of all sets, as {set, keyPrefix, digests}. Those that are damaged are left out.
-export async function readRecords(dc, folder) {
-  const entries = await readEvenIfStale(url`/v1/kv/${RECORDS}?dc=${dc}&recurse`);
+// {entries, isPartial}: the keys at a path, and whether there are more that the token may not read.
+async function readEntries(path) {
+  const response = await send(`${path}&stale`).catch((error) => (error.status === 404 ? error : Promise.reject(error)));
+  return { entries: response.ok ? await response.json() : [], isPartial: isFiltered(response.headers) };
+}
+
+// Where a token may not list all records, it may still read those of some sets.
+async function readAllOrSome(dc, folder, likelySets) {
+  try {
+    return await readEntries(url`/v1/kv/${RECORDS}?dc=${dc}&recurse`);
+  } catch (error) {
+    if (error.status !== 403) throw error;
+    const reads = likelySets.map((set) => readEntries(url`/v1/kv/${`${RECORDS}${set}/${folder}`}?dc=${dc}`));
+    return { entries: (await Promise.allSettled(reads)).flatMap(({ value }) => value?.entries || []) };
+  }
+}
+
+// {records, isPartial}: the records of one folder of all sets, as {set, keyPrefix, digests}, and whether the token is
+// known to miss some. Those that are damaged are left out.
+export async function readRecords(dc, folder, likelySets = []) {
+  const { entries, isPartial } = await readAllOrSome(dc, folder, likelySets);
   const wanted = entries.filter(({ Key }) => Key.split("/").slice(3).join("/") === folder);
-  return (await Promise.allSettled(wanted.map(decode))).map((result) => result.value).filter(Boolean);
+  const records = (await Promise.allSettled(wanted.map(decode))).map((result) => result.value).filter(Boolean);
+  return { records, isPartial };
 }

@@ -32,7 +32,7 @@ async function readCurrent({ dc, what, id, isGlobal }) {
   } catch (error) {
     if (error.status !== 404 && !isMissingToken(error)) throw error;
     tryNow(); // the form then offers to create it again
-    throw new APIError(error.status, `This ${what.replace("-", " ")} no longer exists. Nothing was saved.`);
+    throw new APIError(error.status, `This ${what.replace("-", " ")} no longer exists. Nothing was changed.`);
   }
 }
 
@@ -185,12 +185,16 @@ export function Form({ editor, name, back, after, readOnly, actions, children })
       <button class="main" disabled=${Boolean(reason)} title=${reason || null}>${id ? "Save…" : "Save"}</button></div></form>`;
 }
 
-// text: what follows from deleting the object.
+// text: what follows from deleting the object. Only the version that was shown before the question is deleted.
 export function Delete({ editor, name, back, text, unavailable }) {
-  const { dc, what, id, draft } = editor;
+  const { dc, what, id, draft, stored } = editor;
   const run = async () => {
     const warnings = `${await warningForOwnToken(editor, {})} ${await warningForSet(dc, what, editor.marked)}`;
     if (!(await askToConfirm(`Delete ${name}?`, `${text} ${warnings}`, "Delete"))) return;
+    if (textOf(withoutMark(await readCurrent(editor))) !== textOf(stored)) {
+      tryNow();
+      return notify(`Not deleted: the ${what.replace("-", " ")} was changed meanwhile.`, "warning");
+    }
     const response = await send(url`/v1/acl/${what}/${id}?dc=${dc}`, { method: "DELETE" });
     const warning = response.headers.get("X-Consul-Warning");
     draft.done();

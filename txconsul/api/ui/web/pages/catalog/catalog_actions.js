@@ -3,7 +3,8 @@
 // An agent owns the services and checks of its node, and undoes other changes of them in the catalog within minutes.
 // So the catalog is written only for a node without a running agent. For another agent's node, the page has a command.
 //
-// An action: {label, needs, orNeeds, question, asksReason, stops, run, done}, or {label, unavailable, command}.
+// An action: {label, needs, orNeeds, question, asksReason, stops, leaver, run, done}, or {label, unavailable, command}.
+// leaver: the node whose agent it forces to leave.
 // stops: {node, id} of what then gets no requests. Without "done", "run" itself tells the result.
 import { html, useState } from "../../vendor/preact-htm.js";
 import { Action } from "../../action.js";
@@ -14,7 +15,7 @@ import { agentState, maintenanceOf, ownChecks } from "../../instances.js";
 import { keptCredentials, options } from "../../options.js";
 import { usePermissions } from "../../data/permission_checks.js";
 import { address, go } from "../../router.js";
-import { forceToLeave } from "../cluster/force_leave.js";
+import { forceToLeave, useRefusalToLeave } from "../cluster/force_leave.js";
 import { atOwnAgent, confirmByCatalog, isServersService, maintenanceID, servesPage } from "./agent_changes.js";
 import { warningAboutLast } from "./last_instances.js";
 
@@ -231,6 +232,7 @@ function forceLeave(dc, node, isServer) {
   return {
     label,
     needs: [["operator", "write"]],
+    leaver: node,
     question: [
       `Force ${node} to leave?`,
       `The other agents stop trying to reach it, and it is deregistered with its instances.${server} It can join again.${keptCredentials}`,
@@ -268,11 +270,12 @@ export function actionsOfNode(dc, node, changes) {
 function ReasonQuestion({ question: [title, text, verb], reason, end }) {
   const submit = (event) => {
     event.preventDefault();
-    end(event.target.elements.reason.value);
+    end(event.target.elements.reason.value.trim());
   };
   return html`<${Modal} label=${title} onClose=${() => end(null)}><form method="post" onSubmit=${submit}>
     <h2>${title}</h2><p>${text}</p>
-    <label class="field">Reason<input name="reason" required autofocus maxlength="300" defaultValue=${reason} /></label>
+    <label class="field">Reason<input name="reason" required autofocus maxlength="300"
+      pattern=".*\\S.*" title="Say why. Spaces alone are no reason." defaultValue=${reason} /></label>
     <div class="actions"><button type="button" onClick=${() => end(null)}>Cancel</button>
       <button class="main">${verb}</button></div></form><//>`;
 }
@@ -282,6 +285,7 @@ function Button({ dc, action }) {
   const [asking, setAsking] = useState(null);
   const [first, second] = [usePermissions(dc, needs), usePermissions(dc, orNeeds || [])];
   const missing = orNeeds && second.all ? "" : first.missing;
+  const refusal = useRefusalToLeave(dc, action.leaver);
   // Resolves to the reason, or to null if the user cancels.
   const ask = async (warning, reason) => {
     const [title, consequences, verb] = question;
@@ -307,7 +311,7 @@ function Button({ dc, action }) {
     return false;
   };
   return html`<${Action} dc=${dc} kind=${label.includes("maintenance") ? "" : "danger"} done=${done}
-      unavailable=${unavailable ? `${unavailable} Run on ${where}: ${command}` : missing}
+      unavailable=${unavailable ? `${unavailable} Run on ${where}: ${command}` : refusal || missing}
       run=${askAndRun}>${label}<//>
     ${asking && html`<${ReasonQuestion} ...${asking} />`}`;
 }

@@ -18,10 +18,13 @@ const LIFETIMES = { "10m": "10 minutes", "1h": "1 hour", "24h": "1 day", "168h":
 
 const choices = (names) => Object.entries(names).map(([value, name]) => html`<option value=${value}>${name}</option>`);
 
+const isUsedUp = ({ Used, Uses }) => Used >= Uses;
+
 // "3 more servers"
 function agentsOf({ Role, Datacenter, Uses, Used }) {
   if (Role === "datacenter") return `the first server of ${Datacenter}`;
-  return plural(Uses - Used, `${Used ? "more " : ""}${Role === "server" ? "server" : "client agent"}`);
+  const agent = Role === "server" ? "server" : "client agent";
+  return Used && Used < Uses ? plural(Uses - Used, `more ${agent}`) : plural(Uses, agent);
 }
 
 function flagsOf({ Role, Datacenter }) {
@@ -95,12 +98,12 @@ function InvitationForm({ dc, primary, role, onCreated, onClose }) {
 
 const useInvitations = (dc) => useLive(dc && url`/v1/invitations?dc=${dc}`, { polls: true });
 
-function OpenInvitations({ dc, primary }) {
+function Invitations({ dc, primary }) {
   const { data, error } = useInvitations(dc);
   const ofDatacenters = (useInvitations(primary).data || []).filter(({ Role }) => Role === "datacenter");
   const { run, problem, busy } = useRequest();
   const [note, setNote] = useState(""); // the dialog would cover a note of the page
-  const open = [...(data || []), ...ofDatacenters].filter(({ Used, Uses }) => Used < Uses);
+  const all = [...(data || []), ...ofDatacenters].sort((a, b) => isUsedUp(a) - isUsedUp(b));
   const isInPrimary = (invitation) => ofDatacenters.includes(invitation);
   const remove = async (invitation) => {
     const what = `invitation for ${agentsOf(invitation)}`;
@@ -111,16 +114,16 @@ function OpenInvitations({ dc, primary }) {
     setNote(`The ${what} is deleted.`);
   };
   const row = (invitation) => html`<li key=${invitation.ID}>
-    <div><strong>For ${agentsOf(invitation)}</strong>
+    <div><strong>For ${agentsOf(invitation)}</strong>${isUsedUp(invitation) && html` <span class="tag">used up</span>`}
       <div class="soft">${invitation.Description || invitation.ID.slice(0, 8)} · expires${" "}
         <${Until} time=${invitation.ExpirationTime} />${isInPrimary(invitation) && ` · stored in ${primary}`}</div>
       ${invitation.RemovedAgent && html`<div>The removed agent ${invitation.RemovedAgent} can return with it.</div>`}</div>
     <button type="button" class="small danger" aria-disabled=${busy}
       aria-label=${`Delete the invitation ${invitation.Description || invitation.ID}`}
       onClick=${() => run(() => remove(invitation))}>Delete</button></li>`;
-  if (!open.length && !error && !note) return null;
-  return html`<section class="invitations">${(open.length > 0 || error) && html`<h3>Open invitations</h3>`}
-    ${error && html`<p class="problem">${messageOf(error)}</p>`}${problem}<ul>${open.map(row)}</ul>
+  if (!all.length && !error && !note) return null;
+  return html`<section class="invitations">${(all.length > 0 || error) && html`<h3>Invitations</h3>`}
+    ${error && html`<p class="problem">${messageOf(error)}</p>`}${problem}<ul>${all.map(row)}</ul>
     ${note && html`<p class="note passing below" role="status">${note}</p>`}</section>`;
 }
 
@@ -130,7 +133,7 @@ function InvitationDialog({ dc, role, onClose }) {
   if (invitation) return html`<${Created} invitation=${invitation} primary=${primary} onClose=${onClose} />`;
   return html`<${Modal} label=${TITLE} onClose=${onClose}>
     <${InvitationForm} dc=${dc} primary=${primary} role=${role} onCreated=${setInvitation} onClose=${onClose} />
-    <${OpenInvitations} dc=${dc} primary=${primary} /><//>`;
+    <${Invitations} dc=${dc} primary=${primary} /><//>`;
 }
 
 // role: the one that the dialog starts with.

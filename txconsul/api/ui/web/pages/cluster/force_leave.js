@@ -2,7 +2,8 @@
 import { html } from "../../vendor/preact-htm.js";
 import { Action } from "../../action.js";
 import { read, url, write } from "../../data/api.js";
-import { outage } from "../../data/connection.js";
+import { outage, useOutage } from "../../data/connection.js";
+import { useLive } from "../../data/live.js";
 import { notify } from "../../dialog.js";
 import { keptCredentials } from "../../options.js";
 import { onlyAtHome } from "./cluster_parts.js";
@@ -11,6 +12,18 @@ const [ALIVE, LEFT] = [1, 3]; // Serf's numbers
 // The agent only tells the others, and the leader does the rest. So the result is read this often.
 const READS = 10;
 const PAUSE_MS = 500;
+
+// Only a leader can take a server's vote.
+const NEEDS_LEADER = "Without a leader, no server can be removed.";
+
+const raftPath = (dc) => url`/v1/operator/raft/configuration?dc=${dc}&stale`;
+const readServers = async (dc) => (await read(raftPath(dc))).Servers;
+
+// Why the agent with this name in the LAN pool cannot be forced to leave now; empty if it can, or without a name.
+export function useRefusalToLeave(dc, name) {
+  const { data } = useLive(useOutage() && name && raftPath(dc));
+  return data?.Servers.some(({ Node }) => Node === name) ? NEEDS_LEADER : "";
+}
 
 // Undefined if the pool has no such member.
 async function statusInPool(name, wan) {
@@ -26,8 +39,7 @@ async function whatRemains(dc, name, wan) {
   if (status && status !== LEFT) return `${name} was told to leave, but has not left yet.`;
   if (wan) return "";
   const until = outage.value ? "until there is a leader" : "until the leader removes it";
-  const { Servers: servers } = await read(url`/v1/operator/raft/configuration?dc=${dc}&stale`);
-  if (servers.some((server) => server.Node === name && server.Voter))
+  if ((await readServers(dc)).some((server) => server.Node === name && server.Voter))
     return `${name} has left the gossip pool, but keeps its vote ${until}.`;
   const checks = await read(url`/v1/health/node/${name}?dc=${dc}&stale`);
   return checks?.length ? `${name} has left the gossip pool, but it and its instances stay registered ${until}.` : "";
@@ -37,6 +49,9 @@ async function whatRemains(dc, name, wan) {
 export async function forceToLeave(dc, name, wan = false) {
   if ((await statusInPool(name, wan)) === ALIVE)
     throw new Error(`Nothing was changed: the agent on ${name} is running.`);
+  // The leader may have been lost while the question was open.
+  if (!wan && outage.value && (await readServers(dc)).some(({ Node }) => Node === name))
+    throw new Error(`Nothing was changed. ${NEEDS_LEADER}`);
   await write("PUT", url`/v1/agent/force-leave/${name}` + (wan ? "?wan=1" : ""));
   const look = () =>
     whatRemains(dc, name, wan).catch((error) => `${name} was told to leave. The result is not known: ${error.message}`);
@@ -51,11 +66,12 @@ export async function forceToLeave(dc, name, wan = false) {
 
 // name: in the WAN pool with its datacenter. unavailable: a reason why it cannot be used.
 export function ForceLeave({ dc, name, wan = false, unavailable }) {
+  const refusal = useRefusalToLeave(dc, !wan && name);
   const question = [
     `Force ${name} to leave?`,
     `Do this only if it will not come back. Its node and services are removed from the catalog, and a server loses its vote.${keptCredentials}`,
     "Force it to leave",
   ];
-  return html`<${Action} dc=${dc} needs=${[["operator", "write"]]} unavailable=${unavailable || onlyAtHome(dc)}
+  return html`<${Action} dc=${dc} needs=${[["operator", "write"]]} unavailable=${unavailable || onlyAtHome(dc) || refusal}
     question=${question} run=${() => forceToLeave(dc, name, wan)} kind="danger">Force leave…<//>`;
 }

@@ -7,7 +7,7 @@ import { openLogin, storedToken } from "../../data/token.js";
 import { Current, Sign, Tiles, isDenied, isOld, serversAddress } from "./cluster_parts.js";
 import { useConsulCatalog } from "./consul_catalog.js";
 import { Findings } from "./findings.js";
-import { CatalogTile, FailingCatalog, readsAll } from "./overview_catalog.js";
+import { CatalogTile, FailingCatalog, readsAll, useWithGoneAgents } from "./overview_catalog.js";
 import { BackupTile, Cluster, isUnwell } from "./overview_cluster.js";
 import { Probes } from "./probes.js";
 import { ServersTile } from "./server_state.js";
@@ -125,13 +125,15 @@ export function Overview({ dc }) {
   const doctor = useDiagnosis(dc);
   const worst = useWorstOfCatalog(dc);
   const ofConsul = useConsulCatalog(worst.data === null && dc);
-  const catalog = worst.data === null ? ofConsul : worst;
-  const [diagnosis, failing] = [doctor.data, catalog.data];
+  const stored = worst.data === null ? ofConsul : worst;
+  const diagnosis = doctor.data;
   const summary = diagnosis?.Limited ? null : diagnosis?.Summary;
+  const isCatalogOld = isOld(stored) || summary?.Leader === ""; // only a leader updates the catalog
+  const catalog = useWithGoneAgents(dc, stored, isCatalogOld);
+  const failing = catalog.data;
   const gaps = gapsOf(doctor, catalog);
   const unchecked = [...gaps, ...(diagnosis?.NotChecked || [])];
   const note = diagnosis?.Agent && html`checked by ${diagnosis.Agent}, <${Ago} time=${diagnosis.Time} />`;
-  const isCatalogOld = isOld(catalog) || summary?.Leader === ""; // only a leader updates the catalog
   const removed = summary?.Servers?.filter((server) => server.Role === "removed").length;
   const catalogTile = (kind) => html`<${CatalogTile} dc=${dc} kind=${kind} catalog=${failing} old=${isCatalogOld}
     unknown=${whyUnknown(catalog)} removed=${kind === "Nodes" ? removed : 0} />`;

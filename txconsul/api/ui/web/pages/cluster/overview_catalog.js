@@ -1,7 +1,10 @@
 // The services and nodes that fail or are in maintenance, for the overview.
 import { html } from "../../vendor/preact-htm.js";
+import { url } from "../../data/api.js";
 import { markOfAll, markOfCatalog, unavailableOf } from "../../data/diagnosis.js";
-import { ServiceHealth, Since, cause, placeOf, shortened } from "../../health.js";
+import { useLive } from "../../data/live.js";
+import { useGoneAgents } from "../../data/members.js";
+import { ServiceHealth, Since, cause, placeOf, shortened, worst } from "../../health.js";
 import { Status, plural } from "../../parts.js";
 import { address } from "../../router.js";
 import { Ago } from "../../time.js";
@@ -14,6 +17,20 @@ const inMaintenance = (row) => row.Status === "maintenance";
 const listAddress = (dc, kind) => address(dc, kind.toLowerCase());
 
 export const readsAll = (catalog) => typeof catalog.TotalNodes === "number";
+
+// A result of useWorstOfCatalog with the nodes whose agents gossip has lost, as on the page of nodes. Only a leader
+// writes that into the catalog.
+export function useWithGoneAgents(dc, result, isOld) {
+  const isGone = useGoneAgents(dc, isOld);
+  const ofNodes = useLive(isOld && url`/v1/health/state/any?dc=${dc}&filter=${'ServiceID == ""'}`).data;
+  const gone = [...Map.groupBy(ofNodes || [], (check) => check.Node)]
+    .filter(([Node, checks]) => isGone({ Node }) && worst(checks) === "passing")
+    .map(([Name]) => ({ Name, Status: "failed" }));
+  if (!result.data || !gone.length) return result;
+  const { FailingNodes, Nodes } = result.data;
+  const nodes = { FailingNodes: FailingNodes + gone.length, Nodes: [...gone, ...(Nodes || [])] };
+  return { ...result, data: { ...result.data, ...nodes } };
+}
 
 function noteOf(catalog, total, old, counts) {
   if (!readsAll(catalog)) return "No permission for all";

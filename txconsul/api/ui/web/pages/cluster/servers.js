@@ -91,7 +91,6 @@ function lastContact({ Role: role, LastContact: nanoseconds }) {
 }
 
 function Server({ dc, server, leader, hasZones, setLate }) {
-  const needsLeader = leader || server.Role === "removed" ? "" : "Without a leader, no server can be removed.";
   const name = html`<strong>${server.Name}</strong>`;
   const removed = dateOf(server.RemovedAt) && html`<div class="soft"><${Ago} time=${server.RemovedAt} /></div>`;
   return html`<tr>
@@ -103,7 +102,7 @@ function Server({ dc, server, leader, hasZones, setLate }) {
     <td class="wide">${server.Version || html`<span class="soft">not known</span>`}</td>
     <td class="wide number">${lastContact(server)}</td>
     <td class="end">${server.Role === "voter" && server.Healthy && server.ID && html`<${MakeLeader} dc=${dc} server=${server} setLate=${setLate} />`}
-      ${server.Status === "failed" && html`<${ForceLeave} dc=${dc} name=${server.Name} unavailable=${needsLeader} />`}</td></tr>`;
+      ${server.Status === "failed" && html`<${ForceLeave} dc=${dc} name=${server.Name} />`}</td></tr>`;
 }
 
 function Raft({ diagnosis }) {

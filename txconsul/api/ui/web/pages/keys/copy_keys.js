@@ -7,7 +7,7 @@ import { Modal, notify } from "../../dialog.js";
 import { plural } from "../../parts.js";
 import { Missing, useAnyWrite, usePermissions } from "../../data/permission_checks.js";
 import { go, keyAddress } from "../../router.js";
-import { SetWarning } from "../../sets/managed.js";
+import { SetWarning, mayCreateKeys } from "../../sets/managed.js";
 import { problemOfName } from "./key_parts.js";
 import {
   OPERATIONS_MAX,
@@ -121,6 +121,8 @@ async function copy(job, renames) {
   // The holder of a lock knows only the old name, which another session could then acquire.
   const locked = renames && entries.find((entry) => entry.Session);
   if (locked) throw new Error(`${locked.Key} is locked by a session, and cannot be renamed. Nothing was changed.`);
+  const names = entries.map((entry) => newName(job, entry.Key));
+  if (!(await mayCreateKeys(dc, names, to))) return;
   const sources = new Map(entries.map((entry) => [entry.Key, entry]));
   const copied = await alreadyCopied(job, sources);
   try {

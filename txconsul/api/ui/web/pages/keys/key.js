@@ -86,7 +86,7 @@ export function Key({ dc, name }) {
     : result.data === null && "does not exist";
   return html`<${Heading} title=${name.slice(parentOf(name).length)} trail=${trailOf(dc, name)} note=${note}>
       ${entry && html`<${Actions} dc=${dc} entry=${entry} draft=${draft} />`}<//>
-    <${Managed} dc=${dc} kind="key" object=${entry} />
+    <${Managed} dc=${dc} kind="key" object=${{ Key: name }} />
     ${entry?.Session && html`<${Lock} dc=${dc} session=${entry.Session} />`}
     <${Tabs} tabs=${tabs} at=${tab} />
     <${Loaded} of=${result} what="The key">${content}<//>`;

@@ -6,6 +6,7 @@ import { Restored, useFields } from "../../draft.js";
 import { Heading } from "../../parts.js";
 import { Missing, usePermissions } from "../../data/permission_checks.js";
 import { go, keyAddress } from "../../router.js";
+import { mayCreateKeys } from "../../sets/managed.js";
 import { Value, problemOfName, trailOf } from "./key_parts.js";
 import { putKey, stored, textOf } from "./key_requests.js";
 
@@ -28,6 +29,7 @@ export function NewKey({ dc, folder }) {
   const problem = problemOfName(key);
   const may = usePermissions(dc, [["key", "write", key]]);
   const create = async () => {
+    if (!(await mayCreateKeys(dc, [key], key))) return;
     if (!(await putKey(dc, { Key: key }, text))) return setExisting((await stored(dc, [key]))[0] || { Key: key });
     draft.done();
     notify(`Created ${key}`);

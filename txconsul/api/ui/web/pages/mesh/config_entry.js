@@ -62,7 +62,7 @@ async function reviewAndWrite(dc, text, seen) {
   const notes = [
     !isSame && seen.text && "The kind or the name differs: this is a new entry, and the one that you opened stays.",
     hasLegacy(stored) && CONVERTS,
-    stored && (await warningForSet(dc, kind, stored)),
+    await warningForSet(dc, kind, stored || { Name: name }),
     primary !== dc && `It is written in the primary datacenter, ${primary}, and copied to the others.`,
   ];
   const saved = await reviewThenSave({
@@ -207,7 +207,7 @@ function Existing({ dc, kind, name, trail }) {
   const form = (stored) => html`<${Form} dc=${dc} kind=${kind} name=${name} stored=${stored} />`;
   return html`<${Heading} title=${name} note=${kind} trail=${trail}>${CHAIN_KINDS.includes(kind) && routing}
       <${HistoryLink} dc=${dc} kind=${kind} name=${kind !== "bound-api-gateway" && name} /><//>
-    <${Managed} dc=${dc} kind=${kind} object=${result.data} />
+    <${Managed} dc=${dc} kind=${kind} object=${result.data === null ? { Name: name } : result.data} />
     <p class="soft graph-note">${KINDS.get(kind)?.about}</p>
     <${Loaded} of=${result} what="The entry">${form}<//>`;
 }
