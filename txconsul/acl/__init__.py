@@ -1,1 +1,1 @@
-"""ACL rules: parsing, merging, and authorization decisions (layer 1, pure)."""
+"""ACL rules: parsing, merging, and authorization decisions."""

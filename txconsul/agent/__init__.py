@@ -1,5 +1,5 @@
 """
-The agent (layer 6). Begin with C{lifecycle}, which puts all other folders together. C{delegate.py} declares what a
+The agent. Begin with C{lifecycle}, which puts all other folders together. C{delegate.py} declares what a
 server agent and a client agent have in common; C{server/delegate.py} and C{client_delegate.py} implement it.
 
 The folders, by their purpose. The first lines of each say more.

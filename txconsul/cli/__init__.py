@@ -1,1 +1,1 @@
-"""The command line, speaking to agents by HTTP only (layer 6)."""
+"""The command line: its commands, and the built-in proxy."""

@@ -1,5 +1,5 @@
 """
-A client of Consul's HTTP API: blocking, and for Twisted and asyncio (layer 6). See docs/client.md.
+A client of Consul's HTTP API: blocking, and for Twisted and asyncio. See docs/client.md.
 
 Each name is imported when it is used, so that the blocking client loads neither Twisted nor asyncio.
 """

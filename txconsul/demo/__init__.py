@@ -1,1 +1,1 @@
-"""C{txconsul demo}: secured datacenters with two services on this machine, and a tour through them (layer 6)."""
+"""C{txconsul demo}: secured datacenters with two services on this machine, and a tour through them."""

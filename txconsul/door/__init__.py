@@ -1,1 +1,1 @@
-"""What every request passes: tokens, routing, blocking queries, cached reads and rate limits (layer 4)."""
+"""What every request passes: tokens, routing, blocking queries, cached reads and rate limits."""

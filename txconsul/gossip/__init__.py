@@ -1,6 +1,5 @@
 """
-Members of gossip pools on a network: UDP, TCP and files around the pure cores of L{txconsul.serf} and L{txconsul.swim}
-(layer 3).
+Members of gossip pools on a network: UDP, TCP and files around the pure cores of L{txconsul.serf} and L{txconsul.swim}.
 """
 
 from __future__ import annotations

@@ -1,1 +1,1 @@
-"""Parsers and formatters: Go's notations, configuration files, filter expressions, templates (layer 0)."""
+"""Parsers and formatters: Go's notations, configuration files, filter expressions, templates."""

@@ -1,1 +1,1 @@
-"""The duties of the leader, each a service that runs only while this server leads (layer 6)."""
+"""The duties of the leader, each a service that runs only while this server leads."""

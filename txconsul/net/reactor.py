@@ -1,5 +1,7 @@
 """
-A network on Twisted's endpoints, with all kinds of endpoint strings.
+L{ReactorNetwork}, a network on Twisted's endpoints; the reactor itself is in L{txconsul.system.epoll_reactor}.
+
+It accepts all kinds of endpoint strings.
 """
 
 from __future__ import annotations

@@ -1,1 +1,1 @@
-"""The server port: calls between agents, Raft and snapshots (layer 3)."""
+"""The server port: calls between agents, Raft and snapshots."""

@@ -1,1 +1,1 @@
-"""The replicated state: tables, watches, and the commands that change them (layer 1, pure)."""
+"""The replicated state: tables, watches, and the commands that change them."""

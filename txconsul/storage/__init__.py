@@ -1,1 +1,1 @@
-"""Storage on disk: log, term and vote, snapshots (layer 2)."""
+"""Storage on disk: log, term and vote, snapshots."""

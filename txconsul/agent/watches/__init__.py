@@ -1,1 +1,1 @@
-"""The watches of an agent's configuration, and their handlers (layer 6)."""
+"""The watches of an agent's configuration, and their handlers."""

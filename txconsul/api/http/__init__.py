@@ -1,1 +1,1 @@
-"""Consul's HTTP API: the routes, and how a request becomes a call of a method (layer 5)."""
+"""Consul's HTTP API: the routes, and how a request becomes a call of a method."""

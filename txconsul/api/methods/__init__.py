@@ -1,1 +1,1 @@
-"""The methods that requests call, by feature (layer 4)."""
+"""The methods that requests call, by feature."""

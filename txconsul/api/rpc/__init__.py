@@ -1,1 +1,1 @@
-"""Consul's RPC and gRPC methods: their bodies on the wire, and how they reach the door (layer 5)."""
+"""Consul's RPC and gRPC methods: their bodies on the wire, and how they reach the door."""

@@ -1,1 +1,1 @@
-"""The web UI: its files in C{web}, and the routes that serve them and its metrics (layer 5)."""
+"""The web UI: its files in C{web}, and the routes that serve them and its metrics."""

@@ -1,1 +1,1 @@
-"""A gRPC server and client on HTTP/2 (layer 3)."""
+"""A gRPC server and client on HTTP/2."""

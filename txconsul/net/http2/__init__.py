@@ -1,1 +1,1 @@
-"""The protocol HTTP/2, for the HTTPS port, gRPC and checks (layer 3)."""
+"""The protocol HTTP/2, for the HTTPS port, gRPC and checks."""

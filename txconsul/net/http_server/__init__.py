@@ -1,1 +1,1 @@
-"""An HTTP/1.1 server, which knows nothing of Consul (layer 3)."""
+"""An HTTP/1.1 server, which knows nothing of Consul."""

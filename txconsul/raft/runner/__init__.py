@@ -1,4 +1,4 @@
-"""One server of a Raft group: connects the pure core with log, state machine and peers (layer 3)."""
+"""One server of a Raft group: connects the pure core with log, state machine and peers."""
 
 from txconsul.raft.runner.consensus import Consensus
 from txconsul.raft.runner.observers import Observer

@@ -1,1 +1,1 @@
-"""How records are written: JSON, HashiCorp's msgpack, protobuf (layer 0)."""
+"""How records are written: JSON, HashiCorp's msgpack, protobuf."""

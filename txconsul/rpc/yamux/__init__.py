@@ -1,1 +1,1 @@
-"""Many streams in one connection, by the yamux protocol (layer 3)."""
+"""Many streams in one connection, by the yamux protocol."""

@@ -1,1 +1,1 @@
-"""The agent's process: its signals and limits, its runner, its children, its imports and its plugins (layer 2)."""
+"""The agent's process: its signals and limits, its runner, its children, its imports and its plugins."""

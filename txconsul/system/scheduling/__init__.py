@@ -1,1 +1,1 @@
-"""Decides when work runs on the reactor: cores, timers, long work and repeated queries (layer 3)."""
+"""Decides when work runs on the reactor: cores, timers, long work and repeated queries."""
