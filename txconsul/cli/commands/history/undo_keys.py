@@ -28,11 +28,7 @@ def undo_keys(call: Call, client: APIClient, rows: list[Row]) -> bool:
     """
     by_name = {name_of(entry_of(row, {})): row for row in rows if not is_bookkeeping(row)}
     present = _present_keys(call, client, set(by_name))
-    pending = {
-        name: row
-        for name, row in by_name.items()
-        if not (_is_as(present[name], row, row["Before"]) or (name.startswith(RECORDS) and present[name].digest))
-    }
+    pending = {name: row for name, row in by_name.items() if _needs_write(present[name], row)}
     if not pending:
         return False
     for name, row in pending.items():
@@ -67,6 +63,11 @@ def _present_keys(call: Call, client: APIClient, names: set[str]) -> dict[str, P
         listed.clear()
     found = list_present(call, client, common_prefix(listed)) if listed else {}
     return {name: found.get(name, PresentKey()) if name in listed else read_present(client, name) for name in names}
+
+
+def _needs_write(present: PresentKey, row: Row) -> bool:
+    """Return whether a key is not as before its change. A set's record that a later run has written again stays."""
+    return not (_is_as(present, row, row["Before"]) or (row["Name"].startswith(RECORDS) and present.digest))
 
 
 def _is_as(present: PresentKey, row: Row, content: Content | None) -> bool:

@@ -96,7 +96,7 @@ class _LinkedTarget(_ACLTarget):
         """Refuse a deletion that would change the rights of tokens. They would also lose a C{deny}."""
         command = f'"txconsul acl {self.kind} delete -id={self.id}"'
         try:
-            holders = self._holders() + self._local_tokens_elsewhere()
+            holders = self._holders() + self._local_tokens()
         except ApiError as error:
             raise cannot_undo(
                 f"it is unknown which tokens use it: {error}. To delete it anyway, run {command}"
@@ -118,7 +118,7 @@ class _LinkedTarget(_ACLTarget):
     def _holders(self) -> list[Content]:
         return [one for kind in ("role", "token") for one in holders_of(self.datacenter, kind, self.kind, self.id)]
 
-    def _local_tokens_elsewhere(self) -> list[Content]:
+    def _local_tokens(self) -> list[Content]:
         """Return the local tokens of all datacenters. Their copies of global ones may be out of date."""
         return [
             token
