@@ -18,7 +18,7 @@ from txconsul.door.method_registry import Rule, server
 from txconsul.errors import EventsGone, IndexNotReached, InvalidRequest, NoLeader, NotCaughtUp, TxconsulError
 from txconsul.records.kv.events import KVEvents
 from txconsul.records.kv.keys import KeyRequest
-from txconsul.state.kv_events.history import progress_line
+from txconsul.state.kv_events.history import ReadableKeys, progress_line
 
 if TYPE_CHECKING:
     from txconsul.door.server_context import ServerContext
@@ -74,8 +74,10 @@ def _read_events(feed: Feed, after: int, prefix: bytes, authorizer: Authorizer) 
     """Read the events that a token may see; see L{txconsul.state.kv_events.history.EventHistory.read}."""
     if authorizer.reads_all:
         return feed.history.read(after, prefix, None)
-    may_read = partial(authorizer.may, "read", "key")
-    return feed.history.read(after, prefix, may_read, partial(readable_ranges, authorizer))
+    readable = ReadableKeys(
+        partial(authorizer.may, "read", "key"), lambda part: bool(readable_ranges(authorizer, part))
+    )
+    return feed.history.read(after, prefix, readable)
 
 
 class _Poll:
