@@ -9,7 +9,7 @@ from running import run
 
 
 def serving(reactor, client, port, page):
-    """Serve a page, and return its registration. The instance is deregistered before its port closes."""
+    """Serve a page, and return its registration for `async with`."""
     root = Resource()
     root.putChild(b"", page)
     port = reactor.listenTCP(int(port), Site(root), interface="127.0.0.1").getHost().port

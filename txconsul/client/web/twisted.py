@@ -9,7 +9,7 @@ from typing import Any
 
 from twisted.internet.defer import CancelledError, Deferred, gatherResults
 from twisted.internet.interfaces import IProtocol, IProtocolFactory
-from twisted.web.client import (
+from twisted.web.client import (  # type: ignore[attr-defined]  # it lists only some of its errors
     URI,
     Agent,
     HTTPConnectionPool,
