@@ -42,6 +42,7 @@ OPTIONAL = {
     "ACLObject.check_delete": "it declares a kind of object, and most kinds have no built-in ones",
     "ACLObject.without_secrets": "it declares a kind of object, and most kinds have no secrets",
     "AgentContext.check_promotion": "without it, the request is refused",
+    "AgentContext.program_reported": "it counts calls that the method has authorized",
     "Arguments.tolerates": "the default refuses",
     "Budget.extra_bytes": "it sizes caches",
     "CacheBudget.count_instances": "it sizes caches",

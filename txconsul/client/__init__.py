@@ -18,7 +18,13 @@ lazy from txconsul.client.administration.acl import (
 )
 lazy from txconsul.client.administration.config_entries import ConfigAPI, ConfigEntryInfo
 lazy from txconsul.client.administration.history import HistoryAPI, HistoryAuthor, HistoryEntry
-lazy from txconsul.client.administration.intentions import IntentionAPI, IntentionInfo
+lazy from txconsul.client.administration.intentions import (
+    CallCoverage,
+    CallInfo,
+    CallListing,
+    IntentionAPI,
+    IntentionInfo,
+)
 lazy from txconsul.client.administration.snapshots import SnapshotAPI
 lazy from txconsul.client.client import BlockingClient, Client
 lazy from txconsul.client.election import Election
@@ -60,6 +66,9 @@ __all__ = [
     "Asynchronous",
     "Blocking",
     "BlockingClient",
+    "CallCoverage",
+    "CallInfo",
+    "CallListing",
     "Client",
     "ClientError",
     "Closed",

@@ -1,1 +1,1 @@
-"""Tests of the record of calls."""
+"""Tests of L{txconsul.agent.calls}."""

@@ -9,7 +9,7 @@ from uuid import uuid4
 from tests.mesh.harness.agent import TOKEN, Agent, merged, start_process
 from tests.mesh.harness.application import Application
 from tests.mesh.harness.client import Address, new_address
-from tests.mesh.harness.envoy import NO_DRAIN, OPTIONS, Envoy, envoy_program
+from tests.mesh.harness.envoy import Envoy, envoy_options, envoy_program
 from tests.real.process import COMMAND, Process, until
 from txconsul.records.config_entry.kinds import KINDS
 
@@ -289,6 +289,7 @@ class Cluster:
         admin: Address | None = None,
         wait: bool = True,
         drains: bool = True,
+        threads: int = 1,
     ) -> Envoy:
         """
         Run C{txconsul connect envoy FLAGS -- OPTIONS} at L{agent}.
@@ -301,7 +302,8 @@ class Cluster:
         admin = admin or new_address()
         # The deprecated labels would cost a quarter of Envoy's start.
         own = (f"-admin-bind={admin}", f"-envoy-binary={envoy_program()}", "-omit-deprecated-tags")
-        arguments = (*COMMAND, "connect", "envoy", *own, *flags, "--", *(OPTIONS if drains else NO_DRAIN), *options)
+        options = (*envoy_options(threads, drains=drains), *options)
+        arguments = (*COMMAND, "connect", "envoy", *own, *flags, "--", *options)
         process = start_process(arguments, {**self.agent.environment(token), **env})
         envoy = Envoy(" ".join(flags), process, admin)
         envoy.may_reject += may_reject

@@ -14,12 +14,22 @@ from unittest import SkipTest
 from tests.mesh.harness.client import Address
 from tests.real.process import Process, until
 
-_COMMON = ("--concurrency", "1", "--disable-hot-restart", "--file-flush-interval-msec", "50")
-#: Envoy's options. Access logs come without delay, and an HTTP connection to a changed listener ends after one request.
-OPTIONS = (*_COMMON, "--drain-strategy", "immediate")
-#: With these, such a connection stays open: the chance that a request ends it grows too slowly for any test.
-NO_DRAIN = (*_COMMON, "--drain-strategy", "gradual", "--drain-time-s", "1000000000")
 _REJECTED = re.compile(r"config for \S+ rejected")
+
+
+def envoy_options(threads: int = 1, *, drains: bool = True) -> tuple[str, ...]:
+    """
+    Return Envoy's options. Access logs come without delay.
+
+    @param drains: whether an HTTP connection to a changed listener ends after one request. Otherwise it stays open: the
+        chance that a request ends it grows too slowly for any test.
+    """
+    drain = ("immediate",) if drains else ("gradual", "--drain-time-s", "1000000000")
+    common = ("--concurrency", str(threads), "--disable-hot-restart", "--file-flush-interval-msec", "50")
+    return (*common, "--drain-strategy", *drain)
+
+
+OPTIONS = envoy_options()
 
 
 def envoy_program() -> str:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from functools import lru_cache
 
-from txconsul.agent.calls.destination import Caller
+from txconsul.agent.calls.destination import CallerKey
 from txconsul.basics.steps import Steps
 from txconsul.connect.ca.spiffe import DEFAULT, BadSpiffeID, ServiceID, parse_spiffe_id, trust_domain
 from txconsul.records.catalog.proxy_config import settings
@@ -65,10 +65,10 @@ def peers_by_domain(store: Store) -> dict[str, list[str]]:
     return peers
 
 
-def callers_of(uri: str, is_allowed: bool, peers: Mapping[str, list[str]]) -> list[Caller]:
+def callers_of(uri: str, is_allowed: bool, peers: Mapping[str, list[str]]) -> list[CallerKey]:
     """Return the rows for a SPIFFE ID. It has several if several peerings lead to its cluster."""
     domain, source, datacenter = _parse(uri[:URI_CHARACTERS_MAX])
-    return [Caller(source, peer, datacenter, is_allowed) for peer in peers.get(domain, [""]) if source]
+    return [CallerKey(source, peer, datacenter, is_allowed) for peer in peers.get(domain, [""]) if source]
 
 
 def is_service(source: str) -> bool:
@@ -76,7 +76,7 @@ def is_service(source: str) -> bool:
     return not source.startswith("spiffe://")
 
 
-@lru_cache(8192)
+@lru_cache(maxsize=4096)
 def _parse(uri: str) -> tuple[str, str, str]:
     """Return the trust domain, the source and its datacenter; no source for a text that is no ID of the mesh."""
     try:

@@ -26,7 +26,7 @@ ROWS_MAX, ALL_ROWS_MAX = 4000, 250_000
 _ROW_CHARACTERS = 100
 
 
-class Caller(NamedTuple):
+class CallerKey(NamedTuple):
     """The key of a row."""
 
     source: str
@@ -42,7 +42,7 @@ class Caller(NamedTuple):
 
 class CallerRow(msgspec.Struct, gc=False):
     """
-    The calls of a L{Caller}.
+    The calls of a L{CallerKey}.
 
     @ivar stored: the value of C{last} in the stored entry.
     @ivar not_after: the time of the latest call that an earlier leader may have had only in its memory.
@@ -55,7 +55,7 @@ class CallerRow(msgspec.Struct, gc=False):
 
 
 class StoredCalls(msgspec.Struct):
-    """The value of a destination's entry. A row has the fields of a L{Caller}, its count and its last time."""
+    """The value of a destination's entry. A row has the fields of a L{CallerKey}, its count and its last time."""
 
     since: int = 0
     unwatched: int = 0
@@ -70,11 +70,11 @@ class RowCount:
     def __init__(self) -> None:
         self.all = self.denied = 0
 
-    def has_room(self, caller: Caller, limit: int) -> bool:
+    def has_room(self, caller: CallerKey, limit: int) -> bool:
         """Return whether a row can be added."""
         return self.all + caller.size <= limit and (caller.is_allowed or self.denied < limit // 2)
 
-    def add(self, caller: Caller, sign: int) -> None:
+    def add(self, caller: CallerKey, sign: int) -> None:
         """Count a row that was added (1) or removed (-1)."""
         self.all += sign * caller.size
         self.denied += sign * caller.size * (not caller.is_allowed)
@@ -120,7 +120,7 @@ class DestinationRecord:
     def __init__(self, all_rows: RowCount, now: float) -> None:
         """@param all_rows: counts those of all destinations."""
         self.since, self.unwatched = 0, 0.0
-        self.rows: dict[Caller, CallerRow] = {}
+        self.rows: dict[CallerKey, CallerRow] = {}
         self.instances: dict[tuple[str, str], InstanceReports] = {}
         self.full_until = 0.0
         self.is_urgent, self.store_at, self.used_at = False, inf, now
@@ -133,7 +133,7 @@ class DestinationRecord:
     def load(self, stored: StoredCalls, took_over: float) -> None:
         """Add the rows of an entry that this record lacks. @param took_over: when this leader began."""
         for source, peer, datacenter, is_allowed, count, last in stored.rows:
-            if (caller := Caller(source, peer, datacenter, is_allowed)) not in self.rows:
+            if (caller := CallerKey(source, peer, datacenter, is_allowed)) not in self.rows:
                 self.rows[caller] = CallerRow(count, last, last, min(last + STORE_SECONDS, int(took_over)))
                 self._count(caller, 1)
 
@@ -147,7 +147,7 @@ class DestinationRecord:
 
     # ---- callers ----
 
-    def add(self, caller: Caller, count: int, last: int, now: float) -> None:
+    def add(self, caller: CallerKey, count: int, last: int, now: float) -> None:
         """Count calls."""
         if (row := self.rows.get(caller)) is None:
             if not (self._size.has_room(caller, ROWS_MAX) and self._all_rows.has_room(caller, ALL_ROWS_MAX)):
@@ -174,7 +174,7 @@ class DestinationRecord:
         if self._never_watched > LOST_SECONDS:
             self.begin_anew()
 
-    def _count(self, caller: Caller, sign: int) -> None:
+    def _count(self, caller: CallerKey, sign: int) -> None:
         self._size.add(caller, sign)
         self._all_rows.add(caller, sign)
 

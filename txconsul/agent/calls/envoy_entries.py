@@ -13,7 +13,7 @@ from google.protobuf.struct_pb2 import Struct
 
 from txconsul.connect.envoy.call_log import COUNTER, HANDSHAKE
 from txconsul.records.codec.protobuf import declare_messages, parse_message
-from txconsul.records.mesh.calls import COUNT_MAX, SEEN_SECONDS
+from txconsul.records.mesh.calls import COUNT_MAX
 
 #: Types of entries.
 TCP_PERIODIC, HTTP_PERIODIC, HTTP_END = 2, 5, 6
@@ -25,9 +25,10 @@ StreamAccessLogsMessage: 1 identifier LogIdentifier, 3 tcp_logs LogEntries
 LogIdentifier: 2 log_name
 LogEntries: 1 log_entry LogEntry*
 LogEntry: 1 common_properties LogCommon
-LogCommon: 4 tls_properties LogTLS, 15 upstream_cluster bytes, 17 metadata LogMetadata, 22 custom_tags LogValue*, \
-23 duration Duration, 25 connection_termination_details bytes, 28 downstream_transport_failure_reason bytes, \
-29 downstream_wire_bytes_sent uint64, 30 downstream_wire_bytes_received uint64, 33 access_log_type int32
+LogCommon: 4 tls_properties LogTLS, 15 upstream_cluster bytes, 17 metadata LogMetadata, \
+21 filter_state_objects LogValue*, 25 connection_termination_details bytes, \
+28 downstream_transport_failure_reason bytes, 29 downstream_wire_bytes_sent uint64, \
+30 downstream_wire_bytes_received uint64, 33 access_log_type int32
 LogMetadata: 1 filter_metadata LogValue*
 LogValue: 1 key, 2 value bytes
 LogTLS: 3 tls_sni_hostname bytes, 5 peer_certificate_properties LogCertificate
@@ -52,12 +53,12 @@ class LoggedCall(NamedTuple):
     is_proven: bool = True
 
 
-def logged_call(entry: Any, gateways: str, *, has_tags: bool) -> LoggedCall | None:
+def logged_call(entry: Any, gateways: str, *, notes_handshakes: bool) -> LoggedCall | None:
     """
     Return the call in an C{AccessLogCommon}; None if it has none, as for a health check.
 
     @param gateways: how the IDs of the mesh gateways begin that may name a peer's caller.
-    @param has_tags: whether the entry says if the handshake is complete.
+    @param notes_handshakes: whether the entry says if the handshake is complete.
     """
     if not (names := entry.tls_properties.peer_certificate_properties.subject_alt_name):
         return None
@@ -73,12 +74,11 @@ def logged_call(entry: Any, gateways: str, *, has_tags: bool) -> LoggedCall | No
         return LoggedCall(caller, False, 1) if b"verify cert failed: SAN matcher" in failure else None
     if not entry.upstream_cluster:  # the end of an HTTP connection, whose requests have their own entries
         return None
-    is_proven = bool(entry.downstream_wire_bytes_received) or _value(entry.custom_tags, HANDSHAKE).isdigit()
-    if not is_proven and (has_tags or not entry.downstream_wire_bytes_sent):
+    is_proven = bool(entry.downstream_wire_bytes_received or _value(entry.filter_state_objects, HANDSHAKE))
+    if not is_proven and (notes_handshakes or not entry.downstream_wire_bytes_sent):
         return None
-    is_first_entry = entry.duration.seconds < SEEN_SECONDS * (1.5 if kind == TCP_PERIODIC else 1)
     is_allowed = b"rbac_access_denied" not in entry.connection_termination_details
-    return LoggedCall(caller, is_allowed, int(is_first_entry), is_proven)
+    return LoggedCall(caller, is_allowed, int(kind != TCP_PERIODIC), is_proven)
 
 
 def linked_service(entry: Any, names: Container[str]) -> str:

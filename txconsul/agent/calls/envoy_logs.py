@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from txconsul.agent.calls.envoy_entries import MESSAGES, linked_service, logged_call
 from txconsul.agent.calls.sender import CallSender, Watch
-from txconsul.connect.envoy.call_log import EXTENSIONS, WITH_LOG, WITH_TAGS, CallLog
+from txconsul.connect.envoy.call_log import EXTENSIONS, WITH_HANDSHAKES, WITH_LOG, CallLog
 from txconsul.connect.envoy.config_snapshot import ConfigSnapshot
 from txconsul.connect.envoy.delta import envoy_version
 from txconsul.connect.envoy.extensions.versions import satisfies
@@ -33,7 +33,7 @@ STREAM = "/envoy.service.accesslog.v3.AccessLogService/StreamAccessLogs"
 DRAIN_SECONDS = 600
 #: The most open streams of an agent. They may also have only a quarter of C{grpc_max_conns_per_client}.
 STREAMS_MAX = 256
-_UNPROVEN = "a caller has sent no data, and Envoy before 1.37 cannot say whether its certificate was verified"
+_UNPROVEN = "a caller has sent no data, and Envoy before 1.39 cannot say whether its certificate was verified"
 
 
 class EnvoyLogs:
@@ -89,7 +89,7 @@ class ProxyCalls:
         key = hmac.new(token.encode(errors="replace"), f"calls {node.id}".encode(), "sha256").hexdigest()[:32]
         has_extensions = all(any(name in extension for extension in node.extensions) for name in EXTENSIONS)
         self._is_able = has_extensions and bool(version) and satisfies(version, WITH_LOG)
-        self._log = CallLog(key, has_tags=self._is_able and satisfies(version, WITH_TAGS))
+        self._log = CallLog(key, notes_handshakes=self._is_able and satisfies(version, WITH_HANDSHAKES))
         self._watch: Watch | None = None
         #: Its destinations in lower case; none if it is not set to report.
         self._names: dict[str, None] = {}
@@ -105,7 +105,7 @@ class ProxyCalls:
         self._names = dict.fromkeys(name.lower() for name in names)
         self._mesh_gateways, self._problem = f"spiffe://{proxy.roots.trust_domain}/gateway/mesh/", ""
         if not self._is_able:
-            self._problem = "its Envoy is older than 1.36, or lacks Lua"
+            self._problem = "its Envoy is older than 1.36, or was built without Lua or another extension"
         elif proxy.settings.public_listener_json is not None and not self._is_gateway:
             self._problem = "it has envoy_public_listener_json"
         return snapshot if self._problem else replace(snapshot, proxy=replace(proxy, call_log=self._log))
@@ -151,7 +151,7 @@ class ProxyCalls:
 
     def take(self, entry: Any) -> None:
         """Pass on the call in an C{AccessLogCommon}, if it has one."""
-        if (call := logged_call(entry, self._mesh_gateways, has_tags=self._log.has_tags)) is None:
+        if (call := logged_call(entry, self._mesh_gateways, notes_handshakes=self._log.notes_handshakes)) is None:
             return
         name = linked_service(entry, self._names) if self._is_gateway else next(iter(self._names), "")
         if name and call.is_proven:

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from txconsul.agent.calls.catalog import is_service, mesh_names
-from txconsul.agent.calls.destination import KEEP_SECONDS, Caller, CallerRow, DestinationRecord
+from txconsul.agent.calls.destination import KEEP_SECONDS, CallerKey, CallerRow, DestinationRecord
 from txconsul.agent.calls.verdicts import ALLOWS_ALL, DestinationRules, IndexedEntry, effect_of
 from txconsul.basics.steps import Steps
 from txconsul.door.authorizer import Authorizer
@@ -112,13 +112,13 @@ class _Page:
                     continue
             self.calls.append(_call(name, caller, rows[caller], after.deciding(caller.source, caller.peer), effect))
 
-    def _may_read_source(self, caller: Caller) -> bool:
+    def _may_read_source(self, caller: CallerKey) -> bool:
         is_local_service = not caller.peer and is_service(caller.source)
         return is_local_service and self._authorizer.may("read", "intention", caller.source)
 
     @staticmethod
     def _effect(
-        caller: Caller, before: DestinationRules, after: DestinationRules, defaults: set[bool], new_default: str
+        caller: CallerKey, before: DestinationRules, after: DestinationRules, defaults: set[bool], new_default: str
     ) -> str:
         """Return the worst effect at any instance. A caller that was only denied counts if it is now allowed."""
         effects = set()
@@ -130,7 +130,7 @@ class _Page:
         return next((effect for effect in (DENIED, DEPENDS) if effect in effects), "")
 
 
-def _call(name: str, caller: Caller, row: CallerRow, intention: tuple[str, ...], effect: str) -> ObservedCall:
+def _call(name: str, caller: CallerKey, row: CallerRow, intention: tuple[str, ...], effect: str) -> ObservedCall:
     return ObservedCall(
         source=caller.source,
         source_peer=caller.peer,

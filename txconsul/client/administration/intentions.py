@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from datetime import datetime
 from typing import Any, Literal
 
 import msgspec
@@ -13,6 +14,7 @@ from txconsul.client.reads import ResultList, datacenter_params
 
 _PATH = "/v1/connect/intentions"
 _EXACT = f"{_PATH}/exact"
+_CALLS = "/v1/txconsul/mesh/calls"
 
 
 class IntentionInfo(APIObject):
@@ -31,6 +33,54 @@ class IntentionInfo(APIObject):
     description: str = ""
     source_peer: str = ""
     precedence: int = 0
+
+
+class CallInfo(APIObject):
+    """
+    The calls of one source to one destination that had the same result.
+
+    @ivar not_after: set if a change of leaders may have lost calls after C{last_seen}. There was none after this time.
+    @ivar intention: the source and the destination of the one that decides now; empty for the default policy.
+    """
+
+    source: str
+    destination: str
+    allowed: bool
+    count: int
+    last_seen: datetime
+    source_peer: str = ""
+    source_datacenter: str = ""
+    not_after: datetime | None = None
+    intention: list[str] = []
+
+
+class CallCoverage(APIObject):
+    """
+    How far the calls of one destination are known.
+
+    @ivar since: earlier calls may be missing; None if that is so for all.
+    @ivar unwatched_seconds: the sum of the short times since then in which an instance did not report.
+    @ivar gaps: why calls may be missing now.
+    """
+
+    name: str
+    instances: int = 0
+    since: datetime | None = None
+    unwatched_seconds: int = 0
+    gaps: list[str] = []
+
+
+class CallListing(APIObject):
+    """
+    Observed calls. A caller that is not listed has not called only as far as C{destinations} say so.
+
+    @ivar hidden: whether there are destinations whose intentions the token may not read.
+    """
+
+    calls: list[CallInfo] = []
+    destinations: list[CallCoverage] = []
+    hidden: bool = False
+    next: str = ""
 
 
 class IntentionAPI[Mode = Asynchronous](Part[Mode]):
@@ -84,6 +134,19 @@ class IntentionAPI[Mode = Asynchronous](Part[Mode]):
         """Return whether a connection is allowed. An intention with C{permissions} counts as C{deny}."""
         response = await self._connection.request("GET", f"{_PATH}/check", _params(source, destination, datacenter))
         return decode(response, lambda result: result["Allowed"] is True)
+
+    @operation
+    async def observed(self, destination: str = "", *, source: str = "", datacenter: str = "") -> CallListing:
+        """List who has called a destination in one datacenter; by default for all destinations."""
+        params, found = _params(source, destination, datacenter), CallListing()
+        while True:
+            page = decode(await self._connection.request("GET", _CALLS, params), CallListing._from_json)
+            found.calls += page.calls
+            found.destinations += page.destinations
+            found.hidden |= page.hidden
+            if not page.next:
+                return found
+            params["after"] = page.next
 
 
 def _params(source: str, destination: str, datacenter: str) -> dict[str, str]:

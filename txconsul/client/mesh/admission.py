@@ -61,7 +61,6 @@ class CallerAdmission(Service):
         self.registered: Entry = NO_ENTRY
         self._on_change = on_change
         self._admitted: dict[Any, _Admitted] = {}
-        self.inbound.calls.open_callers = lambda: {one.caller for one in [*self._admitted.values()]}
         self._review_alarm = Alarm(clock, self._start_review)
         self._is_review_due = self._has_rate_limits = False
         self._rules: object = None
@@ -120,6 +119,7 @@ class CallerAdmission(Service):
         if closing_mark < self.inbound.present()[0].closing_mark:
             raise PermissionDenied(f"{caller} may not come in: old roots were dropped during its handshake")
         self._admitted[transport] = _Admitted(caller, serial, closing_mark)
+        self.inbound.calls.open[transport] = caller
         if self._rules is not rules:  # they have changed while the agent was asked
             self._schedule_review()
         return caller
@@ -127,6 +127,7 @@ class CallerAdmission(Service):
     def release(self, transport: object) -> None:
         """Forget a connection that was lost."""
         self._admitted.pop(transport, None)
+        self.inbound.calls.open.pop(transport, None)
 
     # ---- changes ----
 

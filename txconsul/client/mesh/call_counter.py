@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Collection
 from contextlib import suppress
 from itertools import islice
 from threading import Lock
@@ -32,11 +32,11 @@ class CallCounter:
     """
     The callers of one instance. The server's thread counts them, and the client's runtime reports them.
 
-    @ivar open_callers: returns the callers of the open connections. The runtime's thread calls it.
+    @ivar open: the caller of each open connection or WebSocket. The server keeps this current.
     """
 
     def __init__(self, connection: Connection, service: str) -> None:
-        self.open_callers: Callable[[], Iterable[ServiceID]] = tuple
+        self.open: dict[object, ServiceID] = {}
         self._connection, self._service = connection, service
         self._id, self._port = "", 0
         self._lock = Lock()
@@ -96,7 +96,7 @@ class CallCounter:
 
     async def _report(self) -> bool:
         """Send a report, and return whether the agent has taken it."""
-        open_callers = self.open_callers()
+        open_callers = {*self.open.copy().values()}
         with self._lock:
             for caller in open_callers:
                 self._counts.setdefault((caller, True), 0)

@@ -47,7 +47,6 @@ class GuardedApp:
         self._has_lifespan = has_lifespan
         #: The open WebSockets, with their handshakes.
         self._sockets: dict[MeshConnection, tuple[ConnectedService, JudgedRequest]] = {}
-        self._inbound.calls.open_callers = lambda: {peer.id for peer, _ in [*self._sockets.values()]}
         self._reviewing: asyncio.Task[None] | None = None
 
     async def __call__(self, scope: Message, receive: Receive, send: Send) -> None:
@@ -73,6 +72,7 @@ class GuardedApp:
         if scope["type"] != "websocket":
             return await self.app(scope, receive, send)
         self._sockets[connection] = peer, request
+        self._inbound.calls.open[connection] = peer.id
         self._reviewing = self._reviewing or asyncio.get_running_loop().create_task(self._keep_reviewing())
         try:
             return await self.app(scope, receive, send)
@@ -84,7 +84,7 @@ class GuardedApp:
         if connection.is_open():
             asyncio.get_running_loop().call_later(REVIEW_SECONDS, self._forget_when_closed, connection)
             return
-        del self._sockets[connection]
+        del self._sockets[connection], self._inbound.calls.open[connection]
         if self._reviewing and not self._sockets:
             self._reviewing.cancel()
             self._reviewing = None

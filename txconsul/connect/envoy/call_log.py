@@ -10,6 +10,7 @@ Source: Envoy's documentation of access logs and of its Lua filter.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import NamedTuple
 
 from txconsul.connect.envoy.bootstrap.options import AGENT_CLUSTER
@@ -18,8 +19,12 @@ from txconsul.records.mesh.calls import SEEN_SECONDS
 
 declare("""
 TcpGrpcAccessLog = envoy.extensions.access_loggers.grpc.v3.TcpGrpcAccessLogConfig: 1 common_config GrpcAccessLog
-GrpcAccessLog: 1 log_name, 2 grpc_service GrpcService, 6 transport_api_version ApiVersion, 8 custom_tags LogTag*
-LogTag: 1 tag, 6 value
+GrpcAccessLog: 1 log_name, 2 grpc_service GrpcService, 5 filter_state_objects_to_log *,
+    6 transport_api_version ApiVersion
+SetConnectionState = envoy.extensions.filters.network.set_filter_state.v3.Config:
+    2 on_downstream_tls_handshake ConnectionState*
+LogFormat: 5 text_format_source DataSource
+ConnectionState: 1 object_key, 2 format_string LogFormat, 6 factory_key
 GrpcService: 1 envoy_grpc EnvoyGrpc
 EnvoyGrpc: 1 cluster_name
 AccessLogFilter: 7 or_filter OrFilter, 12 metadata_filter MetadataFilter, 13 log_type_filter LogTypeFilter
@@ -36,12 +41,12 @@ Lua = envoy.extensions.filters.http.lua.v3.Lua: 3 default_source_code DataSource
 
 #: The name of the log and of the filter that counts callers, and the namespace of that filter's metadata.
 COUNTER = "txconsul.calls"
-#: The tag of an entry that has a number once the TLS handshake is complete.
-HANDSHAKE = "handshake"
-#: The versions of Envoy that can have the log, and those that can have that tag.
-WITH_LOG, WITH_TAGS = ">= 1.36", ">= 1.37"
+#: The name of the filter that notes the end of a TLS handshake, and the key of that note.
+HANDSHAKE = "txconsul.handshake"
+#: The versions of Envoy that can have the log, and those that can have that filter.
+WITH_LOG, WITH_HANDSHAKES = ">= 1.36", ">= 1.39"
 #: What an Envoy must have been built with. Otherwise it would reject the listener.
-EXTENSIONS = (b"envoy.access_loggers.tcp_grpc", b"envoy.filters.http.lua")
+EXTENSIONS = (b"envoy.access_loggers.tcp_grpc", b"envoy.filters.http.lua", b"envoy.filters.network.set_filter_state")
 
 #: Each of Envoy's threads has its own tables, with at most 10,000 callers. A request is marked if the unreported ones
 #: are a tenth of all, or if the last mark is old. The count of denied requests is negative. A mesh gateway names a
@@ -83,6 +88,15 @@ COUNTING_FILTER = prebuilt(
         "typed_config": typed("Lua", default_source_code={"inline_string": _SCRIPT}, stat_prefix="calls"),
     },
 )
+_NOTE = {
+    "object_key": HANDSHAKE,
+    "factory_key": "envoy.string",
+    "format_string": {"text_format_source": {"inline_string": "complete"}},
+}
+_HANDSHAKE_FILTER = {
+    "name": HANDSHAKE,
+    "typed_config": typed("SetConnectionState", on_downstream_tls_handshake=[_NOTE]),
+}
 
 _PERIODIC = ["TcpPeriodic", "DownstreamPeriodic"]
 _NOT_PERIODIC = {"log_type_filter": {"types": _PERIODIC, "exclude": True}}
@@ -96,11 +110,11 @@ class CallLog(NamedTuple):
     The log by which a proxy reports its callers. All logs with one key share their streams to the agent.
 
     @ivar key: proves to the agent which proxy this is.
-    @ivar has_tags: whether its Envoy is one of L{WITH_TAGS}.
+    @ivar notes_handshakes: whether its Envoy is one of L{WITH_HANDSHAKES}.
     """
 
     key: str
-    has_tags: bool
+    notes_handshakes: bool
 
     def access_log(self, log_filter: Message | None = None) -> Message:
         """Return Envoy's C{AccessLog}."""
@@ -108,16 +122,18 @@ class CallLog(NamedTuple):
             "log_name": self.key,
             "grpc_service": {"envoy_grpc": {"cluster_name": AGENT_CLUSTER}},
             "transport_api_version": "V3",
-            "custom_tags": [{"tag": HANDSHAKE, "value": "%DOWNSTREAM_HANDSHAKE_DURATION%"}] if self.has_tags else [],
+            "filter_state_objects_to_log": [HANDSHAKE],
         }
         return {"name": COUNTER, "filter": log_filter, "typed_config": typed("TcpGrpcAccessLog", common_config=common)}
 
-    def added_to(self, proxy: Message) -> Message:
-        """Return the filter of a TCP proxy or of an HTTP connection manager with this log."""
+    def added_to(self, filters: Sequence[Message], *, is_http: bool) -> list[Message]:
+        """Return a chain's network filters with this log. The last is a TCP proxy or an HTTP connection manager."""
+        *others, proxy = filters
         config = proxy["typed_config"]
         logs = [*map(without_periodic_entries, config["access_log"]), self.access_log(_PERIODIC_OR_MARKED)]
         options = {"access_log_flush_interval": f"{SEEN_SECONDS}s"}
-        return {**proxy, "typed_config": {**config, "access_log": logs, "access_log_options": options}}
+        logging = {**proxy, "typed_config": {**config, "access_log": logs, "access_log_options": options}}
+        return [*([_HANDSHAKE_FILTER] if self.notes_handshakes and not is_http else []), *others, logging]
 
 
 def has_call_log(config: Message) -> bool:

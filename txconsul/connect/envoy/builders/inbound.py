@@ -144,7 +144,7 @@ def inbound_filter_chain(
         rbac = envoy_filter("network.rbac", "NetworkRBAC", rules=rules, stat_prefix="connect_authz")
         filters = [rbac, tcp_proxy(out, stat_prefix, cluster, inbound.idle_timeout)]
     if inbound.call_log:
-        filters[-1] = inbound.call_log.added_to(filters[-1])
+        filters = inbound.call_log.added_to(filters, is_http=is_http)
     domains = {"": options.trust_domain, **inbound.peers}
     ids = None if is_http else allowed_ids(inbound.intentions, domains, default_allow=options.default_allow)
     tls = downstream_tls(out, inbound.protocol if inbound.is_sidecar else "tcp", inbound.leaf, inbound.roots, ids)
