@@ -1,6 +1,9 @@
 """C{connect ca replace-key} and C{distrust} in whole clusters in memory."""
 
+import json
 from random import Random
+
+from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow
 from tests.agent.auto_config.datacenter import DatacenterTestCase
@@ -8,7 +11,9 @@ from tests.agent.certificates.lockout import LOCK_OUT, ROOT, LastingEnvoy, Locko
 from tests.agent.cluster.envoys import Stream
 from tests.agent.grpc_services.messages import registration
 from tests.agent.secure.operated import OperatedTestCase
+from tests.cli.invoking import FakeAgent, answer, invoke
 from txconsul.agent.mesh.xds_stream import XDSStream
+from txconsul.agent.pools.tags import BUILD
 from txconsul.cli.commands.mesh import ca_rotation
 from txconsul.connect.ca.signing import new_key
 from txconsul.connect.envoy.envoy_protobuf import SECRET
@@ -22,6 +27,19 @@ def with_build(agent, build):
     """Let a running agent announce another program."""
     for pool in filter(None, (agent.agent.pools.lan, agent.agent.pools.wan)):
         pool.change_tags({**pool.tags, "build": build})
+
+
+class OlderLeaderTests(SynchronousTestCase):
+    def test_named(self):
+        """If the servers lack the method, the command finds the older ones among the members, and makes no key."""
+        builds = {"old": "1.21.4:txconsul-0.16.0", "new": BUILD}
+        members = [{"Name": name, "Status": 1, "Tags": {"role": "consul", "build": builds[name]}} for name in builds]
+        responses = {
+            "GET /v1/connect/ca/rotation": answer("rpc: can't find method ConnectCA.RotationProgress", 500),
+            "GET /v1/agent/members": answer(json.dumps(members)),
+        }
+        outcome = invoke("connect", "ca", *LOCK_OUT, agent=FakeAgent(responses))
+        self.assertEqual((outcome.status, outcome.err.rpartition(": ")[2]), (1, "old\n"))
 
 
 @slow

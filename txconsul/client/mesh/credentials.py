@@ -76,7 +76,7 @@ class MeshCredentials:
 
     @property
     def incoming(self) -> CertificateOptions:
-        """Twisted's settings for a new connection to a listener. Their context's application data is C{closing_mark}."""
+        """Twisted's settings for a new connection to a listener. Their context's app data is C{closing_mark}."""
         return self._incoming(self.simulated_date)
 
     def check_direction(self, direction: str, upstream: str = "", registered: Entry = NO_ENTRY) -> None:

@@ -570,15 +570,16 @@ class LeafCertificates(Service):
         now, active = self._clock.seconds(), TrustedKeys(root for root in self._roots.roots if root.active)
         permitted = {subject.service for subject, leaf in self._cached.items() if not leaf.is_refused}
         for subject, leaf in self._cached.items():
-            if leaf.issued is None or not leaf.life.valid(now) or leaf.signer == self._signer:
+            is_needed = leaf.changed or (subject.service in registered and subject.service not in permitted)
+            if leaf.issued is None or not leaf.life.valid(now) or (leaf.is_refused and not is_needed):
                 continue
             if active.covers(leaf.signer, leaf.issued.cert_pem):
                 continue
             name = subject.service or ("the mesh gateway" if subject.is_mesh_gateway else "the agent itself")
-            if not leaf.is_refused:
-                yield f"{name} waits for a new certificate" + (f" ({leaf.failure})" if leaf.failure else "")
-            elif leaf.changed or (subject.service in registered and subject.service not in permitted):
+            if leaf.is_refused:
                 yield f"the token of {name} is refused"
+            else:
+                yield f"{name} waits for a new certificate" + (f" ({leaf.failure})" if leaf.failure else "")
 
     def _follow_roots(self) -> None:
         if self._watching is None:
