@@ -229,8 +229,8 @@ class IPv6SwitchTests(SynchronousTestCase):
     """The stored switch for the IPv6 form of virtual addresses."""
 
     def test_builds(self) -> None:
-        """A server of Consul keeps it off. A server of any release of txconsul does not, even one that is too old."""
-        for build, is_on in (("1.21.4:abc", False), ("1.21.4:txconsul-0.14.0", True), ("1.21.4:txconsul-0.15.0", True)):
+        """A server of Consul keeps it off. A server of txconsul does not."""
+        for build, is_on in (("1.21.4:abc", False), ("1.21.4:txconsul-0.16.0", True)):
             server = replace(server_member("s1", build=build), addr=bytes(15) + b"\x01")
             keys = [write.request.entry.key for write in features(Store(), "dc1", [server])]
             self.assertEqual(IPV6_SWITCH in keys, is_on, build)

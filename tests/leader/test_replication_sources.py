@@ -135,7 +135,7 @@ class PauseTests(SourceTestCase):
 
     def test_restoredWithoutOrigin(self):
         """
-        Copied keys stay until a wiped primary of Consul or 0.5.0 is restored. Its snapshot also counts when this
+        Copied keys stay until a wiped primary of Consul is restored. Its snapshot also counts when this
         release restores it.
         """
         for upgraded in (False, True):

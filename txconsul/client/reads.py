@@ -59,7 +59,7 @@ class ReadOptions:
     """
     Sends reads with one consistency to one datacenter.
 
-    The maximum age is checked here, since agents of Consul and of 0.15.0 may exceed C{?max_stale} for keys.
+    The maximum age is checked here, since agents of Consul may exceed C{?max_stale} for keys.
 
     @ivar params: for each request.
     """

@@ -87,7 +87,7 @@ class GossipQuorum:
         """Return the leadership transfer that is due, if there is one, and postpone the next."""
         if not self._has_outage or self._now() < self._hands_over_from or self._reaches_half_of_pool(self._samples):
             return None
-        # Consul and older releases report no missing servers, so they come last. They never hand over again.
+        # Consul's servers report no missing servers, so they come last. They never hand over again.
         for server in sorted(self._reporting(), key=lambda server: not server.stats.missing_in_gossip):
             stats, known = server.stats, server.known
             is_current = stats.last_term == self._consensus.term and not stats.is_frozen

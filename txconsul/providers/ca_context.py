@@ -43,7 +43,7 @@ class CAStorage:
     ) -> None:
         """
         Only txconsul creates this storage. The values are rows of the built-in authority's table, so that Consul's
-        servers and older releases replicate them, too.
+        servers replicate them, too.
         """
         self._prefix = f"plugin/{plugin}/"
         self._rows = rows

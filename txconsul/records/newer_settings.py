@@ -1,4 +1,4 @@
-"""Finds what a config entry sets that Consul 1.21 and older releases of txconsul do not know."""
+"""Finds what a config entry sets that Consul 1.21 does not know."""
 
 from __future__ import annotations
 

@@ -252,7 +252,7 @@ class PeeringQuery(ReadRequest, frozen=True):
     """
     Read a peering, or all if the name is empty.
 
-    @ivar with_withdrawals: also list the deleted ones whose peers are still called. Consul and 0.15.0 ignore it.
+    @ivar with_withdrawals: also list the deleted ones whose peers are still called. Consul ignores it.
     """
 
     name: str = ""

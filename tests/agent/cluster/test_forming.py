@@ -189,6 +189,6 @@ class ExchangedAddressesTests(FormingTestCase):
         self.assertIn(removed.node_id, consensus.core.members)
 
     def test_byAddress(self):
-        """A removed server is added again if it names its leader only by an old address, as Consul and 0.4.0 do."""
+        """A removed server is added again if it names its leader only by an old address, as Consul does."""
         self.patch(status, "RaftStats", lambda **fields: replace(RaftStats(**fields), leader_id=""))
         self.test_oldAddressOfLeader()

@@ -82,11 +82,6 @@ class OwnTagsTests(ConfigurationTestCase):
         del tags["wan_join_port"]
         self.assertEqual(wide, tags)
 
-    def test_serverWithIPv6(self) -> None:
-        """A server with an IPv6 address has the code without which 0.14.0 would clear the stored switch for IPv6."""
-        tags = server_tags(self.configuration(advertise_addr="fd00::1"), ID)
-        self.assertEqual(tags["build"], f"1.21.4:txconsul-{__version__}+tx+vs")
-
     def test_asConfigured(self) -> None:
         """Tags of optional features exist only if these are enabled."""
         for values, said, unsaid in (

@@ -1,6 +1,5 @@
 """Secured datacenters: their invitations, their exchange, and the loss of one."""
 
-from collections import Counter
 from random import Random
 
 from msgspec.structs import replace
@@ -11,7 +10,7 @@ from tests.agent.secure.federation import SecuredDatacentersTestCase
 from tests.leader.secure.applicants import Applicant
 from txconsul.agent.secure import exchange
 from txconsul.connect.ca.agents_authority import new_founding, public_key_of, setup_chain, sign_agent
-from txconsul.connect.ca.known_datacenters import addressed_to, report_of, with_report
+from txconsul.connect.ca.known_datacenters import report_of, with_report
 from txconsul.errors import TxconsulError
 from txconsul.records.secure.cluster import CLIENT, SERVER, ServerAddresses
 from txconsul.records.secure.invitation import parse_invitation
@@ -79,18 +78,6 @@ class NewDatacenterTests(SecuredDatacentersTestCase):
         """Datacenters that know the same others do not send each other their roots."""
         self.federate(3)
         self.assertEqual({len(report.datacenters) for report in self.idle_reports()}, {1})
-
-    @slow
-    def test_withoutDigest(self):
-        """A leader that sends no digest, like one of 0.15.0, gets all roots, and no more calls than others."""
-
-        def as_earlier_in_dc3(report, *arguments):
-            return report if report.authority.datacenter == "dc3" else addressed_to(report, *arguments)
-
-        self.federate(3)
-        self.patch(exchange, "addressed_to", as_earlier_in_dc3)
-        sizes = Counter(len(report.datacenters) for report in self.idle_reports())
-        self.assertEqual(sizes, {1: 4, 2: 8})
 
     @slow
     def test_withoutPrimary(self):

@@ -269,12 +269,6 @@ class WatcherTests(WatchingCase):
         self.asked[-1][1].callback(says({"a": []}, 9))
         self.assertEqual(self.changes, [])
 
-    def test_keyOfEarlierRelease(self) -> None:
-        """The cursor of a watch with a token is stored where 0.10.0 looks for it."""
-        self.handle_and_restart({**ONLY_CHANGES, "token": "t"}, {"a": []}, {**ONLY_CHANGES, "token": "t"})
-        stored = json.loads((self.directory / "watches.json").read_text())
-        self.assertEqual({key: Cursor.read(item).write() for key, item in stored.items()}, CURSORS_0_10)
-
     def test_sameButForToken(self) -> None:
         """Of two watches that differ only in their tokens, one keeps its running handler when the other is removed."""
         self.watch({**SERVICES, "token": "first"}, {**SERVICES, "token": "second"})

@@ -1,4 +1,4 @@
-"""Routes whose method a server does not have, since it runs Consul or an older release."""
+"""Routes whose method a server does not have, since it runs Consul."""
 
 from unittest.mock import Mock
 

@@ -208,16 +208,11 @@ class NoKeyIdentifierTests(TwoAuthoritiesTestCase):
         self.successResultOf(self.configure(self.primary, PrivateKeyBits=384))
         self.check_leaf()
 
-    def test_replacedByOlderPrimary(self) -> None:
-        """A secondary follows a primary that leaves the key ID of the replaced root empty, as Consul and 0.9.0 do."""
+    def test_replacedByConsul(self) -> None:
+        """A secondary follows a primary that leaves the key ID of the replaced root empty, as Consul does."""
         self.patch(root_records, "_unannounced", lambda root: root)
         self.successResultOf(self.configure(self.primary, PrivateKeyBits=384))
         self.check_leaf()
-
-    def test_olderSecondary(self) -> None:
-        """The replaced root gets a key ID, without which a secondary of 0.9.0 takes it for an announced one."""
-        self.successResultOf(self.configure(self.primary, PrivateKeyBits=384))
-        self.assertNotIn("", [root.signing_key_id for root in self.roots(self.primary).roots])
 
     def test_copied(self) -> None:
         """

@@ -35,7 +35,7 @@ class TakeoverTests(SetupTestCase):
 
     def apply(self, machine="new", **fields):
         usual = SetupRequest(node_name="web", node_id=id_of(machine), role=CLIENT, secret="secret")
-        request = replace(usual, **{"reports_presence": True, **fields})
+        request = replace(usual, **fields)
         return Deferred.fromCoroutine(self.redemption.redeem(request, caller(machine)))
 
     def finish(self):
@@ -139,14 +139,12 @@ class TakeoverTests(SetupTestCase):
             self.assertKept(advice, True, secret="ordinary")
 
     def test_otherKindOfAdmission(self):
-        """An agent keeps its name if an ordinary invitation has admitted it, or if its release sends no reports."""
+        """An agent keeps its name if an ordinary invitation has admitted it."""
         self.invite("ordinary", take_over_after=0.0)
         self.successResultOf(self.apply("a", node_name="a", secret="ordinary"))
         self.successResultOf(self.apply("a", node_name="a"))  # a later invitation changes nothing
-        self.successResultOf(self.apply("b", node_name="b", reports_presence=False))
         self.clock.advance(SILENCE)
-        for name in "ab":
-            self.assertKept("It joined without -take-over-after", True, node_name=name)
+        self.assertKept("It joined without -take-over-after", True, node_name="a")
 
     def test_onlyClients(self):
         """A server neither loses its name nor takes one, even if its record or its invitation had the field."""

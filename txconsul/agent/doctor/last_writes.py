@@ -1,4 +1,4 @@
-"""Finds the client agents of Consul and of older releases whose writes do not reach the leader."""
+"""Finds the client agents of Consul whose writes do not reach the leader."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ class LastWrites:
     """
     Finds client agents whose writes no longer reach the leader, by the time of their last network coordinate.
 
-    Agents of Consul and of older releases cannot report problems, but they send their coordinates with their agent
-    token. Only accepted coordinates count, so a caller without permission cannot change the result. An agent that has
-    sent no coordinate yet may have C{disable_coordinates}, and does not count.
+    Agents of Consul cannot report problems, but they send their coordinates with their agent token. Only accepted
+    coordinates count, so a caller without permission cannot change the result. An agent that has sent no coordinate yet
+    may have C{disable_coordinates}, and does not count.
     """
 
     def __init__(self, context: ServerContext, pool: GossipPool) -> None:

@@ -48,8 +48,8 @@ class PrimaryComparison(PeriodicService):
     """
     Warns if the servers of the WAN pool disagree about which datacenter is the primary.
 
-    Servers of Consul and of older releases do not announce their primary datacenter in gossip. If a datacenter has only
-    such servers, it is asked with RPC methods that need no token.
+    Servers of Consul do not announce their primary datacenter in gossip. If a datacenter has only such servers, it is
+    asked with RPC methods that need no token.
     """
 
     jobs = NoJob("it only logs; the doctor compares the primaries itself")

@@ -52,7 +52,7 @@ def collect_outbound(queries: Queries, proxy: Proxy) -> Steps[Outbound | None]:
     upstreams, destinations = [], []
     for key in names:
         yield
-        if key[1] == ANY:  # servers of Consul or of an earlier release may list it
+        if key[1] == ANY:  # servers of Consul may list it
             continue
         settings = configured.get(key, defaults)
         if settings is not None and not settings.centrally_configured:  # as in Consul, it has only its own listener

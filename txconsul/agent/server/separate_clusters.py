@@ -138,7 +138,7 @@ class SeparateClusters(Service):
         peers = {*await self._routing.peers(server)}
         if self._consensus.is_lone_founder and peers - {server.address, self._consensus.leader_address}:
             return True
-        # Older servers tell only addresses, and this one may have been another server's.
+        # Consul's servers tell only addresses, and this one may have been another server's.
         is_alone = stats.servers == (server.id,) if stats.servers else peers == {server.address}
         return None if is_alone and waited < ELECTION_SECONDS else False
 

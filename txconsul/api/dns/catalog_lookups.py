@@ -70,7 +70,7 @@ class IDoor(typing.Protocol):
 
 class MissingMethods:
     """
-    The methods that servers did not have recently, because they are Consul or an older release.
+    The methods that servers did not have recently, because they run Consul.
 
     @param seconds: returns the time.
     """
@@ -217,7 +217,7 @@ class Lookups:
         self, method: Method[Request, ReadResponse[CatalogName | None]], request: Request
     ) -> CatalogName | None:
         """
-        L{_read} for a method that Consul and older releases do not have.
+        L{_read} for a method that Consul does not have.
 
         @raise UnknownMethod: a server does not have it.
         """

@@ -347,7 +347,7 @@ def _autopilot_to_wire(state: AutopilotState, request: Record) -> dict[str, obje
 
 
 def _zones_to_wire(state: AutopilotState) -> dict[str, object]:
-    """Fields that agents of Consul and of earlier releases ignore."""
+    """Fields that agents of Consul ignore."""
     return {
         "OptimisticFailureTolerance": state.optimistic_failure_tolerance,
         "RedundancyZones": {

@@ -228,7 +228,7 @@ class SubscribeEvent(NamedTuple):
     One message from a server.
 
     @ivar updates: taking one may raise L{BadMessage}.
-    @ivar summary: None from Consul's servers and earlier releases, and if the change continues in the next message.
+    @ivar summary: None from Consul's servers, and if the change continues in the next message.
     """
 
     raft_index: int

@@ -357,7 +357,7 @@ class _ACLReplicator[Item: acl.ACLPolicy | acl.ACLRole | acl.ACLToken](Replicato
         return response.with_value(getattr(response.value, kind.name)), present
 
     async def _list_changes(self, options: QueryOptions) -> ReadResponse[ACLChanges] | None:
-        """Ask the primary for its changes; None if it runs Consul or an earlier release."""
+        """Ask the primary for its changes; None if it runs Consul."""
         server = self._server
         if server.clock.seconds() < self._is_missing_until:
             return None

@@ -63,8 +63,7 @@ class RootDistribution:
         """
         Return the datacenters and cluster peers that may not trust a root certificate yet.
 
-        Consul and earlier releases copy a root only when it becomes active, so it is enough that they follow this
-        datacenter.
+        Consul's servers copy a root only when it becomes active, so it is enough that they follow this datacenter.
 
         @param is_followed: whether a datacenter has asked for an intermediate certificate. A former primary with Consul
             does that, and cannot sign until the root is active.

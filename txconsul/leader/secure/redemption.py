@@ -185,7 +185,7 @@ class Redemption:
             invitation_id=invitation.id,
             invitation_hash=invitation.hash,
             use=writer.state.used(invitation) + 1,
-            take_over_after=invitation.take_over_after if request.reports_presence else 0.0,
+            take_over_after=invitation.take_over_after,
             created=writer.now(),
             unseen_since=writer.now(),
         )

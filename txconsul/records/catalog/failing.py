@@ -118,7 +118,7 @@ class Failing(Record, frozen=True):
         service or a node. C{total_nodes} and C{total_checks} likewise.
     @ivar failing_checks: without those of what is in maintenance, which C{total_checks} lacks too.
     @ivar unavailable_services: those of which no instance gets requests; C{paused_services}: those of them whose
-        instances are all in maintenance. None from the servers of older releases.
+        instances are all in maintenance.
     @ivar lost: those of the last hour, the newest first; C{lost_services}: their number. Both are empty if the request
         names a service or a node.
     """
@@ -135,8 +135,8 @@ class Failing(Record, frozen=True):
     total_services: int | None = None
     total_nodes: int | None = None
     total_checks: int | None = None
-    unavailable_services: int | None = None
-    paused_services: int | None = None
+    unavailable_services: int = 0
+    paused_services: int = 0
     lost: tuple[LostService, ...] = ()
     lost_services: int = 0
 

@@ -103,9 +103,9 @@ class RegisterRequest(Record, frozen=True):
 
     @ivar skip_node_update: do not change an existing node.
     @ivar create_index: in a snapshot, the node's.
-    @ivar updates_locality: another locality alone is a change. Consul's servers and older releases ignore it, so only
-        the leader sets this, when all servers know it.
-    @ivar compares_all_fields: the same for a socket path, and also for localities. Servers know it from 0.15.0 on.
+    @ivar updates_locality: another locality alone is a change. Consul's servers ignore it, so only the leader sets
+        this, when all servers know it.
+    @ivar compares_all_fields: the same for a socket path, and also for localities.
     """
 
     address: str = ""

@@ -20,7 +20,7 @@ class DatacenterReport(RecordWithSecrets, frozen=True):
 
     @ivar servers: all servers of the datacenter, with their WAN addresses as far as these are known.
     @ivar datacenters: the other datacenters that the sender knows; only the receiver's if both have the same digest.
-    @ivar digest: of the third datacenters that the sender knows. Release 0.15.0 sends none.
+    @ivar digest: of the third datacenters that the sender knows.
     @ivar is_primary: whether the datacenter is the primary. Only the primary's report has C{wan_keys}, C{wan_rotation}
         and C{replication_token}.
     @ivar is_leader: whether the sender is the leader. Only a leader stores the caller's report. C{leader} is the

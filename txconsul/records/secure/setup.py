@@ -45,7 +45,7 @@ class SetupRequest(RecordWithSecrets, frozen=True):
         agent's IP address.
     @ivar authority: the certificate authority of a new datacenter.
     @ivar report: the caller's report of its datacenter, for C{EXCHANGE}.
-    @ivar reports_presence: whether the agent can report that it runs. Releases up to 0.5.0 cannot.
+    @ivar reports_presence: always set. Without it, a leader of 0.16.0 ignores the invitation's C{take_over_after}.
     """
 
     authority: PublicAuthority | None = None

@@ -92,7 +92,7 @@ class Group:
         Make a group of servers with their data below a folder.
 
         @param root: its name is in each word, and decides the IDs unless C{ids_of} is the name of another one.
-        @param has_id: whether the group has an ID, as it has unless a server is of 0.5.0 or older.
+        @param has_id: whether the group has an ID, as it has unless a server runs Consul.
         """
         self.root, self.backend = root, backend
         self.group_id = f"id-of-{root.name}" if has_id else ""

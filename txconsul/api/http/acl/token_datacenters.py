@@ -2,7 +2,7 @@
 Clones and deletes tokens in the right datacenter. These requests do not say whether their token is local.
 
 A global token does not need the datacenter that C{?dc} names, which may be lost. The agent decides that, so that it
-also works with servers of Consul and of older releases.
+also works with servers of Consul.
 """
 
 from __future__ import annotations
@@ -78,8 +78,8 @@ async def clone(api: API, call: RouteCall, token: ACLToken) -> ACLToken:
 
 async def delete(api: API, call: RouteCall, accessor: str) -> str:
     """
-    Delete a token in the datacenter that the request names, or else in the agent's own. Consul and older releases
-    create a local token there, whichever datacenter is named.
+    Delete a token in the datacenter that the request names, or else in the agent's own. Consul creates a local token
+    there, whichever datacenter is named.
 
     @return: a warning for the user; empty for none.
     """

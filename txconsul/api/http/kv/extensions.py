@@ -2,7 +2,7 @@
 C{/v1/txconsul/kv}: keys that expire, and pages of keys. Consul has no such paths.
 
 A write with C{ttl_of=KEY} keeps the written key's C{LockIndex}. C{KEY} must exist, and the token must be able to read
-it. Older servers respond with status 404.
+it. With Consul's servers, the status is 404.
 """
 
 from __future__ import annotations

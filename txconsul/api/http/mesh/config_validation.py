@@ -1,8 +1,8 @@
 """
 C{/v1/txconsul/config/validate}: checks a config entry without writing it. Consul has no such path.
 
-C{Checked} in the response is false if only syntax and types were checked, because the servers run Consul or an older
-release. C{PrimaryDatacenter} is where entries are written: C{?cas} needs the C{ModifyIndex} from there.
+C{Checked} in the response is false if only syntax and types were checked, because the servers run Consul.
+C{PrimaryDatacenter} is where entries are written: C{?cas} needs the C{ModifyIndex} from there.
 """
 
 from __future__ import annotations
@@ -64,7 +64,7 @@ async def _validate(api: API, call: RouteCall, body: bytes) -> HTTPResponse:
     except TxconsulError as error:
         if not is_unknown_method(error, config_entries.validate.name):
             raise
-        primary = ""  # servers of Consul or of an older release check an entry only when it is written
+        primary = ""  # servers of Consul check an entry only when it is written
     result = {"Checked": bool(primary), "Entry": entry.normalize(), "PrimaryDatacenter": primary}
     return json_value(api.settings, result, call.pretty)
 

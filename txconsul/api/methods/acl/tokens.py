@@ -75,7 +75,7 @@ _TOKENS = (table("acl-tokens"), table("acl-policies"), table("acl-roles"))
 BOOTSTRAP_REFUSED = "ACL bootstrap no longer allowed"
 #: The description of the token that the leader creates from C{acl.tokens.initial_management}.
 INITIAL_DESCRIPTION = "Initial Management Token"
-#: Ends the reply to the deletion of that token. Agents of Consul and of older releases ignore the reply.
+#: Ends the reply to the deletion of that token. Agents of Consul ignore the reply.
 MAY_RETURN = " initial_management"
 
 

@@ -64,7 +64,7 @@ def validate_node_id(store: Store, id: str) -> None:
 def prepare_service(service: NodeService) -> NodeService:
     """
     A service with its defaults: the ID is the name if there is none. The default of named ports is also the port,
-    since Consul's servers and older releases apply the command without the named ones.
+    since Consul's servers apply the command without the named ones.
 
     @raise InvalidRequest: the name is missing, no client could reach the address, or a rule of the mesh is broken.
     """

@@ -1,9 +1,9 @@
 """
 The settings of config entries that the Community Edition of Consul 1.21 lacks.
 
-Its servers and those of older releases would ignore or lose them, or stop at an unknown kind, also in a secondary
-datacenter. So they are accepted only while every server of every datacenter announces that it knows them.
-Client agents may be older, so they get no routes for an API gateway that they would open too far.
+Its servers would ignore or lose them, or stop at an unknown kind, also in a secondary datacenter. So they are accepted
+only while every server of every datacenter announces that it knows them. Client agents may be older, so they get no
+routes for an API gateway that they would open too far.
 """
 
 from __future__ import annotations

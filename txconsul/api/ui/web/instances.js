@@ -50,7 +50,7 @@ export function withSidecars(entries, proxies) {
 }
 
 // In the place of "Instances" of useFailing, where no server sends them: for a peer's services, and with servers that run
-// Consul or an older release. It only names the worst of the checks that are shown.
+// Consul. It only names the worst of the checks that are shown.
 export const failingByChecks = (instances) =>
   instances
     .map(({ Node, Service, checks, sidecars }) => ({

@@ -121,7 +121,7 @@ def create(call: Call) -> None:
         "MaxTokenTTL": flags["max-token-ttl"],
         "Config": config or None,
     }
-    if flags["token-name-format"]:  # older agents do not know the field
+    if flags["token-name-format"]:  # Consul 1.21 does not know the field
         fields["TokenNameFormat"] = flags["token-name-format"]
     show_auth_method(call, AUTH_METHOD.create(call.client(), fields))
 

@@ -165,7 +165,7 @@ def create(call: Call) -> None:
         "Policies": links(client, POLICY, flags["policy-name"], flags["policy-id"]),
         "Roles": links(client, ROLE, flags["role-name"], flags["role-id"]),
     }
-    if flags["name"]:  # older agents do not know the field
+    if flags["name"]:  # Consul 1.21 does not know the field
         fields["Name"] = flags["name"]
     if flags["expires-ttl"] > 0:
         fields["ExpirationTTL"] = flags["expires-ttl"]

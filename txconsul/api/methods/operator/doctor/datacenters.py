@@ -63,7 +63,7 @@ def replication_of_jobs(statuses: Sequence[JobStatus], primary: str) -> Replicat
 def replication_of_acls(status: ACLReplicationStatus) -> ReplicationState:
     """
     Return whether a secondary datacenter replicates from its primary, judged by the status of its ACL replication.
-    Servers of Consul and of older releases report only this status.
+    Servers of Consul report only this status.
     """
     if not status.enabled:
         return ReplicationState(state=COPYING_UNKNOWN, error="its servers report only the replication of ACLs")

@@ -26,7 +26,7 @@ from txconsul.records.operator.doctor import (
 
 #: Single packets may get lost.
 PINGS_MIN = 3
-#: The transports that are known to send gossip by UDP. Older agents name none.
+#: The transports that are known to send gossip by UDP. An unknown one is taken for the default.
 _UDP_TRANSPORTS = ("", "direct", "twisted")
 #: How an error of TLS begins that the other side has sent.
 _REMOTE_TLS = "remote error: tls: "

@@ -36,7 +36,7 @@ def check_object_warnings(examination: Examination) -> Iterator[Finding]:
     Yield one finding for each kind of stored objects with warnings. The titles name no object, because the timeline
     shows them to every token with C{operator:read}.
     """
-    # Every server reports, since the leader may run Consul or an older release. The newest state counts.
+    # Every server reports, since the leader may run Consul. The newest state counts.
     reports = [report for report in examination.reports if report.object_warnings is not None]
     newest = max(reports, key=lambda report: (report.leader == report.address, report.last_index), default=None)
     if newest is None or (found := newest.object_warnings) is None:

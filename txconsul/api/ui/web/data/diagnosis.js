@@ -75,7 +75,7 @@ export const markOfFindings = (findings) =>
   );
 
 // The numbers of services of which no instance gets requests: {paused} are all in maintenance, and {failed} are not.
-// Only the listed ones count if the servers are older.
+// Only the listed ones count if the servers run Consul.
 export function unavailableOf(failing) {
   const listed = (failing?.Services || []).filter(isUnavailable);
   const paused = failing?.PausedServices ?? listed.filter((row) => row.Status === "maintenance").length;

@@ -28,7 +28,7 @@ const meaningOf = (peering) =>
     ? "The other cluster was not reached, or has refused the token. Enter a token again."
     : STATES[peering.State]?.[1];
 
-// To a new leader that runs Consul or an earlier release, a broken peering is pending or establishing again.
+// To a new leader that runs Consul, a broken peering is pending or establishing again.
 const mayBeBroken = (peering) => ["FAILING", "PENDING", "ESTABLISHING"].includes(peering.State);
 
 // A function that gives {job} for a peering whose stream fails, {unknown: why} if that cannot be told, or else {}.

@@ -1,4 +1,4 @@
-// What /v1/txconsul/health/failing tells, from Consul's own routes: for servers of Consul or of an older release.
+// What /v1/txconsul/health/failing tells, from Consul's own routes: for servers of Consul.
 // It lacks the times, the shares of failing instances, and the number of all checks.
 import { useMemo } from "../../vendor/preact-htm.js";
 import { url } from "../../data/api.js";

@@ -24,7 +24,7 @@ function useFolder(dc, folder, after) {
   // The renewal of a key wakes no blocking query. So its time is polled, by a path that differs.
   const expires = followed.data?.Keys.some((row) => row.ExpiresAt);
   const polled = useLive(expires && `${path}&poll`, { polls: true, every: EXPIRY_POLL_SECONDS });
-  // Consul's and earlier servers have only the names.
+  // Consul's servers have only the names.
   const names = useLive(followed.data === null && url`/v1/kv/${folder}?dc=${dc}&keys&separator=/`);
   if (followed.data === null) {
     return names.data === undefined ? names : { ...names, data: { Keys: (names.data || []).map((Key) => ({ Key })) } };

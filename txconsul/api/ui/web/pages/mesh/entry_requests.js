@@ -33,8 +33,8 @@ export function textOf(entry) {
   return `${formatExactly({ Kind: entry.Kind, Name: entry.Name, ...Object.fromEntries(fields) })}\n`;
 }
 
-// Servers of Consul and of older releases do not name the primary datacenter. The agent's configuration does, unless it
-// names the agent's own, which is also the default.
+// Servers of Consul do not name the primary datacenter. The agent's configuration does, unless it names the agent's
+// own, which is also the default.
 const assumedPrimary = (dc) => (options.primaryDatacenter === homeDatacenter ? dc : options.primaryDatacenter);
 
 // Let the servers check a text in JSON or HCL, or the deletion of its entry. Nothing is written.
