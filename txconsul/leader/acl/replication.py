@@ -155,7 +155,7 @@ _POLICIES = _Kind[acl.ACLPolicy](
     "replicated_index",
     attrgetter("id"),
     lambda server, options: call_datacenter(
-        server, objects.list_policies, ACLPolicyListRequest(datacenter=server.primary, options=options)
+        server, objects.POLICY_METHODS.read_all, ACLPolicyListRequest(datacenter=server.primary, options=options)
     ),
     _read_policies,
     (Command.ACL_POLICY_SET, lambda rows: acl.ACLPolicyBatchSetRequest(policies=rows)),
@@ -169,7 +169,7 @@ _ROLES = _Kind[acl.ACLRole](
     "replicated_role_index",
     attrgetter("id"),
     lambda server, options: call_datacenter(
-        server, objects.list_roles, ACLRoleListRequest(datacenter=server.primary, options=options)
+        server, objects.ROLE_METHODS.read_all, ACLRoleListRequest(datacenter=server.primary, options=options)
     ),
     _read_roles,
     (Command.ACL_ROLE_SET, lambda rows: acl.ACLRoleBatchSetRequest(roles=rows, allow_missing_links=True)),

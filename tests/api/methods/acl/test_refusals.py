@@ -1,7 +1,7 @@
 """Each reason for which a server refuses to write or show a token, a policy, a role, an auth method or a rule."""
 
 from types import SimpleNamespace
-from unittest.mock import Mock, patch
+from unittest.mock import Mock
 
 from msgspec.structs import replace
 from twisted.internet.defer import succeed
@@ -10,7 +10,7 @@ from tests.api.methods.acl.permitted import EndpointTestCase, permitted
 from tests.door.guarded import an_id
 from tests.providers.sample_plugins import Believing, account
 from txconsul.acl.token_uses import TokenUses
-from txconsul.api.methods.acl import login, objects, oidc_metadata, redirects
+from txconsul.api.methods.acl import login, oidc_metadata, redirects
 from txconsul.api.methods.acl.binding_rule_evaluation import apply_binding_rules
 from txconsul.api.methods.acl.tokens import INITIAL_DESCRIPTION, MAY_RETURN
 from txconsul.api.methods.all_methods import METHODS
@@ -402,14 +402,6 @@ class ObjectTests(_ACLTestCase):
         self.assertEqual({policy.rules for policy in listed}, {""})
         self.assertIsNone(self.call("ACL.AuthMethodRead", permitted("acl:read")))
         self.assertEqual([*map(METHODS["ACL.PolicyRead"].absent, (None, read))], [True, False])
-
-    def test_batchReads(self):
-        """Only policies and roles can be read in batches. Binding rules and auth methods have no such method."""
-        with patch.dict(METHODS, clear=True):
-            for kind in (objects.POLICY, objects.ROLE, objects.BINDING_RULE, objects.AUTH_METHOD):
-                objects._declare(kind)
-            names = [name for name in METHODS if name.endswith("BatchRead")]
-        self.assertEqual(names, ["ACL.PolicyBatchRead", "ACL.RoleBatchRead"])
 
     def test_templates(self):
         """Templates need C{acl:read}, and a name that exists."""

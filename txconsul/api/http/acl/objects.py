@@ -20,7 +20,18 @@ from txconsul.api.http.route_definition import Route, calls, datacenter, decode_
 from txconsul.api.http.write_warnings import render_with_warnings
 from txconsul.api.methods.acl import login, object_writes
 from txconsul.api.methods.acl.auth_method_validation import check_leeways
-from txconsul.api.methods.acl.objects import AUTH_METHOD, BINDING_RULE, POLICY, ROLE, ACLObject
+from txconsul.api.methods.acl.objects import (
+    AUTH_METHOD,
+    AUTH_METHOD_METHODS,
+    BINDING_RULE,
+    BINDING_RULE_METHODS,
+    POLICY,
+    POLICY_METHODS,
+    ROLE,
+    ROLE_METHODS,
+    ACLObject,
+    ObjectMethods,
+)
 from txconsul.door.method_registry import METHODS, Method, call_method
 from txconsul.errors import BadRequest, TxconsulError
 from txconsul.net.http_server.request import Request
@@ -55,17 +66,13 @@ def _set_request_builder(kind: ACLObject, request_type: type[Record], creates: b
             raise BadRequest(f"{what} in URL and payload do not match")
         if kind is AUTH_METHOD:
             check_leeways(record)
-        field = kind.words.replace(" ", "_")
         record = replace(record, **{attribute: from_path or from_body})
-        fields = {field: record} | ({} if kind is AUTH_METHOD else {"undelete": call.target.get("undelete") == "true"})
+        fields = {kind.set_field: record}
+        if kind is not AUTH_METHOD:
+            fields["undelete"] = call.target.get("undelete") == "true"
         return request_type(datacenter=_write_datacenter(kind, api, call.target), **fields)
 
     return build
-
-
-def _method(kind: ACLObject, operation: str) -> Method[Record, Any]:
-    """One of the methods that are declared alike for each kind, and so have no name in a module."""
-    return METHODS[f"ACL.{kind.name}{operation}"].function  # type: ignore[return-value]
 
 
 async def _write_binding_rule(api: API, call: RouteCall, request: Any) -> HTTPResponse:
@@ -75,7 +82,7 @@ async def _write_binding_rule(api: API, call: RouteCall, request: Any) -> HTTPRe
     method = None
     if claims_of(rule):
         with suppress(TxconsulError):
-            method = (await call_method(api.door.call, _method(AUTH_METHOD, "Read"), read, call.context)).value
+            method = (await call_method(api.door.call, AUTH_METHOD_METHODS.read_one, read, call.context)).value
     return render_with_warnings(api, call, rule, [] if method is None else binding_rule_warnings(rule, method))
 
 
@@ -91,7 +98,9 @@ def _set_action(kind: ACLObject, write: Method[Any, object], *, creates: bool) -
     return Action(serve)
 
 
-def _routes(kind: ACLObject, path: bytes, plural: bytes, write: Method[Any, object], **filters: str) -> list[Route]:
+def _routes(
+    kind: ACLObject, path: bytes, plural: bytes, methods: ObjectMethods, write: Method[Any, object], **filters: str
+) -> list[Route]:
     """
     The routes of one kind of ACL object, such as policies.
 
@@ -110,9 +119,7 @@ def _routes(kind: ACLObject, path: bytes, plural: bytes, write: Method[Any, obje
         name, options = required_name(rest, f"{kind.words} Name"), options_of(api, target)
         if kind is POLICY:  # Consul decodes these names twice
             name = unquote_plus(name)
-        return get_request(
-            datacenter=datacenter(api, target), options=options, **{kind.key.replace("_id", "_name"): name}
-        )
+        return get_request(datacenter=datacenter(api, target), options=options, **{kind.name_field: name})
 
     def list_all(api: API, target: RequestTarget, rest: bytes) -> Record:
         selected = {field: target.get(parameter) for field, parameter in filters.items()}
@@ -124,17 +131,17 @@ def _routes(kind: ACLObject, path: bytes, plural: bytes, write: Method[Any, obje
         )
 
     def get_action(prepare: Prepare[Record]) -> dict[str, Action]:
-        return {"GET": reads(_method(kind, "Read"), prepare, render, meta_on_error=True)}
+        return {"GET": reads(methods.read_one, prepare, render, meta_on_error=True)}
 
     routes = [
-        Route(plural, {"GET": reads(_method(kind, "List"), list_all, meta_on_error=True)}),
+        Route(plural, {"GET": reads(methods.read_all, list_all, meta_on_error=True)}),
         Route(path, {"PUT": _set_action(kind, write, creates=True)}),
         Route(
             path + b"/",
             {
                 **get_action(get_by_key),
                 "PUT": _set_action(kind, write, creates=False),
-                "DELETE": delete_action(_method(kind, "Delete"), kind.words, delete),
+                "DELETE": delete_action(methods.delete, kind.words, delete),
             },
         ),
     ]
@@ -144,8 +151,15 @@ def _routes(kind: ACLObject, path: bytes, plural: bytes, write: Method[Any, obje
 
 
 ROUTES = [
-    *_routes(POLICY, b"/v1/acl/policy", b"/v1/acl/policies", object_writes.set_policy),
-    *_routes(ROLE, b"/v1/acl/role", b"/v1/acl/roles", object_writes.set_role, policy="policy"),
-    *_routes(BINDING_RULE, b"/v1/acl/binding-rule", b"/v1/acl/binding-rules", login.set_rule, auth_method="authmethod"),
-    *_routes(AUTH_METHOD, b"/v1/acl/auth-method", b"/v1/acl/auth-methods", login.set_method),
+    *_routes(POLICY, b"/v1/acl/policy", b"/v1/acl/policies", POLICY_METHODS, object_writes.set_policy),
+    *_routes(ROLE, b"/v1/acl/role", b"/v1/acl/roles", ROLE_METHODS, object_writes.set_role, policy="policy"),
+    *_routes(
+        BINDING_RULE,
+        b"/v1/acl/binding-rule",
+        b"/v1/acl/binding-rules",
+        BINDING_RULE_METHODS,
+        login.set_rule,
+        auth_method="authmethod",
+    ),
+    *_routes(AUTH_METHOD, b"/v1/acl/auth-method", b"/v1/acl/auth-methods", AUTH_METHOD_METHODS, login.set_method),
 ]

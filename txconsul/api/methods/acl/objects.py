@@ -43,19 +43,20 @@ class ACLObject(NamedTuple):
     """
     One kind of ACL object: policy, role, binding rule or auth method.
 
-    @ivar name: in the names of methods, as in C{ACL.PolicyRead}.
+    @ivar name: in replies, as in C{Policy}.
     @ivar words: in errors.
     @ivar key: the field of requests that names an object: its id, or its name.
+    @ivar keys_field: the field of requests and commands that names several objects.
+    @ivar set_field: the field of a write's request that has the object.
     @ivar tables: those that responses depend on.
     @ivar requests: to read one, to list them, and to delete one.
     @ivar find: C{(store, key) -> (index, object)}.
     @ivar rows: C{(store, request) -> (index, objects)}.
     @ivar command: the one that deletes, with its record.
     @ivar redirect: see L{txconsul.door.method_registry.Redirect}.
-    @ivar by_name: the same as C{find} for requests by name.
+    @ivar by_name: the same as C{find} for requests by name, which have it in C{name_field}.
     @ivar stub: what lists show of an object, where that is not all.
     @ivar list_keys: the watch keys of a list, where they are narrower than those of the tables.
-    @ivar batch: the request to read several.
     @ivar is_global: the primary datacenter has them for all.
     @ivar check_delete: raises if one must not be deleted.
     @ivar without_secrets: what a token without C{acl:write} reads of one.
@@ -65,6 +66,8 @@ class ACLObject(NamedTuple):
     words: str
     record: type[Record]
     key: str
+    keys_field: str
+    set_field: str
     tables: tuple[str, ...]
     requests: tuple[type[ReadRequest], type[ReadRequest], type[Record]]
     find: Callable[[Store, str], tuple[int, Any]]
@@ -72,9 +75,9 @@ class ACLObject(NamedTuple):
     command: tuple[Command, type[Record]]
     redirect: Redirect[Any] = require_tokens
     by_name: Callable[[Store, str], tuple[int, Record | None]] | None = None
+    name_field: str = ""
     stub: type[Record] | None = None
     list_keys: tuple[Key, ...] = ()
-    batch: type[ReadRequest] | None = None
     is_global: bool = False
     check_delete: Callable[[Any, LeaderContext], object] = lambda record, leader: None
     without_secrets: Callable[[Any], Record] | None = None
@@ -108,6 +111,8 @@ POLICY = ACLObject(
     "policy",
     acl.ACLPolicy,
     key="policy_id",
+    keys_field="policy_ids",
+    set_field="policy",
     tables=("acl-policies",),
     requests=(acl_requests.ACLPolicyGetRequest, acl_requests.ACLPolicyListRequest, acl_requests.ACLPolicyDeleteRequest),
     find=lambda store, id: store.acl_policies.policy(id),
@@ -115,8 +120,8 @@ POLICY = ACLObject(
     command=(Command.ACL_POLICY_DELETE, acl.ACLPolicyBatchDeleteRequest),
     redirect=require_acls,
     by_name=lambda store, name: store.acl_policies.policy_by_name(name),
+    name_field="policy_name",
     stub=acl_requests.ACLPolicyListStub,
-    batch=acl_requests.ACLPolicyBatchGetRequest,
     is_global=True,
     check_delete=_refuse_builtin_policy,
 )
@@ -125,6 +130,8 @@ ROLE = ACLObject(
     "role",
     acl.ACLRole,
     key="role_id",
+    keys_field="role_ids",
+    set_field="role",
     tables=("acl-roles", "acl-policies"),
     requests=(acl_requests.ACLRoleGetRequest, acl_requests.ACLRoleListRequest, acl_requests.ACLRoleDeleteRequest),
     find=lambda store, id: store.acl_policies.role(id),
@@ -132,8 +139,8 @@ ROLE = ACLObject(
     command=(Command.ACL_ROLE_DELETE, acl.ACLRoleBatchDeleteRequest),
     redirect=require_acls,
     by_name=lambda store, name: store.acl_policies.role_by_name(name),
+    name_field="role_name",
     list_keys=(table("acl-roles"), LINKED_NAMES),
-    batch=acl_requests.ACLRoleBatchGetRequest,
     is_global=True,
 )
 BINDING_RULE = ACLObject(
@@ -141,6 +148,8 @@ BINDING_RULE = ACLObject(
     "binding rule",
     acl.ACLBindingRule,
     key="binding_rule_id",
+    keys_field="binding_rule_ids",
+    set_field="binding_rule",
     tables=("acl-binding-rules",),
     requests=(
         acl_requests.ACLBindingRuleGetRequest,
@@ -156,6 +165,8 @@ AUTH_METHOD = ACLObject(
     "auth method",
     acl.ACLAuthMethod,
     key="auth_method_name",
+    keys_field="auth_method_names",
+    set_field="auth_method",
     tables=("acl-auth-methods",),
     requests=(
         acl_requests.ACLAuthMethodGetRequest,
@@ -181,23 +192,23 @@ def _hidden_fields(stub: type[Record]) -> dict[str, object]:
     return {field.attribute: field.default for field in fields_of(stub) if field.hide_json}
 
 
-def _declare(kind: ACLObject) -> dict[str, Method[ReadRequest, ReadResponse[Any]]]:
-    """
-    Declare the methods of one kind of ACL object.
+class ObjectMethods(NamedTuple):
+    """The methods that read, list and delete the ACL objects of one kind."""
 
-    @return: its C{List} and C{BatchRead} methods, by these names.
-    """
+    read_one: Method[Any, ReadResponse[Any]]
+    read_all: Method[Any, ReadResponse[Any]]
+    delete: Method[Any, object]
+
+
+def _declare(kind: ACLObject, read_name: str, list_name: str, delete_name: str) -> ObjectMethods:
+    """Declare the methods of one kind of ACL object, with these names."""
     get_request, list_request, delete_request = kind.requests
-    method = f"ACL.{kind.name}"
-    keys = tuple([table(name) for name in kind.tables])
-
-    def watch(request: Record) -> tuple[Key, ...]:
-        return keys
+    keys = _watch_keys(kind)
 
     @read(
-        f"{method}Read",
+        read_name,
         get_request,
-        watch,
+        lambda request: keys,
         absent=lambda value: value is None,
         redirect=kind.redirect,
         reply=RowReply(kind.name, kind.record),
@@ -211,12 +222,12 @@ def _declare(kind: ACLObject) -> dict[str, Method[ReadRequest, ReadResponse[Any]
             if record is None or kind.without_secrets is None or authorizer.may("write", "acl"):
                 return index, record
             return index, kind.without_secrets(record)
-        return kind.by_name(store, getattr(request, kind.key.replace("_id", "_name")))
+        return kind.by_name(store, getattr(request, kind.name_field))
 
     # Consul writes an empty list of binding rules as a list, and all others as nil.
     reply = Rows(kind.plural, kind.stub or kind.record, kind is not BINDING_RULE)
 
-    @read(f"{method}List", list_request, lambda request: kind.list_keys or keys, redirect=kind.redirect, reply=reply)
+    @read(list_name, list_request, lambda request: kind.list_keys or keys, redirect=kind.redirect, reply=reply)
     def read_all(store: Store, request: ReadRequest, authorizer: Authorizer) -> long_reads.Rows[list[Record]]:
         """List the ACL objects of this kind that the request selects."""
         authorizer.require("read", "acl")
@@ -225,7 +236,7 @@ def _declare(kind: ACLObject) -> dict[str, Method[ReadRequest, ReadResponse[Any]
         return index, (yield from long_reads.gather(rows))
 
     @write(
-        f"{method}Delete",
+        delete_name,
         delete_request,
         kind.command[0],
         after=lambda request, result, leader: "" if kind.is_global else True,
@@ -243,24 +254,32 @@ def _declare(kind: ACLObject) -> dict[str, Method[ReadRequest, ReadResponse[Any]
         if record is None:
             raise ACLNotFound(f"{kind.words} does not exist: ACL not found")
         kind.check_delete(record, leader)
-        return kind.command[1](**{f"{kind.key}s": (record.id if kind.is_global else key,)})
+        return kind.command[1](**{kind.keys_field: (record.id if kind.is_global else key,)})
 
-    reads = {"List": read_all}
-    if kind.batch is not None:
-
-        @read(
-            f"{method}BatchRead", kind.batch, watch, redirect=kind.redirect, reply=Rows(kind.plural, kind.record, True)
-        )
-        def read_several(store: Store, request: ReadRequest, authorizer: Authorizer) -> tuple[int, list[Record]]:
-            """Read several ACL objects by their IDs; those that do not exist are left out."""
-            records = [kind.find(store, id)[1] for id in getattr(request, f"{kind.key}s") or ()]
-            readable = [record for record in records if record is not None and authorizer.may("read", "acl")]
-            return store.tables.index(*kind.tables) or 1, readable
-
-        reads["BatchRead"] = read_several
-    return reads
+    return ObjectMethods(read_one, read_all, delete)
 
 
-_policy_reads, _role_reads, *_ = map(_declare, (POLICY, ROLE, BINDING_RULE, AUTH_METHOD))
-list_policies, read_policies = _policy_reads["List"], _policy_reads["BatchRead"]
-list_roles, read_roles = _role_reads["List"], _role_reads["BatchRead"]
+def _declare_batch_read(kind: ACLObject, name: str, batch: type[ReadRequest]) -> Method[Any, ReadResponse[Any]]:
+    """Declare the method that reads several ACL objects of one kind."""
+    keys = _watch_keys(kind)
+
+    @read(name, batch, lambda request: keys, redirect=kind.redirect, reply=Rows(kind.plural, kind.record, True))
+    def read_several(store: Store, request: ReadRequest, authorizer: Authorizer) -> tuple[int, list[Record]]:
+        """Read several ACL objects by their IDs; those that do not exist are left out."""
+        records = [kind.find(store, id)[1] for id in getattr(request, kind.keys_field) or ()]
+        readable = [record for record in records if record is not None and authorizer.may("read", "acl")]
+        return store.tables.index(*kind.tables) or 1, readable
+
+    return read_several
+
+
+def _watch_keys(kind: ACLObject) -> tuple[Key, ...]:
+    return tuple([table(name) for name in kind.tables])
+
+
+POLICY_METHODS = _declare(POLICY, "ACL.PolicyRead", "ACL.PolicyList", "ACL.PolicyDelete")
+ROLE_METHODS = _declare(ROLE, "ACL.RoleRead", "ACL.RoleList", "ACL.RoleDelete")
+BINDING_RULE_METHODS = _declare(BINDING_RULE, "ACL.BindingRuleRead", "ACL.BindingRuleList", "ACL.BindingRuleDelete")
+AUTH_METHOD_METHODS = _declare(AUTH_METHOD, "ACL.AuthMethodRead", "ACL.AuthMethodList", "ACL.AuthMethodDelete")
+read_policies = _declare_batch_read(POLICY, "ACL.PolicyBatchRead", acl_requests.ACLPolicyBatchGetRequest)
+read_roles = _declare_batch_read(ROLE, "ACL.RoleBatchRead", acl_requests.ACLRoleBatchGetRequest)
