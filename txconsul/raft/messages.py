@@ -8,9 +8,7 @@ replies with requests. A transport of requests and responses keeps C{round} at b
 own to each request, to find the connection that waits. Every request gets at most one reply; a request without a reply
 may be sent again.
 
-B{Outputs} are carried out in the order of L{take_output<txconsul.raft.core.RaftCore.take_output>}. A L{Send} after a
-L{PersistState} or a L{Persist} waits until that is durable. A L{Send} before it need not wait: a leader writes in
-parallel with its followers (Raft dissertation 10.2.1). Nothing else waits for a L{Persist}.
+B{Outputs} are carried out in order. L{txconsul.raft.core} says which of them wait for the disk.
 """
 
 from __future__ import annotations

@@ -1,9 +1,7 @@
 """
 The state of one Raft server: role, term, vote, log and commit index, and the methods that change them.
 
-Rule 1: role and commit index change only in this file; term and vote also in C{elections.py}.
-Rule 2: no I/O here. Outputs are queued until C{take_output} returns them, and their order matters
-(L{txconsul.raft.messages}).
+The role and the commit index change only in this file. L{txconsul.raft.core} explains the invariants.
 """
 
 from __future__ import annotations
@@ -76,7 +74,24 @@ class ServerState:
     @ivar refused_leader: id and address of the last leader of another cluster that it refused, at C{refused_at}.
     @ivar is_stopping: set it before a stop that takes some time. The server still votes, but starts no election.
     @ivar log: its log, L{RaftLog}.
-    @ivar members: the configurations in its log, L{Membership}.
+    @ivar members: the configurations in its log, L{Membership}. C{members.latest} is the one in effect.
+    @ivar heartbeat_timeouts: how often it has started an election as a follower, for a metric.
+    @ivar _out: the outputs that the driver has not taken yet. C{_emit} adds one.
+    @ivar _now: the latest time that the driver has passed in, for the methods that do not get it.
+    @ivar _rounds: numbers the requests, and knows when each was sent.
+    @ivar _tickets: the number of the latest read.
+    @ivar _campaign: the votes that a candidate has got; None in other roles.
+    @ivar _leadership: the state of a leader; None in other roles.
+    @ivar _installing: the sender and the message of a leader's snapshot that is being received or loaded, or None.
+    @ivar _restoring: the index and term of a user's snapshot that is being restored, or None.
+    @ivar _unrelated_to: the term of a leader whose log contradicts this server's snapshot.
+    @ivar _known_commit: the newest index that is known to be committed. C{log.commit} follows it, as far as the entries
+        are durable here.
+    @ivar _read_index: the newest entry that a leader has named as its read index, and that leader's term.
+    @ivar _catch_up_to: the leader's commit index when it was first known in this term; None before that.
+    @ivar _election_at: when it starts an election, unless it hears from a leader first.
+    @ivar _electing_until: until when it assumes that an election in which it takes part is still running.
+    @ivar _abstain_until: until when it gives no vote after a restart, since a leader's lease may still hold.
     """
 
     def __init__(
@@ -124,12 +139,12 @@ class ServerState:
         self._leadership: Leadership | None = None
         self._installing: tuple[str, InstallSnapshot] | None = None
         self._restoring: tuple[int, int] | None = None
-        self._unrelated_to = 0  # the term of a leader whose log contradicts this server's snapshot
-        self._known_commit = snapshot_index  # log.commit follows it, as far as the entries are durable here
-        self._read_index = 0, 0  # the newest entry that a leader named as committed, and its term
-        self._catch_up_to: int | None = None  # the leader's commit index when it was first known
+        self._unrelated_to = 0
+        self._known_commit = snapshot_index
+        self._read_index = 0, 0
+        self._catch_up_to: int | None = None
         self._electing_until = float("-inf")
-        self._abstain_until = now + timing.lease if term else float("-inf")  # no vote while an old lease may hold
+        self._abstain_until = now + timing.lease if term else float("-inf")
         self.log = RaftLog(log, snapshot_index=snapshot_index, snapshot_term=snapshot_term)
         if not self.log.continues_snapshot():
             self._reset_log(snapshot_index, snapshot_term)
@@ -261,6 +276,7 @@ class ServerState:
     # ---- log and commit index ----
 
     def _append_own(self, type: EntryType, data: bytes | None, appended_at: bytes) -> int:
+        """Append an entry of the current term, and return its index. C{NO_TIME} stands for no time of day."""
         index = self.log.last + 1
         self.log.append(Entry(index=index, term=self.term, type=int(type), data=data, appended_at=appended_at))
         return index
