@@ -32,7 +32,7 @@ PROGRAM = """
 import importlib, sys
 from txconsul.system.process.lazy_imports import resolve_lazy_imports
 
-for name in ["cli.main", "cli.dispatch", "cli.transport", *sys.argv[1:]]:
+for name in ["cli.main", "cli.dispatch", *sys.argv[1:]]:
     importlib.import_module(f"txconsul.{name}")
 resolve_lazy_imports()
 print(*sys.modules)

@@ -12,7 +12,12 @@ from tests.real.process import ROOT, ProcessTestCase, own_address, until
 class DeletedFilesTests(ProcessTestCase):
     def setUp(self):
         super().setUp()
-        self.agent = self.started(connect={"enabled": True}, disable_remote_exec=False)
+        self.host, self.port = own_address()
+        self.start_agent()
+
+    def start_agent(self):
+        http = {"addresses": {"http": f"{self.host} unix://{self.socket_path}"}, "ports": {"http": self.port}}
+        self.agent = self.started(connect={"enabled": True}, disable_remote_exec=False, **http)
 
     def start(self, *words):
         """Start a command that finds all but Python's own library by links, which L{delete_files} removes."""
@@ -21,7 +26,7 @@ class DeletedFilesTests(ProcessTestCase):
         for number, folder in enumerate(folders):
             (links / str(number)).symlink_to(folder)
         path = os.pathsep.join(str(links / str(number)) for number in range(len(folders)))
-        environment = {"CONSUL_HTTP_ADDR": f"unix://{self.socket_path}", "SHELL": "/bin/sh", "PYTHONPATH": path}
+        environment = {"CONSUL_HTTP_ADDR": f"{self.host}:{self.port}", "SHELL": "/bin/sh", "PYTHONPATH": path}
         self.command = self.run_program(sys.executable, "-S", "-P", "-m", "txconsul", *words, env=environment)
         return self.command
 
@@ -30,7 +35,7 @@ class DeletedFilesTests(ProcessTestCase):
 
     def restart_agent(self):
         self.agent.kill()
-        self.agent = self.started(connect={"enabled": True})
+        self.start_agent()
 
     def assertEnds(self, status, number=None):
         """Send a signal, if one is given, and check that the command ends without an error of Python."""
@@ -52,7 +57,9 @@ class DeletedFilesTests(ProcessTestCase):
         """C{watch} reports a change after a restart of its agent."""
         self.start("watch", "-type=key", "-key=colour", "-cursor-file=cursor", "cat").wait_for("null")
         self.delete_files()
-        self.restart_agent()
+        self.agent.kill()
+        self.command.wait_for("connection refused")
+        self.start_agent()
         self.ask("PUT", "/v1/kv/colour", "blue")
         self.command.wait_for("Ymx1ZQ==")
         self.assertEnds(0, signal.SIGTERM)
@@ -112,7 +119,7 @@ class DeletedFilesTests(ProcessTestCase):
 
     def test_debug(self):
         """C{debug} writes its archive at a signal, after the end of its agent."""
-        self.start("debug", "-capture=logs", "-capture=metrics", "-output=recorded").wait_for("Capture")
+        self.start("debug", "-capture=logs", "-capture=metrics", "-output=recorded").wait_for("Capture successful")
         self.delete_files()
         self.agent.kill()
         self.assertEnds(0, signal.SIGTERM)

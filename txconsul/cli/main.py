@@ -11,6 +11,8 @@ import signal
 import sys
 from typing import TYPE_CHECKING
 
+lazy from txconsul.cli.transport import connect
+
 if TYPE_CHECKING:
     from txconsul.cli.api_client import APIClient
     from txconsul.net.http_client.agent_settings import ClientSettings
@@ -58,6 +60,4 @@ def _is_closed_pipe(error: OSError) -> bool:
 
 
 def _connect(settings: ClientSettings) -> APIClient:
-    from txconsul.cli.transport import connect
-
     return connect(settings)
