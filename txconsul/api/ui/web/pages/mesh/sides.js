@@ -92,7 +92,7 @@ export function useDownstreams(about, downstreams, limit) {
     if (!origins.length && edge.kind === "standby") return row(routed, `uses ${namesOf(targets, dc)}`);
     if (origins.length && !origins.some(isOwn)) return row(calls, `fails over from ${namesOf(origins, dc)}`);
     if (aliases.length) return row(aliases, `calls it as ${namesOf(aliases, dc)}`);
-    return row(problems.some(Boolean) && !service.Kind ? calls : routed, service.Kind);
+    return row(routed, service.Kind);
   };
   return { count: all.length, shown: first.map(describe) };
 }
