@@ -12,7 +12,7 @@ from txconsul.testing.clock import SimulatedClock
 
 class PausingTests(SynchronousTestCase):
     def test_seeds(self):
-        """Time passes between the steps in the world of seed 0, and not in the next world."""
+        """With seed 0, the clock advances between two steps. With seed 1, it does not."""
         for seed, expected in ((0, GAP_SECONDS), (1, 0)):
             self.assertEqual(self.times_of_steps(seed), [0, expected])
 

@@ -45,10 +45,12 @@ class SendWindow:
         @param ahead: the unanswered bytes when it was sent.
         """
         # A slow append shows a longer round trip only if a smaller window could not have made it faster.
-        is_minimal = ahead < WINDOW_MIN and not WINDOW_MIN < size < self.size
-        if is_minimal or seconds < self.round_trip:
+        had_queue = ahead >= WINDOW_MIN
+        could_be_smaller = WINDOW_MIN < size < self.size
+        if not (had_queue or could_be_smaller) or seconds < self.round_trip:
             self.round_trip = seconds
         allowed_seconds = self.round_trip + min(max(self.round_trip, QUEUE_SECONDS_MIN), QUEUE_SECONDS_MAX)
         fitting_bytes = int((ahead + size) * allowed_seconds / max(seconds, allowed_seconds / _GROWTH))
-        if fitting_bytes > self.size or seconds > allowed_seconds:
+        may_grow, was_too_slow = fitting_bytes > self.size, seconds > allowed_seconds
+        if may_grow or was_too_slow:
             self.size = min(max(fitting_bytes, WINDOW_MIN), WINDOW_MAX)

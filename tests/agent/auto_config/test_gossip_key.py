@@ -75,7 +75,8 @@ class RotationTests(DatacenterTestCase):
         self.miss_rotation()
         self.file.unlink()
         self.start_client()
-        self.assertEqual((self.keys(), len(self.logged("auto_config: configured"))), ([NEW_KEY], 2))
+        self.assertEqual(len(self.logged("auto_config: configured")), 2, "it has fetched its configuration again")
+        self.assertEqual(self.keys(), [NEW_KEY])
 
     def test_storedResponse(self) -> None:
         """The key of the stored response does not undo a rotation in which the agent took part."""
@@ -97,7 +98,8 @@ class RotationTests(DatacenterTestCase):
         self.miss_rotation()
         self.client.configuration["encrypt"] = GOSSIP_KEY
         self.start_client()
-        self.assertEqual((self.keys(), len(self.logged("auto_config: configured"))), ([GOSSIP_KEY], 2))
+        self.assertEqual(len(self.logged("auto_config: configured")), 2, "it has fetched its configuration again")
+        self.assertEqual(self.keys(), [GOSSIP_KEY])
 
     def test_doctor(self) -> None:
         """If the agent cannot fetch the key, the doctor names the key, but no node, without a checked token."""

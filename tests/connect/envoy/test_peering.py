@@ -59,18 +59,21 @@ def filter_chains(there: dict[str, dict[str, Any]]) -> dict[str, Any]:
 
 class GatewayTests(SynchronousTestCase):
     def test_tcp(self) -> None:
-        """
-        A mesh gateway passes a peer's TLS connection to an exported TCP service through unchanged. The service's local
-        failover target has endpoints, but its target at another peer has none.
-        """
-        failover = {"*": {"Targets": [{"Service": "spare"}, {"Peer": "two"}]}}
-        there = generated(gateway(exported=exported({"Kind": "service-resolver", "Name": "db", "Failover": failover})))
+        """A mesh gateway passes a peer's TLS connection to an exported TCP service through unchanged."""
+        there = generated(gateway(exported=exported()))
         chain = filter_chains(there)["db.default.default.one.external.t.consul"]
         self.assertEqual(found(chain, "cluster"), [f"exported~{DB}"])
         self.assertEqual(found(chain, "stat_prefix"), ["mesh_gateway_local_peered.db.default.default.dc1"])
         self.assertEqual(found(there, "transport_socket"), [])
-        (members,) = found(there[CLUSTER][f"exported~{DB}"], "clusters")
-        self.assertEqual([len(found(there[ENDPOINT][name], "port_value")) for name in members], [1, 1, 0])
+
+    def test_failoverTargets(self) -> None:
+        """An exported service's local failover target has endpoints, but its target at another peer has none."""
+        failover = {"*": {"Targets": [{"Service": "spare"}, {"Peer": "two"}]}}
+        there = generated(gateway(exported=exported({"Kind": "service-resolver", "Name": "db", "Failover": failover})))
+        (clusters,) = found(there[CLUSTER][f"exported~{DB}"], "clusters")
+        targets = zip(("db", "spare", "db at the peer"), clusters, strict=True)
+        endpoints = {target: len(found(there[ENDPOINT][cluster], "port_value")) for target, cluster in targets}
+        self.assertEqual(endpoints, {"db": 1, "spare": 1, "db at the peer": 0})
 
     def test_http(self) -> None:
         """

@@ -30,6 +30,11 @@ def item_key(key: ResponseKey) -> str:
     return f"{method} {sha256(request).hexdigest()} {secret_hash(token)}"
 
 
+def method_of(key: str) -> str:
+    """Return the name of the RPC method in a key from L{item_key}."""
+    return key.partition(" ")[0]
+
+
 def request_of(key: str) -> str:
     """
     Return a key from L{item_key} without its last part, the token's hash. The result is the same for equal requests

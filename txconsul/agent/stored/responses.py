@@ -23,7 +23,7 @@ from txconsul.agent.stored import response_format
 from txconsul.agent.stored.item_records import StoredItem
 from txconsul.agent.stored.items import StoredItems, secret_hash
 from txconsul.agent.stored.owners import ItemOwners
-from txconsul.agent.stored.response_format import index_of, item_key, value_of
+from txconsul.agent.stored.response_format import index_of, item_key, method_of, value_of
 from txconsul.agent.stored.response_owners import ResponseKey, ResponseOwners
 from txconsul.agent.stored.response_versions import ResponseVersions
 from txconsul.agent.stored.unconfirmed import TRY_SECONDS
@@ -118,8 +118,12 @@ class StoredResponses:
         items.when_loaded().addCallback(lambda _: self._on_loaded(uses_dns))
 
     def _on_loaded(self, uses_dns: bool) -> None:
+        """
+        Index the versions of the mesh's responses, except those with instances. Order the responses for DNS by age, or
+        delete them if DNS uses no cache.
+        """
         for item in self._items.items(MESH):
-            if item.key.partition(" ")[0] not in _INSTANCES:
+            if method_of(item.key) not in _INSTANCES:
                 self._versions.add(item.key, item.data)
         for item in sorted(self._items.items(DNS), key=self._items.age, reverse=True):
             if uses_dns:
@@ -270,7 +274,7 @@ class StoredResponses:
 
     def _put(self, data: bytes, name: str, owners: dict[str, set[str]]) -> Deferred[None]:
         changes = []
-        if MESH in owners and name.partition(" ")[0] not in _INSTANCES:
+        if MESH in owners and method_of(name) not in _INSTANCES:
             changes = [self._items.delete(MESH, other) for other in self._versions.replace(name, data)]
             old = self._items.get(MESH, name)
             if old is not None and value_of(old.data) == value_of(data) and index_of(old.data) <= index_of(data):

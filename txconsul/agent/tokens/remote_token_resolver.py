@@ -224,12 +224,15 @@ class RemoteTokenResolver:
         """Begin to request a token, and limit the wait if other permissions can count meanwhile."""
         resolution = Deferred.fromCoroutine(self._renew_after_start(token))
         if self._stored is not None and self._stored.has(token):
+            # The stored token counts if no server responds in time, and at once if a request has just failed.
             is_down = cached is not None and cached.is_stored and self._seconds() < cached.until + STILL_DOWN_SECONDS
             timer = self._stored.clock.callLater(0 if is_down else TRY_SECONDS, self._on_overdue, token)
             resolution.addBoth(_cancel_timer, timer)
         if cached is not None and self._clock is not None and self._fetcher.asks_primary:
+            # In a secondary, down_policy applies to the cached token if the primary does not renew it in time.
             resolution.addBoth(_cancel_timer, self._clock.callLater(RENEWAL_SECONDS, self._on_overdue, token))
             if self._store is None and self._shared is not None:
+                # A client agent whose renewal is slow makes the servers renew their own copies meanwhile.
                 timer = self._clock.callLater(SLOW_RENEWAL_SECONDS, self._shared.renew_if_outdated, token)
                 resolution.addBoth(_cancel_timer, timer)
         return resolution
