@@ -128,7 +128,7 @@ def measure(cluster: Any, way: str, seconds: float) -> list[float]:
     return list(json.loads(client.wait_for(r"^\[\d")))
 
 
-def _caller_context(cluster: Any, directory: Path) -> Any:
+def caller_context(cluster: Any, directory: Path) -> Any:
     """Return the TLS context with which the service shop calls others."""
     import ssl
 
@@ -164,7 +164,7 @@ def measure_uvicorn(cluster: Any, way: str, seconds: float) -> list[float]:
     options = f"--app-dir={directory}", f"--host={inner.host}", f"--port={inner.port}", "--no-access-log"
     command = sys.executable, "-u", "-m", *module, "main:app", *options  # not forked, so that its memory is its own
     processes.append(cluster.start_program(name, *command, env=cluster.agent.environment(cluster.token(name))))
-    context = None if way == UVICORN_WAYS[0] else _caller_context(cluster, directory)
+    context = None if way == UVICORN_WAYS[0] else caller_context(cluster, directory)
 
     def connect() -> HTTPConnection:
         return HTTPSConnection(*outer, context=context) if context else HTTPConnection(*outer)

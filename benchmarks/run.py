@@ -81,6 +81,7 @@ BENCHMARKS = (
     Benchmark("watchers", "", "--watchers 100", 15),
     Benchmark("xds_streams", "", "--streams 10 --services 5 --upstreams 5", 90, compares=True),
     Benchmark("large_mesh", "", "--services 20 --changes 1", 60, compares=True),
+    Benchmark("observed_calls", "", "--requests 40 --pairs 200", 180),
     Benchmark("stored_cache", "", "--proxies 5 --seconds 1", 50),
     Benchmark("clients", "--seconds 15", "--clients 4 --processes 1 --settle 0 --seconds 1", 65),
     Benchmark("transports", "", "--members 4 --processes 1 --settle 0 --idle 1 --seconds 1", 280),

@@ -3,6 +3,7 @@
 import json
 import shlex
 import socket
+from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -60,6 +61,29 @@ class CommandTests(ObservingCase):
         }.items():
             self.assertEqual(cut_off(self.command(*line.split(), stdin=json.dumps(entry).encode())), expected, line)
         self.assertEqual(self.ask("GET", "/v1/connect/intentions").body, before)
+
+    def test_apply(self):
+        """A dry run of C{apply} names the callers, also in JSON, and the real run warns of them."""
+        self.begin()
+        (directory := Path(self.mktemp(), "config")).mkdir(parents=True)
+        entry = {"Kind": "service-intentions", "Name": "db", "Sources": [{"Name": "*", "Action": "deny"}]}
+        (directory / "db.json").write_text(json.dumps(entry))
+        (directory.parent / "set.hcl").write_text('name = "shop"')
+        dry, as_json, real = (
+            self.command("apply", "-adopt", *flags, str(directory.parent))
+            for flags in (["-dry-run"], ["-dry-run", "-format=json"], [])
+        )
+        self.assertEqual(cut_off(dry), (2, ["Would cut off web => db"]))
+        self.assertEqual([one["Source"] for one in json.loads(as_json.out)["CutOff"]["Calls"]], ["web"])
+        self.assertIn("Warning: this cuts off web => db", real.err)
+
+    def test_undo(self):
+        """A dry run of C{undo} names the callers and keeps its status, and the real run warns of them."""
+        self.begin()
+        changes = self.ask("GET", "/v1/txconsul/history?kind=service-intentions").json()["Changes"]
+        index = str(changes[-1]["Index"])
+        self.assertEqual(cut_off(self.command("undo", "-dry-run", index)), (0, ["Would cut off web => db"]))
+        self.assertIn("Warning: this cuts off web => db", self.command("undo", index).err)
 
     def test_warning(self):
         """A write warns of its callers, and keeps its output and its status."""

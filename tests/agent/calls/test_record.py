@@ -7,7 +7,6 @@ from tests.agent.calls.observing import ACL, ROOT, ObservingCase, uri
 from txconsul.agent.calls import listing
 from txconsul.agent.calls.destination import LOST_SECONDS, STORE_SECONDS
 from txconsul.agent.calls.record import KEPT_SECONDS, CallRecord
-from txconsul.agent.pools import tags
 from txconsul.client import Client
 from txconsul.records.mesh.calls import NOT_SET, PATH, REPORT_PATH, CallReport, SeenCall, WatchedInstance
 from txconsul.records.query import Context
@@ -147,8 +146,8 @@ class FaultTests(_RecordCase):
         self.begin(servers=3)
         old = next(server for server in self.cluster.servers if not server.leads)
         old.kill()
-        with patch.object(tags, "_build_tag", lambda *_: "1.21.4:txconsul-0.16.0"):
-            old.start()
+        old.build = "1.21.4:txconsul-0.16.0"
+        old.start()
         self.wait(30)
         self.call("db", "cron")
         self.assertIn(("cron", "db", True), self.counts())

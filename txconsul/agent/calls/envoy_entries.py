@@ -7,8 +7,9 @@ Source: Envoy's API reference of the access log service.
 from __future__ import annotations
 
 from collections.abc import Container
-from typing import Any, NamedTuple
+from typing import Any
 
+import msgspec
 from google.protobuf.struct_pb2 import Struct
 
 from txconsul.connect.envoy.call_log import COUNTER, HANDSHAKE
@@ -38,7 +39,7 @@ LogName: 1 uri bytes
 )
 
 
-class LoggedCall(NamedTuple):
+class LoggedCall(msgspec.Struct, frozen=True):
     """
     The calls that an entry stands for.
 

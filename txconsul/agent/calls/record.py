@@ -7,12 +7,14 @@ can store. A report is confirmed only when these entries have its callers, with 
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from contextlib import suppress
+from itertools import batched
 from math import inf
 
 import msgspec
 from twisted.application.service import Service
-from twisted.internet.defer import Deferred, DeferredLock
+from twisted.internet.defer import Deferred, DeferredLock, gatherResults
 from twisted.internet.task import deferLater
 from twisted.logger import Logger
 
@@ -54,7 +56,7 @@ KEPT_SECONDS = 300
 SILENT_SECONDS = 2.5 * REPORT_SECONDS
 #: The entry of a destination without instances and callers is deleted after so many seconds.
 UNUSED_SECONDS = 86400
-_PROBLEM_CHARACTERS_MAX = 200
+_PROBLEM_CHARACTERS_MAX, _WRITES_AT_ONCE = 200, 8
 _FAILED = "the agent has failed"
 
 
@@ -146,8 +148,14 @@ class CallRecord(Service):
         """Return the time up to which earlier leaders have counted what a record's instances have missed."""
         return max(self._kept_until, record.since)
 
+    async def _store_each(self, term: Term, names: Iterable[str], due: float = -inf) -> None:
+        """Write the entries that are urgent, or due by some time. A few of them share one sync of the disks."""
+        for some in batched(names, _WRITES_AT_ONCE, strict=False):
+            writes = [Deferred.fromCoroutine(self._store(term, name, due)) for name in some]
+            await gatherResults(writes, consumeErrors=True).addErrback(lambda reason: reason.value.subFailure)
+
     async def _store(self, term: Term, name: str, due: float) -> None:
-        """Write a destination's entry if it is urgent, or due by some time. Wait for a write that is under way."""
+        """Write a destination's entry if it needs that. Wait for a write of it that is under way."""
         record = self._destinations.get(name)
         if record is None or not (record.is_urgent or record.store_at <= due or name in self._locks):
             return
@@ -170,8 +178,7 @@ class CallRecord(Service):
         """Record an agent's report."""
         (term := self._server.term).check()
         unknown, names = await self._server.slices.run(self._record_report(term, report))
-        for name in names:
-            await self._store(term, name, due=-inf)
+        await self._store_each(term, names)
         term.check()
         return CallReceipt(unknown=tuple(WatchedInstance(instance=id, destination=name) for id, name in unknown))
 
@@ -243,8 +250,7 @@ class CallRecord(Service):
     async def _store_begun(self, term: Term, names: list[str]) -> None:
         """Store the beginnings that a query has shown, so that the next leader has them too."""
         with suppress(TxconsulError):
-            for name in names:
-                await self._store(term, name, due=-inf)
+            await self._store_each(term, names)
 
     def review(self, name: str) -> Steps[DestinationReview]:
         """Compare a destination's record with the catalog, count the time that it misses, and return its gaps."""
@@ -330,12 +336,12 @@ class CallRecord(Service):
 
     async def _store_all(self, term: Term) -> None:
         now = self.now()
-        for name in await self._server.slices.run(self._due(now)):
-            if (record := self._destinations.get(name)) and not record.rows and now - record.used_at > UNUSED_SECONDS:
+        due = await self._server.slices.run(self._due(now))
+        for name in due:
+            if not (record := self._destinations[name]).rows and now - record.used_at > UNUSED_SECONDS:
                 del self._destinations[name]
                 await _write(term, "delete", KEYS + name)
-            else:
-                await self._store(term, name, due=now)
+        await self._store_each(term, due, now)
         # By now, each instance has reported to this leader, or its time is counted.
         if now - self._kept_at >= KEPT_SECONDS and any(record.since for record in self._destinations.values()):
             await _write(term, "upsert", KEPT_KEY, str(int(now)))

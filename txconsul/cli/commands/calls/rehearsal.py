@@ -25,6 +25,7 @@ WARNING_SECONDS = 1.5
 WARNED_MAX = 20
 #: The most entries in one request, unless the entry for all destinations is among them.
 _ENTRIES_MAX = 100
+_UNKNOWN = "It is not known whether a caller would be cut off."
 
 #: Returns the C{Entries} of a rehearsal, and may ask the agent for that.
 type Change = Callable[[APIClient], Sequence[Item]]
@@ -82,11 +83,19 @@ def print_rehearsal(call: Call, client: APIClient, found: ReadCalls) -> int:
     """Print the result of a rehearsal, and return its exit status."""
     call.print_lines(_lines(found, "Would cut off", "May cut off"))
     if (status := status_of(found)) == NOT_KNOWN:
-        call.print("It is not known whether a caller would be cut off.")
+        call.print(_UNKNOWN)
     elif not status:
         call.print("No caller that was seen would be cut off.")
     found.print_limits(call, client)
     return status
+
+
+def print_with_changes(call: Call, client: APIClient, found: ReadCalls) -> None:
+    """Print the result of a rehearsal in a dry run of C{apply} or C{undo}. Only the callers go to standard output."""
+    call.print_lines(_lines(found, "Would cut off", "May cut off"))
+    if status_of(found) == NOT_KNOWN:
+        call.print_error(_UNKNOWN)
+    found.print_limits(call, client)
 
 
 def status_of(found: ReadCalls) -> int:

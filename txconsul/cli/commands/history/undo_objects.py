@@ -6,6 +6,7 @@ import math
 
 from txconsul.cli.api_client import APIClient
 from txconsul.cli.command_call import Call
+from txconsul.cli.commands.calls.rehearsal import print_with_changes, read_rehearsal, warning_of_callers
 from txconsul.cli.commands.history.differences import difference_lines
 from txconsul.cli.commands.history.targets.acl_objects import ACL_TARGETS
 from txconsul.cli.commands.history.targets.base import UndoTarget
@@ -52,10 +53,15 @@ def undo_object(call: Call, client: APIClient, row: Row) -> bool:
     call.print_lines([f"{action} {title}", *difference_lines(kind, shown, before and hide(kind, before))])
     call.print_lines(f"    {escaped_line(line)}" for line in target.check(wanted))
     warn_of_sets(call, client, kind, [wanted or target.stored])
+    intentions = [wanted or {"Name": target.id}] if kind == INTENTIONS else []
     if call.flags["dry-run"]:
         target.validate(wanted)
-    elif not target.write(wanted):
-        raise ChangedSince(f"The {title} has changed just now. Nothing was written.")
+        if intentions:
+            print_with_changes(call, client, read_rehearsal(client, intentions))
+        return True
+    with warning_of_callers(call, lambda _: intentions):
+        if not target.write(wanted):
+            raise ChangedSince(f"The {title} has changed just now. Nothing was written.")
     return True
 
 

@@ -11,6 +11,7 @@ import { KINDS, RESOURCES, nameOfEntry, permissionsToWrite } from "./entry_kinds
 import { Conflict, changeEntry, entryPath, readEntry, textOf, validate, validateDeletion } from "./entry_requests.js";
 import { parseExactly } from "./exact_json.js";
 import { converted, hasLegacy } from "./intention_requests.js";
+import { rehearseEntry } from "./observed.js";
 import { Empty, Heading, Loaded } from "../../parts.js";
 import { Missing, useAnyWrite, usePermissions } from "../../data/permission_checks.js";
 import { address, go, setQuery, useRoute } from "../../router.js";
@@ -62,6 +63,7 @@ async function reviewAndWrite(dc, text, seen) {
   const notes = [
     !isSame && seen.text && "The kind or the name differs: this is a new entry, and the one that you opened stays.",
     hasLegacy(stored) && CONVERTS,
+    kind === "service-intentions" && (await rehearseEntry(dc, entry)).text,
     await warningForSet(dc, kind, stored || { Name: name }),
     primary !== dc && `It is written in the primary datacenter, ${primary}, and copied to the others.`,
   ];
@@ -83,7 +85,8 @@ async function deleteEntry(dc, entry, seenText) {
   const { primary } = await validateDeletion(dc, kind, entry.Name);
   const users = KINDS.get(kind)?.resource === "operator" ? "The servers" : "Proxies and gateways";
   const jwt = kind === "service-intentions" && seenText.includes('"JWT": {') ? "Its JWT requirements end too. " : "";
-  const text = `${jwt}${users} in all datacenters follow at once. ${await warningForSet(dc, kind, entry)}`;
+  const callers = kind === "service-intentions" ? `${(await rehearseEntry(dc, { Name: entry.Name })).text} ` : "";
+  const text = `${jwt}${users} in all datacenters follow at once. ${callers}${await warningForSet(dc, kind, entry)}`;
   if (!(await askToConfirm(`Delete ${kind} ${name}?`, text, "Delete"))) return false;
   await changeEntry(primary, kind, name, (now) => {
     if (now && shownText(now) !== seenText) throw new Conflict(now);

@@ -17,6 +17,7 @@ import { address, go, useRoute } from "../../router.js";
 import { Managed, warningForSet } from "../../sets/managed.js";
 import { HistoryLink } from "../history/links.js";
 import { Access, PermissionList, accessOf, endsOf, nameOf, sourceOf } from "./intentions.js";
+import { rehearseIntention } from "./observed.js";
 import { Permissions } from "./permissions.js";
 
 const KIND = "service-intentions";
@@ -134,7 +135,9 @@ function Form({ dc, stored, ends }) {
     if (!fields.Action && !fields.Permissions.length) return notify("Add at least one permission.", "critical");
     const rule = { ...ruleOf(fields), ...(fields.Action && { Permissions: [] }) };
     const name = `${sourceOf(source, peer)} → ${nameOf(destination)}`;
-    const warning = await warningForSetOf(dc, destination);
+    const callers = await rehearseIntention(dc, { peer, source, destination }, rule);
+    const ofSet = await warningForSetOf(dc, destination);
+    const warning = [(seen || callers.cutsOff) && callers.text, ofSet].filter(Boolean).join(" ");
     if (seen && !(await review(name, seen, rule, warning))) return undefined;
     if (!seen && warning && !(await askToConfirm(`Save ${name}?`, warning, "Save anyway"))) return undefined;
     return attempt(() => change(rule, "The intention is saved."));
@@ -157,10 +160,11 @@ function Form({ dc, stored, ends }) {
     `Connections from ${sourceOf(source, peer)} to ${nameOf(destination)} are then decided` +
     ` by the next intention that fits, or by the default policy.` +
     (countJWTs(seen) ? " The JWT requirements of its permissions are deleted with it." : "");
+  const callersOfDeletion = async () => (await rehearseIntention(dc, { peer, source, destination }, null)).text;
   const askAndDelete = async () =>
     (await askToConfirm(
       "Delete this intention?",
-      `${consequence} ${await warningForSetOf(dc, destination)}`,
+      `${consequence} ${await callersOfDeletion()} ${await warningForSetOf(dc, destination)}`,
       "Delete",
     )) && change(null, "The intention is deleted.");
   const conflict = html`<${ConflictNote} title=${title} keep=${!seen && "Replace it when I save"}

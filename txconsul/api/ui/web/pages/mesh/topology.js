@@ -10,6 +10,7 @@ import { address, serviceAddress, useRoute } from "../../router.js";
 import { idOf } from "./intentions.js";
 import { useTargets } from "./calls.js";
 import { bound, inDatacenter, linked, placeOf, registered, sameName, upstreamsOf } from "./neighbours.js";
+import { useObserved } from "./observed.js";
 import { targetOf, useDownstreams, useUpstreams } from "./sides.js";
 
 const SHOWN = 8; // neighbours on each side, at first
@@ -86,6 +87,8 @@ function Picture({ dc, name, kind, topology, links, filtered, instances }) {
   ];
   const about = { dc, name, kind, filter: query.filter, instances, own, decided: topology.Upstreams || [] };
   const found = [useDownstreams(about, lists[0], limits[0]), useUpstreams(about, lists[1], limits[1])];
+  const observed = useObserved(dc, kind ? "" : name, lists[0]);
+  for (const row of found[0].shown) row.notes = [...row.notes, observed.noteOf(row.service)].filter(Boolean);
   const sides = SIDES.map((side, i) => ({
     ...side,
     ...found[i],
@@ -109,7 +112,7 @@ function Picture({ dc, name, kind, topology, links, filtered, instances }) {
   return html`${searchable && html`<${Filters} placeholder="Name of a service" />`}
     ${filtered && html`<p class="soft below">Services that your token may not read are left out.</p>`}
     <div class="canvas"><${Graph} label=${`Topology of ${name}`} columns=${3} gap=${164} arrange=${arrange} />
-      <${Legend} entries=${LEGEND} /></div>`;
+      <${Legend} entries=${LEGEND} /></div>${observed.summary}`;
 }
 
 function Neighbours({ dc, name, kind, instances }) {

@@ -1,0 +1,48 @@
+"""The web UI shows who has called a service, and whom a change of intentions would cut off."""
+
+from tests.agent.calls.observing import uri
+from tests.browser.test_questions import QuestionTestCase
+from txconsul.records.mesh.calls import NOT_SET, PATH, REPORT_PATH
+
+
+class CallerTests(QuestionTestCase):
+    def called(self, name, *callers):
+        """Register a service that reports some callers, and wait until the leader has them."""
+        self.shown.register({"Name": name, "Port": 80, "Connect": {"Native": True}})
+        calls = [{"CallerURI": uri(caller), "Allowed": True, "Count": 1} for caller in callers]
+        self.api("POST", REPORT_PATH, {"Service": name, "ID": name, "Calls": calls})
+        self.assertEventually(lambda: len(self.api("GET", f"{PATH}?destination={name}")["Calls"]), len(callers))
+
+    def test_dialogs(self):
+        """The question before a deletion names the callers that it cuts off, or says that there are none."""
+        sources = [{"Name": name, "Action": "allow"} for name in ("web", "idle")]
+        self.write("service-intentions", "seen-db", Sources=sources)
+        self.called("seen-db", "web")
+        self.assertIn(
+            "This cuts off web → seen-db.",
+            self.question("intentions/default:default:web:default:default:seen-db", "Delete"),
+        )
+        self.assertIn(
+            "It cuts off no caller that was seen.",
+            self.question("intentions/default:default:idle:default:default:seen-db", "Delete"),
+        )
+        self.assertIn("This cuts off web → seen-db.", self.question("config/service-intentions/seen-db", "Delete"))
+
+    def test_topology(self):
+        """The topology marks each downstream, and names the callers that are not registered."""
+        self.called("seen-api", "web", "cron")
+        self.service("web", "seen-api"), self.service("idle", "seen-api")
+        self.open("dc1/services/seen-api/topology")
+        self.sees("called ", "no call seen for", "Also seen calling: cron.")
+
+    def test_gap(self):
+        """For a sidecar that does not report, neither the topology nor a question says that nobody calls."""
+        self.service("unseen"), self.service("web", "unseen")
+        self.shown.allow("web", "unseen")
+        self.open("dc1/services/unseen/topology")
+        self.sees("Downstreams 1", NOT_SET)
+        self.assertNotIn("no call seen", self.text())
+        self.assertIn(
+            "Not all callers are known.",
+            self.question("intentions/default:default:web:default:default:unseen", "Delete"),
+        )
