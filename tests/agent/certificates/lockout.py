@@ -43,9 +43,10 @@ class LastingEnvoy:
     @ivar roots: the certificates in that secret; C{chain}: its own.
     """
 
-    def __init__(self, cluster, agent, id, token):
+    def __init__(self, cluster, agent, id, token, listeners=None):
+        """@param listeners: the versions that it has from an earlier stream."""
         self.agent, self.token, self.incoming, self.roots, self.chain = agent, token, "", (), ""
-        self._cluster, self._id, self._call = cluster, id, None
+        self._cluster, self._id, self._listeners, self._call = cluster, id, listeners, None
         self._loop = LoopingCall(self._connect)
         self._loop.clock = cluster.clock
         self._loop.start(1)
@@ -53,7 +54,7 @@ class LastingEnvoy:
     def _connect(self):
         if self._call is not None and not self._call.ended.called:
             return
-        calling = Calling(self._id)
+        calling = Calling(self._id, self._listeners)
         hear = calling.received
         calling.received = lambda message: (hear(message), self._keep(calling.envoy.has[SECRET]))[0]
         self._call = call = SingleCall(PATH, "agent", calling.begin, [("x-consul-token", self.token)])
@@ -131,6 +132,9 @@ class LockoutTestCase(SynchronousTestCase):
     def sidecar(self, agent, name="web", token=ROOT):
         """Register a service, and return the Envoy that runs for it."""
         self.register(agent, name)
+        # An agent in memory loses its registrations when it restarts.
+        sidecar = {"checks": [{"ttl": "99h", "status": "passing"}]}
+        agent.configuration["services"] = [{"name": name, "token": ROOT, "connect": {"sidecar_service": sidecar}}]
         envoy = LastingEnvoy(self.cluster, agent, f"{name}-sidecar-proxy", token)
         self.cluster.until(lambda: bool(envoy.roots and envoy.chain), 30)
         return envoy

@@ -145,6 +145,12 @@ class OneDatacenterTests(LockoutTestCase):
         self.patch(XDSStream, "_update", lambda stream: None)
         self.assertIn("web-sidecar-proxy waits for its configuration", self.ca(*LOCK_OUT, SOON, status=1))
 
+    def test_registrationLost(self):
+        """An Envoy that still listens is late if its agent has lost the registration, and so sends it nothing."""
+        LastingEnvoy(self.cluster, self.client, "lost", ROOT, {"public_listener": "1"})
+        self.cluster.advance(2)
+        self.assertIn("the proxy lost waits for its configuration", self.ca(*LOCK_OUT, "-timeout=20s", status=1))
+
     def test_onlyCertificateRefused(self):
         """A registered service is late if the token of its only certificate is refused."""
         self.do(self.client, "PUT", "agent/service/register", {"Name": "web"})

@@ -56,7 +56,7 @@ class LocalRenewals:
                 late.append(f"the proxy {id} is not connected, or its token is refused")
             else:
                 unconfirmed.append(f"the proxy {id} is not connected, and may still run")
-        late += islice(self._late_certificates(digest), PROBLEMS_MAX)
+        late += dict.fromkeys(islice(self._late_certificates(digest), PROBLEMS_MAX + 1))
         return RenewalAnswer(_summary(late or [*self._late_deliveries()]), _summary(unconfirmed))
 
     def _late_certificates(self, digest: str) -> Iterator[str]:

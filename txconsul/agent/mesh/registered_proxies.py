@@ -53,7 +53,7 @@ class ConnectedEnvoy(typing.Protocol):
     node: str
 
     def outdated_since(self) -> float:
-        """Return the time of the oldest change that Envoy was not sent; infinite if it has no configuration yet."""
+        """Return the time of the oldest change that Envoy was not sent; infinite if it has no configuration."""
 
 
 class RegisteredProxies(Service):

@@ -132,7 +132,7 @@ class XDSStream:
         self._updating: Deferred[ProxyResources | None] | None = None
         self._is_outdated = False
         #: The time of the oldest change that Envoy was not sent, and of the oldest since the present update began.
-        self._unsent_since = self._changed_at = context.sources.clock.seconds()
+        self._unsent_since = self._changed_at = inf
         #: What the log says about the present problems.
         self._logged: set[_LogLine] = set()
         self._logged_faults: set[tuple[str, str]] = set()
@@ -217,7 +217,9 @@ class XDSStream:
 
     def outdated_since(self) -> float:
         """See L{txconsul.agent.mesh.registered_proxies.ConnectedEnvoy}."""
-        return self._unsent_since if self._output is not None or self._envoy.has_earlier_resources() else inf
+        if self._envoy.has_earlier_resources():  # they may be of any age
+            return -inf
+        return inf if self._output is None else self._unsent_since
 
     def _update(self) -> None:
         """Start an update. Changes during it cause another one, so that frequent changes cannot keep it from ending."""
