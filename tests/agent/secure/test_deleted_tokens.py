@@ -3,9 +3,11 @@
 from random import Random
 
 from tests import SEED_BASE, slow, tries
+from tests.agent.cluster.connected import Connected
 from tests.agent.secure.operator_steps import OneServerTestCase
+from tests.cli.invoking import invoke
 from txconsul.leader.secure import restore
-from txconsul.leader.secure.management_tokens import REGAINED
+from txconsul.leader.secure.management_tokens import KEPT_OWN, LEFT_OUT, REGAINED
 
 #: The ways in which a token gets C{acl:write}, and one without it.
 RIGHTS = (
@@ -92,6 +94,57 @@ class SequenceTests(OneServerTestCase):
         self.restore(newest)
         self.restore(older)
         self.assertEqual(self.existing([secret]), [])
+
+    def test_newServerInAnyOrder(self):
+        """A new server learns of such a deletion although it has restored the older backup first."""
+        secret, older = self.create(**RIGHTS[1]), self.save()
+        self.change(secret, RIGHTS[-1])
+        self.delete(secret)
+        newest = self.save()
+        self.found_again()
+        for archive in (older, newest, older):
+            self.restore(archive)
+        self.assertEqual(self.existing([secret]), [])
+
+    def test_newServerAfterRestore(self):
+        """In that order, a token comes back that the lost cluster has only taken away by a restore."""
+        first, secret, older = self.save(), self.create(**RIGHTS[1]), self.save()
+        self.restore(first)
+        newest = self.save()
+        self.found_again()
+        for archive in (older, newest, older):
+            self.restore(archive)
+        self.assertEqual(self.existing([secret]), [secret])
+
+    def test_rightsAfterSnapshot(self):
+        """A token that had C{acl:write} at its deletion is left out, although the snapshot has it without."""
+        secret, archive = self.create(**RIGHTS[-1]), self.save()
+        self.change(secret, RIGHTS[1])
+        accessor = self.delete(secret)
+        self.assertEqual((self.restore(archive), self.existing([secret])), ([f"{LEFT_OUT}: {accessor}"], []))
+
+    def grant_to_agent(self):
+        """Give the agent's token C{acl:write} by a new policy, and return its secret."""
+        [secret] = [one["SecretID"] for one in self.call("GET", "acl/tokens").json() if "Agent " in one["Description"]]
+        self.call("PUT", "acl/policy", {"Name": "later", "Rules": 'acl = "write"'})
+        self.change(secret, {"Policies": [{"Name": "later"}]})
+        return secret
+
+    def test_grantToAgent(self):
+        """The notice names an agent's token that keeps C{acl:write} from after the snapshot."""
+        archive, secret = self.save(), self.grant_to_agent()
+        self.assertEqual(self.restore(archive), [self.notice(KEPT_OWN, secret)])
+
+    def test_undoKeptGrant(self):
+        """C{undo} takes back such a grant and its policy, since the restore has not."""
+        archive, secret = self.save(), self.grant_to_agent()
+        changes = self.call("GET", "txconsul/history?limit=2").json()["Changes"]
+        self.restore(archive)
+        for change in changes:
+            environment = {"CONSUL_HTTP_TOKEN": self.token}
+            outcome = invoke("undo", str(change["Index"]), agent=Connected(self.agent), environment=environment)
+            self.assertEqual(outcome.status, 0, outcome)
+        self.assertEqual(self.writers([secret]), set())
 
     def test_note(self):
         """A token that expires stays deleted by its note after a restore by 0.16.0, which stores no descent."""

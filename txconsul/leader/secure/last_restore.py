@@ -63,13 +63,26 @@ def known_index(running: Descent, saved: SavedContents) -> int:
     return running.lines.get(_line_of(saved), -1)
 
 
+def index_known_as_past(running: Descent, saved: SavedContents) -> int:
+    """
+    Return the index of the latest known state that a snapshot descends from; -1 if there is none.
+
+    That is a state from an older backup, at servers that now restore a newer one. If the snapshot lacks a token of that
+    state, its own cluster has deleted it, or has recorded that a restore has taken it away.
+    """
+    if saved.index <= known_index(running, saved):
+        return -1
+    lines = {**_stored_descent(saved.notes).lines, _line_of(saved): saved.index}
+    return max((index for line, index in running.lines.items() if index < lines.get(line, -1)), default=-1)
+
+
 def restored_descent(
     running: Descent, saved: SavedContents, before: Iterable[str], returned: Iterable[str], present: Collection[str]
 ) -> Descent:
     """
     Return the descent of the state after a restore.
 
-    @param before: the marks of the running tokens.
+    @param before: the marks of the running tokens that are later than L{index_known_as_past}.
     @param returned: those of the deleted tokens that the restore brings back.
     @param present: those of all tokens after it.
     """

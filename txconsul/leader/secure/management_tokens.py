@@ -20,7 +20,7 @@ What becomes of a token of the snapshot::
 
     the token                                                        outcome    notice
     is a deleted, lasting management token, and no other would stay  restored   REVIVED
-    is deleted, and has acl:write in the snapshot                    left out   LEFT_OUT
+    is deleted, and has acl:write in the snapshot or a note          left out   LEFT_OUT
     is deleted                                                       restored   RETURNED counts it
     has acl:write in the snapshot, and not now                       restored   REGAINED
     any other                                                        restored
@@ -33,6 +33,8 @@ go (DROPPED, DROPPED_RIGHTS)::
     none of its management tokens is deleted                         none
     the operator may have no lasting token, and the caller has none  all
     any other                                                        the caller's, and a secondary's global ones
+
+The tokens of the agents and of the cluster itself stay as they are now. KEPT_OWN names those that were given acl:write.
 """
 
 from __future__ import annotations
@@ -48,6 +50,7 @@ from txconsul.leader.secure.last_restore import Descent, known_index, mark_of
 from txconsul.leader.secure.saved_contents import SavedContents
 from txconsul.records.acl.builtin_policies import MANAGEMENT
 from txconsul.records.acl.objects import ACLToken, expires
+from txconsul.records.secure.cluster import REPLICATION_POLICY_ID
 from txconsul.state.acl.deletion_notes import NOTES_MAX, dropped_index, is_management, note_key
 from txconsul.state.db.uuid_keys import digits, uuid_key
 from txconsul.state.schema.tables import Tables
@@ -64,6 +67,7 @@ RETURNED = "Deleted tokens without acl:write that work again"
 HOW_TO_LIST = "The leader's log lists them, and 'txconsul history token' shows who has deleted a token."
 KEPT = "Kept these present management tokens, which the snapshot lacks"
 KEPT_RIGHTS = "Kept the management rights of these tokens, which the snapshot has without them"
+KEPT_OWN = "Kept these tokens of the cluster and its agents as they are now, with acl:write"
 DROPPED = "Dropped these management tokens, which the snapshot lacks"
 DROPPED_RIGHTS = "Took the management rights from these tokens, which the snapshot has without them"
 FORGOTTEN = (
@@ -146,7 +150,7 @@ class _Choice:
 
         _, others = yield from _divide(self._saved.other_tokens, self._is_settled)
         deleted_others, restored_others = yield from _divide(others, self._is_deleted)
-        deleted_writers, deleted_others = yield from _divide(deleted_others, self._saved_writers.__contains__)
+        deleted_writers, deleted_others = yield from _divide(deleted_others, self._was_writer)
         left_out = [*_without(deleted, revived), *deleted_writers]
         _, to_note = yield from _divide(left_out, self._is_deletion_recorded)
         _, returned = yield from _divide(deleted_others, self._exists)
@@ -154,6 +158,7 @@ class _Choice:
 
         notices = [*_notice(REVIVED, revived), *_notice(LEFT_OUT, left_out), *_notice(REGAINED, regained)]
         notices += yield from self._describe_present(present, kept, restored)
+        notices += _notice(KEPT_OWN, (yield from self._own_writers()))
         if returned:
             notices.append(f"{RETURNED}: {len(returned):,}. {HOW_TO_LIST}")
         if self._has_forgotten_deletions():
@@ -174,6 +179,10 @@ class _Choice:
             return False
         # A token has been in each state of the snapshot's line since its creation.
         return min(self._saved.index, token.create_index) <= self._known_index
+
+    def _was_writer(self, token: ACLToken) -> bool:
+        """Return whether a token had C{acl:write} in the snapshot or at its deletion. C{apply} may grant that again."""
+        return token in self._saved_writers or self._is_noted(token)
 
     def _regains_rights(self, token: ACLToken) -> bool:
         """Return whether a token gets C{acl:write} by the restore. The tokens of an unrelated cluster do not count."""
@@ -264,6 +273,18 @@ class _Choice:
             elif not self._is_copy(token):  # replication brings a copy back
                 tokens_by_text[DROPPED_RIGHTS if is_saved else DROPPED].append(token)
         return [notice for text, tokens in tokens_by_text.items() for notice in _notice(text, tokens)]
+
+    def _own_writers(self) -> Steps[list[ACLToken]]:
+        """Return the cluster's own tokens with C{acl:write} after the restore, unless for management or replication."""
+        acl, own = self._running.acl, self._circumstances.own_accessors
+        policies = {**acl.policies.rows, **self._saved.policies}  # the restore adds those that these tokens need
+        policies.pop(digits(REPLICATION_POLICY_ID), None)
+        writers = ACLWriters(self._saved.roles, policies)
+        tokens, _ = yield from _divide(
+            [*acl.tokens.rows.values()],
+            lambda token: token.accessor_id in own and token in writers and not self._saved.gives_management(token),
+        )
+        return tokens
 
     def _stays_as_own(self, token: ACLToken) -> bool:
         """Return whether a token keeps its management rights because it is one of the cluster's own."""

@@ -41,7 +41,7 @@ def undo_object(call: Call, client: APIClient, row: Row) -> bool:
     if not target.is_same(shown, after):
         lines = difference_lines(kind, after and hide(kind, after), shown)
         raise ChangedSince("\n".join([f"The {title} has changed since:", *lines, "Undo the later changes first."]))
-    if _was_taken_back_by_restore(client, row):
+    if not _may_have_outlasted_restore(target) and _was_taken_back_by_restore(client, row):
         raise cannot_undo("a restore has already taken it back")
     if _has_later_secret(client, row):
         raise ChangedSince(f"The {title} has got another secret since, which the undo would remove.")
@@ -74,6 +74,11 @@ def _loses_secret(row: Row) -> bool:
 
 def _sets_secret(row: Row) -> bool:
     return new_credential_count(row["Kind"], row["After"] or {}) > 0
+
+
+def _may_have_outlasted_restore(target: UndoTarget) -> bool:
+    """Return whether a restore may have kept the change. A secured cluster keeps some tokens, with their policies."""
+    return target.kind in ("token", "policy") and bool(target.modify_index >= target.row["Index"])
 
 
 def _was_taken_back_by_restore(client: APIClient, row: Row) -> bool:
