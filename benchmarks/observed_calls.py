@@ -35,7 +35,7 @@ from benchmarks.timed_agent import TimedAgent
 from tests.mesh.harness import Cluster, new_address
 from tests.mesh.harness.agent import new_directory
 from tests.real.process import until
-from txconsul.records.mesh.calls import PATH, SETTING
+from txconsul.records.mesh.call_constants import PATH, SETTING
 
 ROUNDS, RPC_PORT = 10, 8300
 SERVICES = "spiffe://a.consul/ns/default/dc/dc1/svc/"

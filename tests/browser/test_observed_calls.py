@@ -2,7 +2,7 @@
 
 from tests.agent.calls.observing import uri
 from tests.browser.test_questions import QuestionTestCase
-from txconsul.records.mesh.calls import NOT_SET, PATH, REPORT_PATH
+from txconsul.records.mesh.call_constants import NOT_SET, PATH, REPORT_PATH
 
 
 class CallerTests(QuestionTestCase):

@@ -46,14 +46,15 @@ class DataPlaneTestCase(ProgramsTestCase):
 @slow
 class StreamTests(DataPlaneTestCase):
     def test_noRequests(self):
-        """A new connection costs no request to the agent, also after an idle minute."""
+        """A new connection costs no request to the agent, also after an idle minute. Its report is periodic."""
         self.serve()
         self.assertWorks(endpoint := self.endpoint())
         paths = self.record_requests()
         self.cluster.advance(60)
         self.assertWorks(endpoint)
         self.assertWorks(self.endpoint())
-        self.assertEqual(paths, [])
+        self.assertEqual([path for path in paths if "report-calls" not in str(path)], [])
+        self.assertLessEqual(len(paths), 3)
 
     def test_oneConnection(self):
         """A process that serves and calls two services with one token has only one stream to the agent."""

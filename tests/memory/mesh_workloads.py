@@ -95,6 +95,9 @@ def intentions(churn: Churn) -> None:
     churn.ok("PUT", f"connect/intentions/{id}", {**intention, "Description": "$"})
     uri = "spiffe://a.consul/ns/default/dc/dc1/svc/web-$"
     churn.ok("POST", "agent/connect/authorize", {"Target": "db-$", "ClientCertURI": uri})
+    churn.ok("POST", "txconsul/mesh/report-calls", {"Service": "db-$", "Calls": [{"CallerURI": uri, "Count": 1}]})
+    churn.read("txconsul/mesh/calls?destination=db-$")
+    churn.ok("POST", "txconsul/mesh/calls", {"Entries": [{"Name": "db-$"}]})
     churn.ok("DELETE", exact)
     churn.ok("DELETE", f"connect/intentions/{id}")
     churn.ok(

@@ -14,7 +14,7 @@ from tests.mesh.peering_steps import export, intend, upstream
 from tests.real.process import own_address
 from txconsul.connect.envoy.call_log import WITH_HANDSHAKES
 from txconsul.connect.envoy.extensions.versions import satisfies
-from txconsul.records.mesh.calls import PATH, SETTING
+from txconsul.records.mesh.call_constants import PATH, SETTING
 
 OBSERVED = {"Config": {SETTING: True}}
 _APPLICATION_DATA = 23

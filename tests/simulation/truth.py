@@ -49,6 +49,7 @@ _POLLS_MAX = 10
 _NOT_COMPARED = re.compile(
     r"snapshot|operator/(autopilot/(health|state)|keyring)|coordinate/datacenters|txconsul/members|acl/replication"
     r"|txconsul/kv/(events|history|deletions|replication)|txconsul/health/(changes|not-run)|internal/ui/catalog-overview"
+    r"|txconsul/mesh/calls"
 )
 #: Reads for which C{?cached} has an effect.
 _CACHEABLE = re.compile(

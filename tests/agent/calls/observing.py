@@ -5,7 +5,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.agent.cluster.connected import Connected
 from tests.cli.invoking import invoke
-from txconsul.records.mesh.calls import PATH, REPORT_PATH, SEEN_SECONDS
+from txconsul.records.mesh.call_constants import PATH, REPORT_PATH, SEEN_SECONDS
 from txconsul.testing import MemoryCluster
 
 ROOT = "11111111-2222-3333-4444-555555555555"

@@ -15,7 +15,7 @@ from txconsul.cli.api_client import AgentUnreachable
 from txconsul.cli.commands.calls.reading import ReadCalls
 from txconsul.cli.commands.calls.unused import unused_allows
 from txconsul.net.http_client.agent_settings import ClientSettings
-from txconsul.records.mesh.calls import NOT_SET, PATH
+from txconsul.records.mesh.call_constants import NOT_SET, PATH
 
 DAY = 86400
 NOW, RECENT, OLD = "2026-03-01T00:00:00Z", "2026-02-28T00:00:00Z", "2026-01-01T00:00:00Z"
@@ -61,6 +61,16 @@ class CommandTests(ObservingCase):
         }.items():
             self.assertEqual(cut_off(self.command(*line.split(), stdin=json.dumps(entry).encode())), expected, line)
         self.assertEqual(self.ask("GET", "/v1/connect/intentions").body, before)
+
+    def test_withIDs(self):
+        """Intentions that have IDs and metadata can be rehearsed, also by their ID."""
+        self.start(default_intention_policy="deny")
+        for source in ("web", "idle"):
+            self.command("intention", "create", "-meta=a=b", source, "db")
+        self.serve("db")
+        self.call("db", "web")
+        id = self.ask("GET", "/v1/connect/intentions/exact?source=web&destination=db").json()["ID"]
+        self.assertEqual(cut_off(self.command("intention", "delete", "-dry-run", id)), (2, ["Would cut off web => db"]))
 
     def test_apply(self):
         """A dry run of C{apply} names the callers, also in JSON, and the real run warns of them."""
@@ -167,7 +177,8 @@ class UnusedTests(SynchronousTestCase):
     """The question is about 30 days."""
 
     def unused(self, intentions, calls=(), destinations=({},), **fields):
-        found = ReadCalls(["dc1"], **fields)
+        found = ReadCalls(["dc1"])
+        vars(found).update(fields)
         page = {
             "Calls": [{"Source": "web", "Destination": "db", "LastSeen": RECENT, **one} for one in calls],
             "Destinations": [{"Name": "db", "Instances": 1, "Since": OLD, "Gaps": [], **one} for one in destinations],

@@ -14,7 +14,7 @@ from txconsul.connect.envoy.delta import read_request
 from txconsul.connect.envoy.envoy_protobuf import LISTENER
 from txconsul.net.grpc.client import SingleCall
 from txconsul.net.grpc.server import StatusCode
-from txconsul.records.mesh.calls import NOT_SET, SETTING
+from txconsul.records.mesh.call_constants import NOT_SET, SETTING
 
 WEB, GATEWAYS = uri("web"), "spiffe://1234.consul/gateway/mesh/"
 CONNECTION = {"upstream_cluster": b"local_app", "downstream_wire_bytes_received": 1}

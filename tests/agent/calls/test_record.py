@@ -4,11 +4,12 @@ from unittest.mock import patch
 
 from tests import slow
 from tests.agent.calls.observing import ACL, ROOT, ObservingCase, uri
-from txconsul.agent.calls import listing
+from txconsul.agent.calls import listing, record
 from txconsul.agent.calls.destination import LOST_SECONDS, STORE_SECONDS
 from txconsul.agent.calls.record import KEPT_SECONDS, CallRecord
 from txconsul.client import Client
-from txconsul.records.mesh.calls import NOT_SET, PATH, REPORT_PATH, CallReport, SeenCall, WatchedInstance
+from txconsul.records.mesh.call_constants import NOT_SET, PATH, REPORT_PATH
+from txconsul.records.mesh.calls import CallReport, SeenCall, WatchedInstance
 from txconsul.records.query import Context
 
 WEB = ("web", "db", True)
@@ -116,6 +117,14 @@ class FaultTests(_RecordCase):
         self.begin()
         self.cluster["server1"].wall_offset += STORE_SECONDS + 60
         self.restart("server1", seconds=0)
+        self.assertBegunAnew()
+
+    def test_olderDisk(self):
+        """The record begins anew if the servers come back with data from before a confirmed report."""
+        self.begin()
+        self.patch(record, "KEPT_SECONDS", STORE_SECONDS)
+        self.wait(LOST_SECONDS + 120)
+        self.restart("server1")
         self.assertBegunAnew()
 
     def test_restoreHere(self):
@@ -259,6 +268,15 @@ class ListingTests(_RecordCase):
         self.call("db", other := "spiffe://1234.consul/ns/team/dc/dc1/svc/web")
         calls = self.ask("POST", PATH, {"DefaultPolicy": "deny"}).json()["Calls"]
         self.assertEqual([one["Source"] for one in calls], [other])
+
+    def test_oddCallers(self):
+        """Texts that are no IDs, or no UTF-8, keep no other caller from the record."""
+        self.begin()
+        texts = b"", b"x", b"\\ud800", b"\xff", uri("%00").encode(), uri("cron").encode()
+        calls = b",".join(b'{"CallerURI": "%b", "Allowed": true, "Count": -1}' % text for text in texts)
+        self.ask("POST", REPORT_PATH, b'{"Service": "db", "ID": "db", "Calls": [null, %b]}' % calls)
+        self.cluster.advance(3)
+        self.assertEqual([source for source, _, _ in self.counts()], ["cron", uri("%00"), "web"])
 
     def test_notSet(self):
         """A sidecar without the setting is a gap that says so, before its Envoy runs."""

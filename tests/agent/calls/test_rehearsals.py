@@ -13,7 +13,7 @@ from txconsul.client.mesh.rules import IntentionRules
 from txconsul.connect.ca.spiffe import ServiceID
 from txconsul.records.codec.json import from_json
 from txconsul.records.config_entry.intentions import ServiceIntentionsConfigEntry
-from txconsul.records.mesh.calls import DENIED, DEPENDS, PATH
+from txconsul.records.mesh.call_constants import DENIED, DEPENDS, PATH
 
 SOURCES, DESTINATIONS, PATHS = ("web", "cron", "shop", "mail"), ("db", "api", "cache"), ("/a", "/b", "/c")
 

@@ -8,7 +8,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from txconsul.agent.calls import sender
 from txconsul.agent.calls.sender import LOSS_SECONDS, UNKNOWN_SECONDS, CallSender
 from txconsul.errors import NoLeader
-from txconsul.records.mesh.calls import CALLS_MAX, URI_CHARACTERS_MAX, CallReceipt, WatchedInstance
+from txconsul.records.mesh.call_constants import CALLS_MAX, URI_CHARACTERS_MAX
+from txconsul.records.mesh.calls import CallReceipt, WatchedInstance
 
 
 class SenderTests(SynchronousTestCase):

@@ -11,7 +11,7 @@ from txconsul.connect.ca.spiffe import DEFAULT, BadSpiffeID, ServiceID, parse_sp
 from txconsul.records.catalog.proxy_config import settings
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry
-from txconsul.records.mesh.calls import NOT_SET, SETTING, URI_CHARACTERS_MAX
+from txconsul.records.mesh.call_constants import NOT_SET, SETTING, URI_CHARACTERS_MAX
 from txconsul.records.mesh.intentions import ANY
 from txconsul.state.schema.names import mesh_name
 from txconsul.state.store import Store

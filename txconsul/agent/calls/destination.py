@@ -12,7 +12,8 @@ from typing import NamedTuple
 
 import msgspec
 
-from txconsul.records.mesh.calls import COUNT_MAX, WatchedInstance
+from txconsul.records.mesh.call_constants import COUNT_MAX
+from txconsul.records.mesh.calls import WatchedInstance
 
 #: An entry is written when it is so many seconds behind.
 STORE_SECONDS = 6 * 3600

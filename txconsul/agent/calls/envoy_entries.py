@@ -14,7 +14,7 @@ from google.protobuf.struct_pb2 import Struct
 
 from txconsul.connect.envoy.call_log import COUNTER, HANDSHAKE
 from txconsul.records.codec.protobuf import declare_messages, parse_message
-from txconsul.records.mesh.calls import COUNT_MAX
+from txconsul.records.mesh.call_constants import COUNT_MAX
 
 #: Types of entries.
 TCP_PERIODIC, HTTP_PERIODIC, HTTP_END = 2, 5, 6

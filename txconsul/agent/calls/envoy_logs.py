@@ -26,7 +26,7 @@ from txconsul.net.connection_limit import ClientLimit
 from txconsul.net.grpc.server import ServerCall
 from txconsul.records.codec.gomsgpack import BadMessage
 from txconsul.records.codec.protobuf import parse_message
-from txconsul.records.mesh.calls import REPORT_SECONDS
+from txconsul.records.mesh.call_constants import REPORT_SECONDS
 
 STREAM = "/envoy.service.accesslog.v3.AccessLogService/StreamAccessLogs"
 #: For so many seconds, Envoy keeps the connections of a filter chain that has changed.

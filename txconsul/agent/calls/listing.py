@@ -12,9 +12,8 @@ from txconsul.basics.steps import Steps
 from txconsul.door.authorizer import Authorizer
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time
+from txconsul.records.mesh.call_constants import DENIED, DEPENDS
 from txconsul.records.mesh.calls import (
-    DENIED,
-    DEPENDS,
     CallRehearsal,
     ObservedCall,
     ObservedCalls,

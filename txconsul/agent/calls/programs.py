@@ -7,7 +7,8 @@ from math import inf
 from txconsul.agent.calls.sender import CallSender, Watch
 from txconsul.door.agent_context import LocalServices
 from txconsul.records.catalog.services import NodeService
-from txconsul.records.mesh.calls import SEEN_SECONDS, ProgramCallsRequest
+from txconsul.records.mesh.call_constants import SEEN_SECONDS
+from txconsul.records.mesh.calls import ProgramCallsRequest
 from txconsul.state.schema.names import mesh_name
 
 #: Seconds after its last report at which a program no longer counts.

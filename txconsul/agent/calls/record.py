@@ -37,14 +37,8 @@ from txconsul.language.duration import SECOND
 from txconsul.metrics.jobs import NoJob
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.command import Command
-from txconsul.records.mesh.calls import (
-    REPORT_SECONDS,
-    CallReceipt,
-    CallReport,
-    ObservedCalls,
-    ObservedCallsRequest,
-    WatchedInstance,
-)
+from txconsul.records.mesh.call_constants import REPORT_SECONDS
+from txconsul.records.mesh.calls import CallReceipt, CallReport, ObservedCalls, ObservedCallsRequest, WatchedInstance
 from txconsul.records.operator.autopilot import metadata_request
 from txconsul.system.scheduling.timers import cancel, in_background
 

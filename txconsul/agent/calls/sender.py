@@ -19,17 +19,8 @@ from txconsul.basics.backoff import Backoff, spread_seconds
 from txconsul.errors import PermissionDenied, TxconsulError
 from txconsul.gossip.pool import GossipPool
 from txconsul.metrics.jobs import NoJob
-from txconsul.records.mesh.calls import (
-    CALLS_MAX,
-    COUNT_MAX,
-    REPORT_SECONDS,
-    URI_CHARACTERS_MAX,
-    WATCHED_MAX,
-    CallReceipt,
-    CallReport,
-    SeenCall,
-    WatchedInstance,
-)
+from txconsul.records.mesh.call_constants import CALLS_MAX, COUNT_MAX, REPORT_SECONDS, URI_CHARACTERS_MAX, WATCHED_MAX
+from txconsul.records.mesh.calls import CallReceipt, CallReport, SeenCall, WatchedInstance
 from txconsul.serf.outputs import Event
 from txconsul.system.scheduling.alarm import Alarm
 from txconsul.system.scheduling.timers import cancel, in_background
@@ -144,6 +135,7 @@ class CallSender(Service):
 
     def add(self, instance: str, destination: str, caller: str, is_allowed: bool, count: int) -> None:
         """Note calls. A new caller is reported within a second, and the pauses then grow."""
+        caller = caller if caller.isascii() else caller.encode("ascii", "backslashreplace").decode()
         now, row = self.now(), (destination, caller, is_allowed)
         rows = self._waiting.get(instance) or {}
         if row not in rows:

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from txconsul.agent.calls.catalog import is_service
 from txconsul.records.config_entry.intentions import ServiceIntentionsConfigEntry, SourceIntention
-from txconsul.records.mesh.calls import DENIED, DEPENDS
+from txconsul.records.mesh.call_constants import DENIED, DEPENDS
 from txconsul.records.mesh.intentions import ANY
 
 

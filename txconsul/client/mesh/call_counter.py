@@ -13,7 +13,8 @@ from txconsul.client.errors import ClientError
 from txconsul.client.runtime.tasks import Future, Task
 from txconsul.connect.ca.spiffe import ServiceID
 from txconsul.records.codec.json import encode
-from txconsul.records.mesh.calls import CALLS_MAX, REPORT_PATH, SEEN_SECONDS, ProgramCall, ProgramCallsRequest
+from txconsul.records.mesh.call_constants import CALLS_MAX, REPORT_PATH, SEEN_SECONDS
+from txconsul.records.mesh.calls import ProgramCall, ProgramCallsRequest
 
 #: The most callers that wait for the agent.
 WAITING_MAX = 5000
@@ -96,7 +97,8 @@ class CallCounter:
 
     async def _report(self) -> bool:
         """Send a report, and return whether the agent has taken it."""
-        open_callers = {*self.open.copy().values()}
+        is_behind = len(self._reported) == CALLS_MAX
+        open_callers = () if is_behind else {*self.open.copy().values()}
         with self._lock:
             for caller in open_callers:
                 self._counts.setdefault((caller, True), 0)

@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from txconsul.connect.envoy.bootstrap.options import AGENT_CLUSTER
 from txconsul.connect.envoy.envoy_protobuf import Message, Prebuilt, declare, delimited, encode, prebuilt, typed
-from txconsul.records.mesh.calls import SEEN_SECONDS
+from txconsul.records.mesh.call_constants import SEEN_SECONDS
 
 declare("""
 TcpGrpcAccessLog = envoy.extensions.access_loggers.grpc.v3.TcpGrpcAccessLogConfig: 1 common_config GrpcAccessLog

@@ -12,22 +12,6 @@ from txconsul.records.base import OMIT_JSON, TIME, Record
 from txconsul.records.config_entry.intentions import ServiceIntentionsConfigEntry
 from txconsul.records.query import WriteRequest
 
-#: Where users ask, and where a program reports to its agent.
-PATH, REPORT_PATH = "/v1/txconsul/mesh/calls", "/v1/txconsul/mesh/report-calls"
-#: The key in a proxy's C{Config} that makes Envoy report, and the reason of the gap without it.
-SETTING = "txconsul_observe_calls"
-NOT_SET = f"Envoy reports only with {SETTING} = true"
-#: A proxy or program names each active caller, and each open connection, once in so many seconds.
-SEEN_SECONDS = 30
-#: An agent reports once in so many seconds.
-REPORT_SECONDS = 60
-#: The most calls in one report, and the most instances.
-CALLS_MAX, WATCHED_MAX = 1000, 5000
-#: The longest SPIFFE ID of a caller, and the highest count.
-URI_CHARACTERS_MAX, COUNT_MAX = 1024, 2**53
-#: What a rehearsed change does to a caller: it is denied, or permissions or a JWT decide about each request.
-DENIED, DEPENDS = "denied", "depends"
-
 _Time = Annotated[bytes | None, TIME, OMIT_JSON]
 _Text = Annotated[str, OMIT_JSON]
 
@@ -143,7 +127,7 @@ class ObservedCall(Record, frozen=True):
     @ivar source: the name of a service; the SPIFFE ID of a caller that no intention can name.
     @ivar not_after: set if a change of leaders may have lost later calls. There was none after this time.
     @ivar intention: the source and destination of the one that decides now, or after the change; empty for none.
-    @ivar effect: only in a rehearsal: L{DENIED} or L{DEPENDS}.
+    @ivar effect: only in a rehearsal: C{denied} or C{depends}.
     """
 
     source: str = ""

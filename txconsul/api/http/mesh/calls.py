@@ -8,7 +8,8 @@ from txconsul.api.http.actions import API, RouteCall
 from txconsul.api.http.route_definition import Route, calls, datacenter, read_body
 from txconsul.api.methods.mesh.calls import observed_calls, program_calls
 from txconsul.net.http_server.request import Request
-from txconsul.records.mesh.calls import PATH, REPORT_PATH, CallRehearsal, ObservedCallsRequest, ProgramCallsRequest
+from txconsul.records.mesh.call_constants import PATH, REPORT_PATH
+from txconsul.records.mesh.calls import CallRehearsal, ObservedCallsRequest, ProgramCallsRequest
 
 
 def _query(api: API, call: RouteCall, request: Request) -> ObservedCallsRequest:

@@ -12,9 +12,8 @@ from txconsul.door.authorizer import Authorizer
 from txconsul.door.door_context import DoorContext
 from txconsul.door.method_registry import Rule, server
 from txconsul.errors import BadRequest, InvalidRequest
+from txconsul.records.mesh.call_constants import CALLS_MAX, WATCHED_MAX
 from txconsul.records.mesh.calls import (
-    CALLS_MAX,
-    WATCHED_MAX,
     CallReceipt,
     CallRehearsal,
     CallReport,

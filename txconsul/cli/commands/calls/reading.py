@@ -5,14 +5,13 @@ from __future__ import annotations
 import json
 import shlex
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any
 
 from txconsul.cli.api_client import APIClient, ApiError, StatusError
 from txconsul.cli.command_call import Call
 from txconsul.errors import is_unknown_method
-from txconsul.records.mesh.calls import NOT_SET, PATH, SETTING
+from txconsul.records.mesh.call_constants import NOT_SET, PATH, SETTING
 
 #: Gaps with the same reason are one line if they concern more destinations than this.
 SEPARATE_GAPS_MAX = 3
@@ -23,7 +22,6 @@ _UNITS = ((86400, "d"), (3600, "h"), (60, "m"))
 type Item = dict[str, Any]
 
 
-@dataclass
 class ReadCalls:
     """
     What the leaders of some datacenters have recorded.
@@ -32,12 +30,14 @@ class ReadCalls:
     @ivar now: the time of each one that has, in seconds since 1970.
     """
 
-    datacenters: list[str]
-    calls: list[Item] = field(default_factory=list)
-    destinations: list[Item] = field(default_factory=list)
-    errors: dict[str, ApiError] = field(default_factory=dict)
-    now: dict[str, float] = field(default_factory=dict)
-    is_hidden: bool = False
+    def __init__(self, datacenters: list[str]) -> None:
+        """@param datacenters: their names. An empty one stands for that of the client."""
+        self.datacenters = datacenters
+        self.calls: list[Item] = []
+        self.destinations: list[Item] = []
+        self.errors: dict[str, ApiError] = {}
+        self.now: dict[str, float] = {}
+        self.is_hidden = False
 
     def read(self, client: APIClient, params: Mapping[str, str], body: Item | None = None) -> None:
         """Add all pages of all datacenters. @param body: a rehearsal."""

@@ -6,15 +6,17 @@ import json
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from itertools import batched
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from txconsul.cli.api_client import APIClient, ApiError, StatusError
 from txconsul.cli.command_call import Call, Failed
 from txconsul.cli.commands.calls.reading import Item, ReadCalls, all_datacenters
 from txconsul.records.codec.apipath import api_path
-from txconsul.records.codec.json import encode
-from txconsul.records.config_entry.base import ConfigEntry
-from txconsul.records.mesh.calls import DENIED
+from txconsul.records.mesh.call_constants import DENIED
+lazy from txconsul.records.codec.json import encode
+
+if TYPE_CHECKING:
+    from txconsul.records.config_entry.base import ConfigEntry
 
 KIND = "service-intentions"
 #: The exit statuses of a rehearsal that has found callers, and of one that cannot know.
@@ -27,8 +29,8 @@ WARNED_MAX = 20
 _ENTRIES_MAX = 100
 _UNKNOWN = "It is not known whether a caller would be cut off."
 
-#: Returns the C{Entries} of a rehearsal, and may ask the agent for that.
-type Change = Callable[[APIClient], Sequence[Item]]
+#: The C{Entries} of a rehearsal, or a function that asks the agent for them.
+type Change = Sequence[Item] | Callable[[APIClient], Sequence[Item]]
 
 
 def entries_of(written: Iterable[ConfigEntry], deleted: Iterable[tuple[str, str]] = ()) -> list[Item]:
@@ -59,7 +61,8 @@ def read_rehearsal(client: APIClient, entries: Sequence[Item], datacenters: list
     try:
         found = ReadCalls(datacenters or all_datacenters(client))
     except ApiError as error:
-        return ReadCalls([], errors={"": error})
+        found = ReadCalls([])
+        found.errors[""] = error
     has_wildcard = any(entry["Name"] == "*" for entry in entries)
     for some in [entries] if has_wildcard else batched(entries, _ENTRIES_MAX, strict=False):
         found.read(client, {}, {"Entries": some})
@@ -110,16 +113,20 @@ def warning_of_callers(call: Call, change: Change) -> Iterator[None]:
 
     A rehearsal that fails or takes long is given up, and the write goes on without a warning.
     """
-    lines: list[str] = []
-    with suppress(Failed, ValueError):
-        client = call.connect(call.settings()._replace(patience=WARNING_SECONDS))
-        if entries := change(client):
-            lines = _lines(read_rehearsal(client, entries, [""]), "this cuts off", "this may cut off")
+    lines = _warnings(call, change) if change else []
     yield
     for line in lines[:WARNED_MAX]:
         call.print_error(f"Warning: {line}")
     if len(lines) > WARNED_MAX:
         call.print_error(f"Warning: this may cut off {len(lines) - WARNED_MAX} more")
+
+
+def _warnings(call: Call, change: Change) -> list[str]:
+    with suppress(Failed, ValueError):
+        client = call.connect(call.settings()._replace(patience=WARNING_SECONDS))
+        entries = change(client) if callable(change) else change
+        return _lines(read_rehearsal(client, entries, [""]), "this cuts off", "this may cut off")
+    return []
 
 
 def _lines(found: ReadCalls, surely: str, perhaps: str) -> list[str]:

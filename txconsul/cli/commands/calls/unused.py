@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from txconsul.cli.commands.calls.reading import Item, ReadCalls
-from txconsul.records.mesh.calls import REPORT_SECONDS, SEEN_SECONDS
+from txconsul.records.mesh.call_constants import REPORT_SECONDS, SEEN_SECONDS
 
 _ANY = "*"
 #: An intention's peer, its source, and its destination in lower case.

@@ -59,7 +59,7 @@ def undo_object(call: Call, client: APIClient, row: Row) -> bool:
         if intentions:
             print_with_changes(call, client, read_rehearsal(client, intentions))
         return True
-    with warning_of_callers(call, lambda _: intentions):
+    with warning_of_callers(call, intentions):
         if not target.write(wanted):
             raise ChangedSince(f"The {title} has changed just now. Nothing was written.")
     return True
