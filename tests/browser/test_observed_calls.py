@@ -1,11 +1,17 @@
 """The web UI shows who has called a service, and whom a change of intentions would cut off."""
 
 from tests.agent.calls.observing import uri
-from tests.browser.test_questions import QuestionTestCase
+from tests.browser.shared_agents import SharedAgentsTestCase
 from txconsul.records.mesh.call_constants import NOT_SET, PATH, REPORT_PATH
 
 
-class CallerTests(QuestionTestCase):
+class CallerTests(SharedAgentsTestCase):
+    def before_deletion(self, page):
+        """Return the question that a page asks before its deletion."""
+        self.open(f"dc1/{page}")
+        self.click("Delete")
+        return self.until(lambda window: window.find_element("css selector", "dialog[open]").text)
+
     def called(self, name, *callers):
         """Register a service that reports some callers, and wait until the leader has them."""
         self.shown.register({"Name": name, "Port": 80, "Connect": {"Native": True}})
@@ -20,13 +26,13 @@ class CallerTests(QuestionTestCase):
         self.called("seen-db", "web")
         self.assertIn(
             "This cuts off web → seen-db.",
-            self.question("intentions/default:default:web:default:default:seen-db", "Delete"),
+            self.before_deletion("intentions/default:default:web:default:default:seen-db"),
         )
         self.assertIn(
             "It cuts off no caller that was seen.",
-            self.question("intentions/default:default:idle:default:default:seen-db", "Delete"),
+            self.before_deletion("intentions/default:default:idle:default:default:seen-db"),
         )
-        self.assertIn("This cuts off web → seen-db.", self.question("config/service-intentions/seen-db", "Delete"))
+        self.assertIn("This cuts off web → seen-db.", self.before_deletion("config/service-intentions/seen-db"))
 
     def test_topology(self):
         """The topology marks each downstream, and names the callers that are not registered."""
@@ -44,5 +50,5 @@ class CallerTests(QuestionTestCase):
         self.assertNotIn("no call seen", self.text())
         self.assertIn(
             "Not all callers are known.",
-            self.question("intentions/default:default:web:default:default:unseen", "Delete"),
+            self.before_deletion("intentions/default:default:web:default:default:unseen"),
         )

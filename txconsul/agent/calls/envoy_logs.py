@@ -14,7 +14,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from txconsul.agent.calls.envoy_entries import MESSAGES, linked_service, logged_call
-from txconsul.agent.calls.sender import CallSender, Watch
+from txconsul.agent.calls.sender import CallSender, CallWatch
 from txconsul.connect.envoy.call_log import EXTENSIONS, WITH_HANDSHAKES, WITH_LOG, CallLog
 from txconsul.connect.envoy.config_snapshot import ConfigSnapshot
 from txconsul.connect.envoy.delta import envoy_version
@@ -90,7 +90,7 @@ class ProxyCalls:
         has_extensions = all(any(name in extension for extension in node.extensions) for name in EXTENSIONS)
         self._is_able = has_extensions and bool(version) and satisfies(version, WITH_LOG)
         self._log = CallLog(key, notes_handshakes=self._is_able and satisfies(version, WITH_HANDSHAKES))
-        self._watch: Watch | None = None
+        self._watch: CallWatch | None = None
         #: Its destinations in lower case; none if it is not set to report.
         self._names: dict[str, None] = {}
         self._is_gateway = self._is_logging = self._is_heard = False

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from math import inf
 
-from txconsul.agent.calls.sender import CallSender, Watch
+from txconsul.agent.calls.sender import CallSender, CallWatch
 from txconsul.door.agent_context import LocalServices
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.mesh.call_constants import SEEN_SECONDS
@@ -22,7 +22,7 @@ class ProgramCalls:
 
     def __init__(self, sender: CallSender, local: LocalServices) -> None:
         self._sender, self._local = sender, local
-        self._watches: dict[str, Watch] = {}
+        self._watches: dict[str, CallWatch] = {}
         self._by_name: dict[str, list[NodeService]] = {}
         self._cached_at = -inf
 

@@ -44,7 +44,7 @@ type Deliver = Callable[[CallReport], Coroutine[Any, Any, CallReceipt | None]]
 
 
 @dataclass(eq=False, slots=True)
-class Watch:
+class CallWatch:
     """
     A proxy or program that reports the calls of an instance.
 
@@ -73,7 +73,7 @@ class CallSender(Service):
         """@param denies: whether this agent's default policy for intentions is to deny."""
         self._clock, self._random, self._deliver, self._denies = clock, random, deliver, denies
         self.now = clock.seconds
-        self._watches: dict[str, list[Watch]] = {}
+        self._watches: dict[str, list[CallWatch]] = {}
         #: The count and the last time of each row, by instance.
         self._waiting: dict[str, dict[_Row, tuple[int, float]]] = {}
         self._size = 0
@@ -100,18 +100,18 @@ class CallSender(Service):
 
     # ---- instances ----
 
-    def watch(self, instance: str) -> Watch:
+    def watch(self, instance: str) -> CallWatch:
         """Begin to report an instance. It counts for the destinations that L{change} gives it."""
-        self._watches.setdefault(instance, []).append(watch := Watch(instance, self.now()))
+        self._watches.setdefault(instance, []).append(watch := CallWatch(instance, self.now()))
         return watch
 
-    def change(self, watch: Watch, destinations: tuple[str, ...], problem: str = "") -> None:
+    def change(self, watch: CallWatch, destinations: tuple[str, ...], problem: str = "") -> None:
         """Set the names, in lower case, that an instance serves, and why it misses calls."""
         if (watch.destinations, watch.problem) != (destinations, problem):
             watch.destinations, watch.problem, self._unknown_replies = destinations, problem, 0
             self._send_within(GATHER_SECONDS)
 
-    def interrupt(self, watch: Watch, reason: str, seconds: float) -> None:
+    def interrupt(self, watch: CallWatch, reason: str, seconds: float) -> None:
         """Note that an instance may have missed calls, and make it a gap for some seconds."""
         now = self.now()
         if watch.since <= now:
@@ -125,7 +125,7 @@ class CallSender(Service):
             watch.has_lost = True
             self.interrupt(watch, reason, LOSS_SECONDS)
 
-    def unwatch(self, watch: Watch) -> None:
+    def unwatch(self, watch: CallWatch) -> None:
         """Stop reporting an instance."""
         watches = self._watches[watch.instance]
         watches.remove(watch)
@@ -198,7 +198,7 @@ class CallSender(Service):
             watch.has_lost = watch.since != since
         return self._confirm(report, {(one.instance, one.destination) for one in receipt.unknown or ()}, now)
 
-    def _all_watches(self) -> list[Watch]:
+    def _all_watches(self) -> list[CallWatch]:
         return [watch for watches in self._watches.values() for watch in watches]
 
     def _report(self, now: float) -> CallReport:
