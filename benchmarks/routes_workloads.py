@@ -21,7 +21,14 @@ SIDECARS = 30
 #: Samples that contact other agents or addresses.
 _LEFT_OUT = ("operator/keyring", "event/fire")
 #: Routes that Consul 1.21 lacks.
-_NOT_IN_CONSUL = ("txconsul/", "imported-services", "internal/rpc/", "internal/ui/oidc", "operator/feature")
+_NOT_IN_CONSUL = (
+    "connect/ca/rotation",
+    "txconsul/",
+    "imported-services",
+    "internal/rpc/",
+    "internal/ui/oidc",
+    "operator/feature",
+)
 #: Requests that must precede a sample at the client agent. In the tests, earlier samples do that.
 _LOCAL_CHECK = "PUT", "agent/check/register", {"Name": "brief", "TTL": "1h"}
 _BEFORE_AT_CLIENT = {

@@ -20,7 +20,8 @@ UNLIMITED = {
 #: The commands that only warn of a surplus word, by the start of their names. Scripts may rely on that.
 TOLERANT = (
     *("acl auth-method", "acl binding-rule", "acl policy", "acl role", "acl templated-policy", "acl token"),
-    *("config delete", "config list", "config read", "connect ca", "connect expose", "info", "intention list"),
+    *("config delete", "config list", "config read", "connect expose", "info", "intention list"),
+    *("connect ca get-config", "connect ca set-config"),
     *("keygen", "keyring", "maint", "members", "monitor", "operator autopilot", "operator raft list-peers"),
     *("operator raft remove-peer", "operator raft transfer-leader", "peering", "reload", "services export"),
     *("services imported-services", "tls", "troubleshoot", "version"),

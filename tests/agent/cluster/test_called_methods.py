@@ -145,7 +145,7 @@ DIFFERENCES = [
     ("peering/token", "GenerateToken", "Peering.GenerateToken", _GRPC),
     ("peerings", "PeeringList", "Peering.List", _GRPC),
     ("operator/keyring/rotation", "", "Operator.GossipKeyRotation Operator.RotateGossipKeys", "only txconsul has it"),
-    ("connect/ca/rotation", "", "ConnectCA.RotationProgress ConnectCA.ReplaceKey", "only txconsul has it"),
+    ("connect/ca/rotation", "", "ConnectCA.RotationProgress", "only txconsul has it"),
     ("connect/ca/distrust", "", "ConnectCA.Distrust", "only txconsul has it"),
     ("acl/oidc/auth-url", "", "ACL.OIDCAuthURL", "Only Consul Enterprise has this route"),
     ("acl/oidc/callback", "", "ACL.OIDCCallback", "Only Consul Enterprise has this route"),

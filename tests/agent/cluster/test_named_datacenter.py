@@ -15,7 +15,7 @@ from txconsul.api.http.route_table import ROUTES_WITH_ACL
 IGNORING = {
     "all datacenters share the object, and the primary one writes it": """
         acl/bootstrap acl/policy acl/policy/:PUT,DELETE acl/role acl/role/:PUT,DELETE
-        config config/:DELETE txconsul/config/validate
+        config config/:DELETE txconsul/config/validate connect/ca/rotation:PUT
         connect/intentions:POST connect/intentions/:PUT,DELETE connect/intentions/exact:PUT,DELETE
     """,
     "the sample's token is global; LocalTokenTests has the local ones": "acl/token acl/token/:PUT,DELETE",

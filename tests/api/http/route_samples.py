@@ -267,6 +267,8 @@ SAMPLES = [
     *_reads("connect/ca/roots", "connect/ca/roots?pem=true", "connect/ca/configuration"),
     Sample("PUT", "connect/ca/configuration", {"Provider": "consul", "Config": {"LeafCertTTL": "72h"}}),
     Sample("PUT", "connect/ca/distrust", {"RootID": "replaced"}, 400),
+    _local("GET", "connect/ca/rotation"),  # each response has further answers of agents
+    Sample("PUT", "connect/ca/rotation", status=None),
     *_reads("connect/intentions", "connect/intentions/match?by=destination&name=web", _exact("db")),
     *_reads("connect/intentions/check?source=db&destination=web"),
     Sample("PUT", _exact("new"), {"Action": "deny", "Description": "d"}),

@@ -33,7 +33,7 @@ SINGLE_SERVER_SAMPLES = [
     Sample("GET", "query/web/execute"),
     Sample("PUT", "txn", [{"KV": {"Verb": "set", "Key": "shop/size", "Value": "TQ=="}}]),
     Sample("PUT", "kv/shop/colour", "blue"),
-    *(Sample(method, "connect/ca/rotation") for method in ("PUT", "GET")),
+    Sample("PUT", "connect/ca/rotation"),
 ]
 #: For the routes of secured clusters, and that of the UI.
 SECURED_SAMPLES = [

@@ -52,7 +52,7 @@ class MeshCredentials:
         self.requirements = Requirements(*entries)
         self.leaf = (leaf["CertPEM"].encode(), leaf["PrivateKeyPEM"].encode())
         self.roots = "\n".join(root["RootCert"] for root in roots["Roots"] or ()).encode()
-        active = next((root for root in roots["Roots"] or () if root.get("Active")), {})
+        active: Mapping[str, Any] = next((root for root in roots["Roots"] or () if root.get("Active")), {})
         self.closing_mark = closing_mark(active.get("Name", ""))
         self.uri = leaf["ServiceURI"]
         self.trust_domain = roots["TrustDomain"].lower()

@@ -240,7 +240,7 @@ def _require_upgraded(older_servers: Iterable[str] | None) -> None:
     if older_servers:
         raise Failed(
             "Servers of Consul and of txconsul before 0.17.0 cannot drop old roots. Upgrade these first, or remove"
-            f" them with txconsul force-leave if they are gone: {', '.join(older_servers)}"
+            f" those that are lost: {', '.join(older_servers)}"
         )
 
 
