@@ -1,15 +1,23 @@
-"""The callers that a Twisted server in the mesh reports."""
+"""The callers that Twisted servers in the mesh and the built-in proxy report."""
+
+from random import Random
 
 from tests import slow
+from tests.agent.cluster.memory_mesh import ACL
 from tests.client.mesh_programs import ProgramsTestCase
+from txconsul.cli.proxy.local_agent import ProxyAgent
+from txconsul.cli.proxy.proxy import BuiltinProxy
+from txconsul.cli.proxy.registration import SelfRegistration
+from txconsul.cli.proxy.settings import BuiltinProxySettings, Public, UpstreamPort
 from txconsul.client.mesh import call_counter
+from txconsul.net.http_client.agent_settings import ClientSettings
 
 
 @slow
 class ReportTests(ProgramsTestCase):
-    def page(self):
+    def page(self, name="db"):
         self.cluster.advance(3)
-        return self.ask("GET", "txconsul/mesh/calls?destination=db").json()
+        return self.ask("GET", f"txconsul/mesh/calls?destination={name}").json()
 
     def test_callers(self):
         """Allowed and denied connections are counted, and the instance is no gap."""
@@ -32,6 +40,21 @@ class ReportTests(ProgramsTestCase):
         self.cluster.advance(100)
         self.assertTrue(times[0] < times[1] < times[2], times)
         self.assertEqual([(one["LastSeen"], one["Count"]) for one in self.page()["Calls"]], [(times[3], 1)])
+
+    def test_builtinProxy(self):
+        """A built-in proxy that has registered itself is found by its port."""
+        self.serve()
+        public = Public("10.9.0.1", 9001, ("127.0.0.1", 9002))
+        agent = ProxyAgent(self.host, ClientSettings(f"{self.agent.address}:8500", token=ACL["tokens"]["agent"]))
+        settings = BuiltinProxySettings("api", public, (UpstreamPort("db", 9002),))
+        proxy = BuiltinProxy(agent, Random(1), self.host.clock.seconds, settings=settings)
+        SelfRegistration(agent, "api", public).setServiceParent(proxy)
+        proxy.startService()
+        self.addCleanup(lambda: self.cluster.result(proxy.stopService()))
+        self.cluster.advance(4)
+        self.call(self.endpoint("api"))
+        page = self.page("api")
+        self.assertEqual(([one["Source"] for one in page["Calls"]], page["Destinations"][0]["Gaps"]), (["web"], []))
 
     def test_noRoom(self):
         """A caller for which the program has no room makes the instance a gap."""

@@ -1,14 +1,13 @@
-"""The callers that real Envoys report."""
+"""The callers that real Envoys and uvicorn report."""
 
 import contextlib
 import socket
 import ssl
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 from threading import Thread
 
 from tests.mesh.harness import MeshTestCase, Service, examples
-from tests.mesh.harness.agent import new_directory
+from tests.mesh.harness.uvicorn import RawCaller, start_uvicorn, wait_for_instance
 from tests.mesh.jwt_issuer import ISSUER, Issuer, requiring
 from tests.mesh.peering_steps import export, intend, upstream
 from tests.real.process import own_address
@@ -28,16 +27,6 @@ def counts(cluster, destination):
 
 def gaps(cluster, destination):
     return cluster.agent.call("GET", f"{PATH}?destination={destination}")["Destinations"][0]["Gaps"]
-
-
-def identity(cluster, name):
-    """Return the TLS settings of a caller that needs no proxy."""
-    leaf, file = cluster.agent.call("GET", f"/v1/agent/connect/ca/leaf/{name}"), Path(new_directory(), "leaf.pem")
-    file.write_text(leaf["CertPEM"] + leaf["PrivateKeyPEM"])
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-    context.load_cert_chain(file)
-    return context
 
 
 def send_only_certificate(service: Service, context):
@@ -82,6 +71,38 @@ class ObservedCallTests(MeshTestCase):
         self.assertEventually(lambda: counts(cluster, "seen-jwt").keys(), {("web", True), ("web", False)})
         self.assertEqual(gaps(cluster, "seen-jwt"), [])
 
+    def test_usersLogs(self):
+        """A user's access log and a Lua extension work beside the log of calls, and that log has no periodic lines."""
+        cluster, script = self.cluster, 'function envoy_on_response(one) one:headers():add("x-lua", "yes") end'
+        lua = {
+            "Name": "builtin/lua",
+            "Arguments": {"ProxyType": "connect-proxy", "Listener": "inbound", "Script": script},
+        }
+        logs = {"Enabled": True, "TextFormat": "logged %REQ(:PATH)%"}
+        cluster.write(Kind="proxy-defaults", Name="global", AccessLogs=logs, EnvoyExtensions=[lua], **OBSERVED)
+        cluster.allow("web", "seen-logs")
+        api, web = (
+            cluster.service("seen-logs", "http"),
+            self.enterContext(contextlib.closing(RawCaller(cluster, "web"))),
+        )
+        self.assertEqual(web.request(api.address, "GET /one").headers["x-lua"], "yes")
+        self.assertEventually(lambda: counts(cluster, "seen-logs"), {("web", True): 1})
+        self.assertEventuallyIn("logged /one", lambda: api.envoy.log)
+        self.assertIn("'DownstreamPeriodic'], 'exclude': True}", str(api.envoy.config()))
+
+    def test_uvicorn(self):
+        """A Python service counts each request, without any setting."""
+        cluster = self.cluster
+        cluster.write(Kind="service-defaults", Name="seen-python", Protocol="http")
+        cluster.allow("web", "seen-python")
+        address, _ = start_uvicorn(cluster, "seen-python", "tests.mesh.web_apps:echo")
+        wait_for_instance(cluster, "seen-python", address)
+        for name, status in ("web", 200), ("shop", 403):
+            with contextlib.closing(RawCaller(cluster, name)) as caller:
+                self.assertEqual(caller.request(address, "GET /").status, status)
+        self.assertEventually(lambda: counts(cluster, "seen-python"), {("web", True): 1, ("shop", False): 1})
+        self.assertEqual(gaps(cluster, "seen-python"), [])
+
     def test_peer(self):
         """A request that a mesh gateway forwards counts for the peer's service."""
         west, east = self.cluster, self.peer
@@ -117,9 +138,9 @@ class ObservedCallTests(MeshTestCase):
         cluster.register(feed.definition)
         cluster.allow("*", "seen-feed")
         version = feed.start_envoy().admin.get("/server_info").json()["version"]
-        send_only_certificate(feed, identity(cluster, "forged"))
+        send_only_certificate(feed, RawCaller(cluster, "forged").context)
         for name, data in ("listener", b""), ("talker", b"hi"):
-            with feed.address.connect(identity(cluster, name)) as connection:
+            with feed.address.connect(RawCaller(cluster, name).context) as connection:
                 self.assertEqual(connection.recv(5), b"hello")
                 connection.sendall(data)
         listener_is_known = satisfies(version.split("/")[1], WITH_HANDSHAKES)
@@ -134,7 +155,7 @@ class ObservedCallTests(MeshTestCase):
         config = {SETTING: True, "balance_inbound_connections": "exact_balance"}
         db = cluster.service("db", proxy={"Config": config}, envoy=False)
         db.start_envoy(threads=4)
-        web = identity(cluster, "web")
+        web = RawCaller(cluster, "web").context
 
         def call(_):
             with db.address.connect(web) as connection:

@@ -302,8 +302,8 @@ SAMPLES = [
         scope=Scope.DATACENTER,
     ),
     Sample("POST", "txconsul/mesh/subscribe", {"Subscriptions": [{"Kind": "leaf", "Name": "web"}]}, None, Scope.AGENT),
-    Sample("GET", "txconsul/mesh/calls?destination=db"),
-    Sample("POST", "txconsul/mesh/calls?destination=db", {"DefaultPolicy": "deny"}),
+    Sample("GET", "txconsul/mesh/calls?destination=web"),
+    Sample("POST", "txconsul/mesh/calls?destination=web", {"DefaultPolicy": "deny"}),
     Sample("POST", "txconsul/mesh/report-calls", {"Service": "web", "ID": "web"}, scope=Scope.AGENT),
     # ACLs
     Sample("PUT", "acl/bootstrap", status=403, scope=Scope.DATACENTER),

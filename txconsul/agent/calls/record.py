@@ -14,7 +14,7 @@ from math import inf
 
 import msgspec
 from twisted.application.service import Service
-from twisted.internet.defer import Deferred, DeferredLock, gatherResults
+from twisted.internet.defer import Deferred, DeferredLock, FirstError, gatherResults
 from twisted.internet.task import deferLater
 from twisted.logger import Logger
 
@@ -146,7 +146,10 @@ class CallRecord(Service):
         """Write the entries that are urgent, or due by some time. A few of them share one sync of the disks."""
         for some in batched(names, _WRITES_AT_ONCE, strict=False):
             writes = [Deferred.fromCoroutine(self._store(term, name, due)) for name in some]
-            await gatherResults(writes, consumeErrors=True).addErrback(lambda reason: reason.value.subFailure)
+            try:
+                await gatherResults(writes, consumeErrors=True)
+            except FirstError as first:
+                first.subFailure.raiseException()
 
     async def _store(self, term: Term, name: str, due: float) -> None:
         """Write a destination's entry if it needs that. Wait for a write of it that is under way."""
