@@ -7,7 +7,7 @@ The journal has them, whichever API the command came from. So a refused write ge
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 from msgspec.structs import replace
@@ -22,8 +22,10 @@ from txconsul.state.acl.links import Links, Rows, refresh_links
 from txconsul.state.db.table import Change
 from txconsul.state.db.uuid_keys import digits
 from txconsul.state.history.authors import UNKNOWN, ChangeAuthor
-from txconsul.state.schema.tables import Tables
 from txconsul.state.secure import invitation_info, parse_entry
+
+if TYPE_CHECKING:
+    from txconsul.state.schema.tables import Tables
 
 #: Only the leader writes this kind, from the other entries.
 _DERIVED_KIND = "bound-api-gateway"

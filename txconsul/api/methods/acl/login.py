@@ -30,7 +30,6 @@ from txconsul.api.methods.acl.tokens import call_in_primary, propose, propose_de
 from txconsul.api.methods.unapplied_writes import is_being_deleted
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.method_registry import Rule, server
-from txconsul.door.server_context import Term
 from txconsul.door.token_resolver import ACLNotFound
 from txconsul.errors import InvalidRequest, NotYetUpgraded, PermissionDenied, ProviderFailed, TxconsulError, invalid_as
 from txconsul.language.go.quote import quote
@@ -75,7 +74,7 @@ async def set_rule(server: ServerContext, request: ACLBindingRuleSetRequest, aut
     )
 
     authorizer.require("write", "acl")
-    rule, logins, term = request.binding_rule, server.store.acl_logins, Term(server)
+    rule, logins, term = request.binding_rule, server.store.acl_logins, server.present_term()
     if not rule.id:
         rule = replace(rule, id=server.leader.fresh_id(lambda id: logins.rule(id)[1] is not None))
     else:
@@ -119,7 +118,7 @@ async def set_rule(server: ServerContext, request: ACLBindingRuleSetRequest, aut
 async def set_method(server: ServerContext, request: ACLAuthMethodSetRequest, authorizer: Authorizer) -> ACLAuthMethod:
     """Write an auth method. Its provider may contact the identity provider first."""
     authorizer.require("write", "acl")
-    method, term = request.auth_method, Term(server)
+    method, term = request.auth_method, server.present_term()
     term.hold_for_restore()
     check_method_name(method.name)
     existing = server.store.acl_logins.method(method.name)[1]
@@ -175,7 +174,7 @@ async def login(server: ServerContext, request: ACLLoginRequest, authorizer: Aut
         raise InvalidRequest("Invalid Login request: Missing auth parameters")
     if request.token:
         raise InvalidRequest("do not provide a token when logging in")
-    term = Term(server)
+    term = server.present_term()
     term.hold_for_restore()
     method = find_method(server, auth.auth_method)
     require_settled_promotion(server, method)

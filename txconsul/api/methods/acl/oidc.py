@@ -17,7 +17,6 @@ from txconsul.api.methods.acl.oidc_metadata import key_of, mark_as_used, refuse_
 from txconsul.api.methods.acl.redirects import require_acls, require_tokens
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.method_registry import Rows, Rule, read, server
-from txconsul.door.server_context import Term
 from txconsul.errors import ACLWriteDuringRestore, PermissionDenied
 from txconsul.records.acl.oidc import OIDC, ACLOIDCAuthURLRequest, ACLOIDCCallbackRequest, ACLOIDCToken, OIDCMethodStub
 from txconsul.records.catalog.requests import DCSpecificRequest
@@ -68,7 +67,7 @@ async def auth_url(server: ServerContext, request: ACLOIDCAuthURLRequest, author
 )
 async def callback(server: ServerContext, request: ACLOIDCCallbackRequest, authorizer: Authorizer) -> ACLOIDCToken:
     """Create a token for the user that the provider identifies. A login that is refused writes nothing."""
-    term = Term(server)
+    term = server.present_term()
     term.hold_for_restore()
     method = find_method(server, request.auth.auth_method)
     require_settled_promotion(server, method)
@@ -85,7 +84,7 @@ async def callback(server: ServerContext, request: ACLOIDCCallbackRequest, autho
             return ACLOIDCToken(**asdict(await store_token(server, token)), idp_logout_url=logout_url)
         except ACLWriteDuringRestore:
             await deferLater(server.clock, _RESTORE_PAUSE_SECONDS)
-        term = Term(server)
+        term = server.present_term()
         if find_method(server, method.name) != method:
             raise PermissionDenied("Permission denied: a restore has changed the auth method. Log in again")
         token = await make_token()

@@ -23,7 +23,6 @@ from txconsul.door import long_reads
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.method_registry import Method, Rows, Rule, call_method, read, server, write
 from txconsul.door.read_responses import ReadResponse
-from txconsul.door.server_context import Term
 from txconsul.door.token_resolver import ACLNotFound, require_initial_objects
 from txconsul.errors import ACLDisabled, InvalidRequest, RequestRefused, TxconsulError
 from txconsul.language.go.time import pack_time
@@ -119,7 +118,7 @@ def bootstrap(
         raise InvalidRequest(f"{BOOTSTRAP_REFUSED}: this datacenter was a secondary one")
     if server.secure is not None and not server.store.acl_tokens.bootstrap_index:
         raise InvalidRequest(f"{BOOTSTRAP_REFUSED}: the first server writes the token to management.token")
-    Term(server).hold_for_restore()  # before the file for a reset is used up
+    server.present_term().hold_for_restore()  # before the file for a reset is used up
     require_initial_objects(server.store)  # outside of the coroutine, so that the door holds the request
     return Deferred.fromCoroutine(_bootstrap(server, request))
 
@@ -384,7 +383,7 @@ async def propose_deletion(server: ServerContext, token: ACLToken, author: Chang
     if server.secure is None or not needs_note(server.store, token):
         await propose(server, Command.ACL_TOKEN_DELETE, command, "token delete", author)
         return
-    term = Term(server)  # a restore that comes first may have dropped the caller's token, the last other one
+    term = server.present_term()  # a restore that comes first may have dropped the caller's token, the last other one
 
     async def note_and_delete() -> None:
         term.hold_for_restore()
