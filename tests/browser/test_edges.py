@@ -113,6 +113,19 @@ class EdgeTests(SharedAgentsTestCase):
         self.topology("edge", "old: not used", "new: allowed")
         self.topology("old", "old: not used")
 
+    def test_gatewayEqualRules(self):
+        """A gateway's rule is never reached while an older route has the same hosts and conditions."""
+        parents = self.gateway("http")
+        everything = [{"Path": {"Match": "prefix", "Value": "/"}}]
+        self.write("http-route", "shop", Parents=parents, Rules=[{"Services": [{"Name": "old"}]}])
+        rules = [{"Matches": everything, "Services": [{"Name": "new"}]}]
+        self.write("http-route", "beta", Parents=parents, Rules=rules)
+        self.topology("edge", "old: allowed", "new: never reached")
+        self.topology("new", "new: never reached")
+        self.says("An earlier rule of the route shop gets its requests")
+        self.write("http-route", "beta", Parents=parents, Rules=rules, Hostnames=["beta.example"])
+        self.topology("edge", "old: allowed", "new: allowed")
+
     def test_gatewayConflict(self):
         """Two TCP routes of one listener conflict, on the pages of both ends."""
         parents = self.gateway("tcp")
@@ -184,3 +197,5 @@ class EdgeTests(SharedAgentsTestCase):
         self.shown.allow("web", "*")
         self.topology("web", "db: fails over", "db-backup: allowed")
         self.says("failover of db")
+        self.topology("db-backup", "db-backup: allowed")
+        self.says("also fails over from db")

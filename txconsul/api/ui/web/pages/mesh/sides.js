@@ -90,7 +90,8 @@ export function useDownstreams(about, downstreams, limit) {
     const aliases = calls.filter((call) => !isOwn(call) && !call.Peer);
     const routed = targets.flatMap((target) => target.calledAs);
     if (!origins.length && edge.kind === "standby") return row(routed, `uses ${namesOf(targets, dc)}`);
-    if (origins.length && !origins.some(isOwn)) return row(calls, `fails over from ${namesOf(origins, dc)}`);
+    const others = origins.filter((origin) => !isOwn(origin));
+    if (others.length) return row(calls, `${origins.some(isOwn) ? "also " : ""}fails over from ${namesOf(others, dc)}`);
     if (aliases.length) return row(aliases, `calls it as ${namesOf(aliases, dc)}`);
     return row(routed, service.Kind);
   };
