@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import sys
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Container, Coroutine
 from contextlib import suppress
@@ -237,7 +238,7 @@ class Block[Mode = Asynchronous](Part[Mode], ABC):
 
     async def _exit(self, error: BaseException | None) -> None:
         use, self._entered = self._entered, None
-        if use is None or use.runtime is not self._connection.runtime:
+        if use is None or use.runtime is not self._connection.runtime or sys.is_finalizing():
             return
         body, use.body = use.body, None
         is_only_cancelled_here = use.is_cancelled and body is not None and not body.finish()

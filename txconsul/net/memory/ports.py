@@ -149,15 +149,14 @@ class DatagramPort(Port):
 
     def _arrive(self, data: bytes, sender: tuple[str, int], name: str, host: str, port: int) -> None:
         wire = self.network.wire
-        network = wire.hosts.get(name)
-        if network is None or not wire.can_reach(self.network.name, name):
+        if name not in wire.hosts or not wire.can_reach(self.network.name, name):
             return
         if (self.network.name, name, "UDP", port) in wire.blocked:
             return
-        remote = network.port_at("UDP", host, port)
+        remote = wire.port_at(name, "UDP", host, port)
         if isinstance(remote, DatagramPort):
-            if network.paused():
-                network.clock.callLater(0, remote.take, data, sender)
+            if remote.network.paused():
+                remote.network.clock.callLater(0, remote.take, data, sender)
             else:
                 remote.take(data, sender)
         elif self._to == (host, port) and self.open and wire.can_reach(name, self.network.name):
@@ -224,18 +223,17 @@ class MemoryConnectionAttempt:
     def _arrive(self, name: str) -> None:
         """Let the host C{name} accept or refuse the connection, unless the link is cut or the port is blocked."""
         network, wire = self._network, self._network.wire
-        remote = wire.hosts.get(name)
-        if self.done.called or remote is None or not wire.can_reach(network.name, name):
+        if self.done.called or name not in wire.hosts or not wire.can_reach(network.name, name):
             return
         if (network.name, name, "TCP", self._port) in wire.blocked:
             return
         if self._streams is None:
             kind = "TCP" if self._host else "UNIX"
-            listener = remote.port_at(kind, self._host or str(self._port), self._port)
+            listener = wire.port_at(name, kind, self._host or str(self._port), self._port)
             if not isinstance(listener, StreamPort):
                 self._respond(name, self._fail, ConnectionRefusedError())
                 return
-            self._streams = self._create_streams(remote)
+            self._streams = self._create_streams(listener.network)
             listener.accept(self._streams[1])
         self._respond(name, self._on_accepted)
 
