@@ -28,8 +28,8 @@ from benchmarks.report import print_header, print_row
 from benchmarks.secured import wait_for
 from txconsul.agent.environment import this_process
 from txconsul.agent.lifecycle.agent import Agent as ClientAgent
-from txconsul.agent.lifecycle.startup_validation import load_and_validate
 from txconsul.agent.server.stores import on_disk
+from txconsul.assembly.startup_validation import load_and_validate
 from txconsul.configuration.flags import agent_flags
 from txconsul.net.direct import DirectNetwork
 from txconsul.system.process.own_process import monotonic

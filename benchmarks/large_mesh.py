@@ -18,7 +18,7 @@ from contextlib import ExitStack
 from benchmarks.agents import DEADLINE_SECONDS, Agent, Server, address
 from benchmarks.report import print_header, print_profile, print_row
 from benchmarks.xds_streams import GRPC_PORT, Stream
-from txconsul.connect.envoy.envoy_protobuf import encode_message
+from txconsul.connect.proxies.envoy_protobuf import encode_message
 
 #: Agents count as idle when they have used less than a twentieth of this many seconds. A client agent stores instances
 #: within this time.

@@ -20,7 +20,7 @@ from h2.events import DataReceived, StreamEnded, StreamReset
 
 from benchmarks.agents import CONNECTIONS, DEADLINE_SECONDS, Agent, Server, raise_file_limit
 from benchmarks.report import print_header, print_profile, print_row
-from txconsul.connect.envoy.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, SECRET, encode_message
+from txconsul.connect.proxies.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, SECRET, encode_message
 from txconsul.records.codec.protobuf import declare_messages, parse_message
 
 GRPC_PORT = 8502

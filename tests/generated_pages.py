@@ -108,7 +108,7 @@ def finding_names() -> list[str]:
     strings = {
         node.value
         for name, path in modules().items()
-        if name.startswith("txconsul.api.methods.operator.doctor.") or name == client_problems.__name__
+        if name.startswith("txconsul.features.doctor.rules.") or name == client_problems.__name__
         for node in ast.walk(ast.parse(path.read_bytes()))
         if isinstance(node, ast.Constant) and isinstance(node.value, str)
     }

@@ -25,7 +25,7 @@ NESTED = (
     "api.ui",
     "basics.caching",
     "cli.proxy",
-    "connect.envoy",
+    "features.envoy.resources",
     "net.grpc",
     "net.http2",
     "net.http_server",

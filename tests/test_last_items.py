@@ -10,7 +10,7 @@ from txconsul.agent.logs.file import LogFile
 from txconsul.agent.snapshots.archive_names import ArchiveNames
 from txconsul.agent.snapshots.schedule import Archiving
 from txconsul.agent.snapshots.storage import Directory
-from txconsul.agent.timeline.merging import merge
+from txconsul.features.doctor.timeline.merging import merge
 from txconsul.language.go.time import pack_time, unpack_time
 from txconsul.net.http_client.http1 import HTTPClientProtocol
 from txconsul.records.operator.timeline import RESTORE, ServerTimeline, TimelineEvent

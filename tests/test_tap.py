@@ -19,9 +19,10 @@ from twisted.scripts.twistd import ServerOptions
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.net.tls.issued import CA, certificate_pem
-from txconsul.agent.lifecycle import loopback_mark, startup_validation, twist_process
-from txconsul.agent.lifecycle.twist_process import TwistProcess
+from txconsul.agent.lifecycle import loopback_mark
 from txconsul.agent.listeners.http import ui_url
+from txconsul.assembly import startup_validation, twist_process
+from txconsul.assembly.twist_process import TwistProcess
 from txconsul.configuration import AGENT_FLAGS, AgentConfiguration, HostInfo, agent_flags, load
 from txconsul.configuration.decode import decode
 from txconsul.configuration.secured import is_loopback

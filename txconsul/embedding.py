@@ -29,8 +29,8 @@ if sys.platform == "win32":  # before the imports that would fail there
 
 from txconsul.agent.environment import shared_process
 from txconsul.agent.lifecycle.agent import Agent
-from txconsul.agent.lifecycle.startup import Reread, log_failure, open_agent
-from txconsul.agent.lifecycle.startup_validation import validate_configuration
+from txconsul.assembly.startup import Reread, log_failure, open_agent
+from txconsul.assembly.startup_validation import validate_configuration
 from txconsul.client.blocks import resume_blocks, suspend_blocks
 from txconsul.client.registration import Registration
 from txconsul.client.runtime.async_results import AwaitableResult, ReactorResult

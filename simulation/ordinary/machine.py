@@ -10,8 +10,8 @@ from twisted.python.failure import Failure
 
 from simulation.ordinary.disks import SimulatedDisks
 from txconsul.agent.environment import Environment
-from txconsul.agent.lifecycle.startup import open_agent
 from txconsul.agent.unsupported_settings import check
+from txconsul.assembly.startup import open_agent
 from txconsul.configuration import AgentConfiguration, HostInfo, agent_flags, load
 from txconsul.errors import TxconsulError
 from txconsul.net.http_client.client import request

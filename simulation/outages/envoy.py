@@ -7,7 +7,7 @@ from twisted.internet.interfaces import IDelayedCall
 from twisted.internet.protocol import Factory
 from twisted.python.failure import Failure
 
-from txconsul.connect.envoy.envoy_protobuf import (
+from txconsul.connect.proxies.envoy_protobuf import (
     CLUSTER,
     ENDPOINT,
     LISTENER,

@@ -20,7 +20,7 @@ from simulation.invariants import InvariantViolated
 from simulation.outages.datacenter import EXPIRING, FRIEND, SECRETS, OutageDatacenter
 from simulation.outages.envoy import SimulatedEnvoy
 from txconsul.api.dns import message
-from txconsul.connect.envoy.envoy_protobuf import ENDPOINT, LISTENER, SECRET
+from txconsul.connect.proxies.envoy_protobuf import ENDPOINT, LISTENER, SECRET
 from txconsul.net.http_client.http1 import Response
 from txconsul.net.memory.ports import DatagramPort
 from txconsul.testing.memory_agent import Body

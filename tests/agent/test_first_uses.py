@@ -12,7 +12,7 @@ from twisted.trial.unittest import TestCase
 
 from tests.waiting import DEADLINE_SECONDS
 from txconsul.agent.cache.streaming import health_streams
-from txconsul.agent.mesh import envoy_api
+from txconsul.features.envoy.proxies import envoy_api
 from txconsul.storage import disk_thread
 from txconsul.system.unix_sender import UnixSender
 from txconsul.testing import MemoryCluster

@@ -29,12 +29,12 @@ class LoadedModulesTests(SynchronousTestCase):
     @slow
     def test_client_agent(self):
         """The code of servers and for Envoys, HTTP/2 and protobuf are loaded only where they are needed."""
-        loaded = loaded_by("txconsul.agent.lifecycle.startup", "txconsul.agent.lifecycle.startup_validation")
+        loaded = loaded_by("txconsul.assembly.startup", "txconsul.assembly.startup_validation")
         self.assertIn("txconsul.agent.client_delegate", loaded)
         unwanted = {
             "txconsul.raft.runner",
             "txconsul.agent.server.server",
-            "txconsul.connect.envoy",
+            "txconsul.features.envoy.resources",
             "hpack",
             "google.protobuf",
         }
@@ -47,8 +47,8 @@ class LoadedModulesTests(SynchronousTestCase):
 import sys
 from twisted.internet import reactor
 from txconsul.configuration import AgentFlags, load
-from txconsul.agent.lifecycle.startup import assemble
-from txconsul.agent.lifecycle.startup_validation import validate_configuration
+from txconsul.assembly.startup import assemble
+from txconsul.assembly.startup_validation import validate_configuration
 flags = AgentFlags(hcl=[f'bind_addr = "127.0.0.1" data_dir = "{sys.argv[1]}"'])
 assemble(validate_configuration(load(flags, for_start=True), reactor), reactor, reactor.stop)
 print(*sys.modules)
@@ -64,7 +64,7 @@ print(*sys.modules)
             "txconsul.agent.certificates.auto_encrypt",
             "txconsul.agent.certificates.automatic",
             "txconsul.configuration.host.sockaddr",
-            "txconsul.agent.external_checks",
+            "txconsul.features.external_checks",
             "txconsul.agent.remote_exec",
             "txconsul.connect.discovery_chain",
             "txconsul.door.server_context",
@@ -88,14 +88,14 @@ print(*sys.modules)
 import sys
 from twisted.internet import reactor
 from txconsul.configuration import AgentFlags, load
-from txconsul.agent.lifecycle.startup import assemble
-from txconsul.agent.lifecycle.startup_validation import validate_configuration
+from txconsul.assembly.startup import assemble
+from txconsul.assembly.startup_validation import validate_configuration
 flags = AgentFlags(hcl=[f'bind_addr = "127.0.0.1" data_dir = "{sys.argv[1]}"', "ports { grpc = 8502 }"])
 assemble(validate_configuration(load(flags, for_start=True), reactor), reactor, reactor.stop)
 print(*sys.modules)
 """
         loaded = output_of(code, str(Path(self.mktemp()).absolute())).split()
-        self.assertIn("txconsul.agent.mesh.xds_server", loaded)
+        self.assertIn("txconsul.features.envoy.xds_server", loaded)
 
     def test_all_methods(self):
         """Importing the modules in C{NOT_IMPORTED} adds no RPC method to C{METHODS}."""
@@ -120,9 +120,9 @@ print(*sys.modules)
         Importing the server loads C{door.rate_limits}, but not the modules for address limits, exemptions and limit
         entries.
         """
-        loaded = loaded_by("txconsul.agent.lifecycle.startup", "txconsul.agent.server.delegate")
+        loaded = loaded_by("txconsul.assembly.startup", "txconsul.agent.server.delegate")
         self.assertIn("txconsul.door.rate_limits", loaded)
-        unwanted = {"door.limits.addresses", "door.limits.exemptions", "agent.listeners.limit_entries"}
+        unwanted = {"door.address_limits", "door.limit_exemptions", "agent.listeners.limit_entries"}
         self.assertEqual(loaded & {f"txconsul.{name}" for name in unwanted}, set())
 
     def test_endpoint_modules(self):

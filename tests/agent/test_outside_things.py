@@ -184,7 +184,7 @@ WITHOUT_JOB = {
         agent.lifecycle.agent
     """,
     "it removes the mark for loopback once. A failure is logged, and the next start tries again": """
-        agent.lifecycle.twist_process
+        assembly.twist_process
     """,
     "it is no part of an agent": "gossip.tap",
 }

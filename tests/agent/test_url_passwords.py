@@ -16,14 +16,14 @@ from tests import slow
 from tests.api.http.route_samples import signing_variables
 from tests.cli.invoking import invoke
 from txconsul.agent.joining.discovery import redact_entry
-from txconsul.agent.lifecycle.startup_validation import load_and_validate
 from txconsul.agent.logs.formatting import text_message
 from txconsul.agent.monitoring.debug_config import without_secrets
 from txconsul.agent.snapshots.destinations import storages_of
+from txconsul.assembly.startup_validation import load_and_validate
+from txconsul.basics.credentials import without_password
 from txconsul.configuration import agent_flags
 from txconsul.configuration.schema import SETTINGS
 from txconsul.errors import TxconsulError
-from txconsul.language.credentials import without_password
 from txconsul.testing import MemoryCluster
 
 #: Nothing listens at this address. All but the first have common mistakes.

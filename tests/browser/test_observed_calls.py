@@ -1,7 +1,7 @@
 """The web UI shows who has called a service, and whom a change of intentions would cut off."""
 
-from tests.agent.calls.observing import uri
 from tests.browser.shared_agents import SharedAgentsTestCase
+from tests.features.calls.observing import uri
 from txconsul.records.mesh.call_constants import NOT_SET, PATH, REPORT_PATH
 
 

@@ -6,7 +6,7 @@ from tests.api.dns.asking import question
 from tests.browser.shared_agents import VIEWER, SharedAgentsTestCase
 from tests.waiting import DEADLINE_SECONDS
 from txconsul.api.dns.message import decode
-from txconsul.cli.commands.sets.record_format import RECORDS, RecordedVersion, digest_of, encode_record
+from txconsul.cli.commands.apply.record_format import RECORDS, RecordedVersion, digest_of, encode_record
 
 MANAGED = "Managed by the set shop."
 

@@ -3,9 +3,9 @@
 from hashlib import sha256
 
 from tests.browser.meshes import MeshBrowserTestCase
-from tests.cli.commands.sets.set_case import PUBLIC_KEY
-from txconsul.cli.commands.sets.marks import META_KEY, make_mark, with_mark
-from txconsul.cli.commands.sets.record_format import RECORDS, RecordedVersion, digest_of, encode_record
+from tests.cli.commands.apply.set_case import PUBLIC_KEY
+from txconsul.cli.commands.apply.marks import META_KEY, make_mark, with_mark
+from txconsul.cli.commands.apply.record_format import RECORDS, RecordedVersion, digest_of, encode_record
 
 MANAGED = "Managed by the set shop."
 STOPS = "The next run of txconsul apply will stop until the file"

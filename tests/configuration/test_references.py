@@ -14,9 +14,9 @@ from tests import slow
 from tests.agent.configuring import ConfigurationTestCase, host_info
 from txconsul.agent.lifecycle.auto_reload_config import INTERVAL_SECONDS, ChangedFiles, files_of
 from txconsul.agent.lifecycle.reloading import Reloading
-from txconsul.agent.lifecycle.startup_validation import validate_configuration
 from txconsul.agent.logs.formatting import json_line, text_line
 from txconsul.agent.monitoring.debug_config import debug_config, without_secrets
+from txconsul.assembly.startup_validation import validate_configuration
 from txconsul.configuration.references import FILE_BYTES_MAX, escape_references
 from txconsul.configuration.schema import CONFIGURATION
 from txconsul.configuration.value_types import BlockKind, BlockList, BlockMap, Map, Opaque, Opaques, Strings

@@ -10,12 +10,12 @@ from hypothesis import strategies as st
 
 from tests.agent.configuring import ConfigurationTestCase, host_info
 from tests.net.tls.issued import CA, certificate_pem
+from txconsul.basics.credentials import without_password
 from txconsul.configuration import ConfigurationError, agent_flags, load
 from txconsul.configuration.schema import CONFIGURATION, keys
 from txconsul.configuration.sections.kv_replication import replications_of
 from txconsul.configuration.start_validation import validate_tls
 from txconsul.configuration.tls import CIPHER_SUITES
-from txconsul.language.credentials import without_password
 from txconsul.records.catalog.services import Locality
 
 

@@ -7,7 +7,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.cli.invoking import invoke
 from tests.net.tls.issued import SERVER, key_pem
-from txconsul.agent.lifecycle.startup_validation import load_and_validate
+from txconsul.assembly.startup_validation import load_and_validate
 from txconsul.configuration import AGENT_FLAGS, agent_flags
 from txconsul.errors import TxconsulError, mask_secrets
 from txconsul.records.secure.invitation import Invitation

@@ -8,7 +8,7 @@ from twisted.internet.task import Clock
 from zope.interface import implementer
 
 from tests.agent.configuring import ConfigurationTestCase
-from txconsul.agent.lifecycle.startup_validation import validate_configuration
+from txconsul.assembly.startup_validation import validate_configuration
 from txconsul.configuration import AgentConfiguration, ConfigurationError, agent_flags
 from txconsul.interfaces import ITransportProvider
 from txconsul.language.go.flags import FlagError

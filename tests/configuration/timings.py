@@ -15,11 +15,11 @@ from twisted.internet.protocol import DatagramProtocol, Factory, Protocol
 
 from tests.agent.auto_config.intro_tokens import authorization, intro_token
 from tests.agent.certificates.issued import SERVER, VERIFIED, Files
-from tests.agent.doctor.traffic import look_up
+from tests.features.doctor.traffic import look_up
 from txconsul.agent.auto_config.messages import InitialConfigurationRequest, encode_request
-from txconsul.agent.lifecycle.startup import log_file
 from txconsul.agent.logs.file import LogFile
 from txconsul.api.rpc.methods import AUTO_CONFIG
+from txconsul.assembly.startup import log_file
 from txconsul.errors import RemoteError
 from txconsul.language.duration import SECOND
 from txconsul.net.memory import MemoryNetwork

@@ -10,8 +10,8 @@ from tests.api.methods.acl.permitted import EndpointTestCase
 from txconsul.acl.shared_rate import MAINTENANCE, ORDINARY
 from txconsul.api.methods.all_methods import METHODS
 from txconsul.door import rate_limits
-from txconsul.door.limits.addresses import AddressLimits, ServerSources
-from txconsul.door.limits.exemptions import LimitExemptions
+from txconsul.door.address_limits import AddressLimits, ServerSources
+from txconsul.door.limit_exemptions import LimitExemptions
 from txconsul.door.overload.importance import ANTI_ENTROPY
 from txconsul.door.rate_limits import ClientRateLimit, RateLimiter, ServerRateLimits, TokenLookups
 from txconsul.errors import TooManyRequests

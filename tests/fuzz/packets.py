@@ -106,7 +106,7 @@ TARGETS = {
         (
             "api/dns/message.py",
             "api/dns/queries.py",
-            "api/dns/query_names.py",
+            "language/dns_names.py",
             "api/dns/truncation.py",
             "api/dns/server.py",
         ),

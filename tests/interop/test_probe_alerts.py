@@ -2,7 +2,7 @@
 
 from tests.agent.cluster.probed import ProbeTestCase, refuse
 from tests.interop.alert_rules import assert_rule_tests_pass, firing
-from txconsul.agent.doctor import probes
+from txconsul.features.doctor.reports import probes
 from txconsul.providers.builtin_ca import BuiltinCA
 from txconsul.testing import MemoryCluster
 

@@ -6,13 +6,13 @@ The census does not count them or their content, and fails if one exceeds its li
 
 from txconsul.acl import token_uses
 from txconsul.agent.cache.leaves import leaf_certificates
-from txconsul.agent.doctor import member_history
 from txconsul.agent.secure import secured_agent
-from txconsul.agent.timeline import findings, load, recorder
 from txconsul.agent.tokens.remote_token_resolver import TOKENS_BYTES_MIN
 from txconsul.basics.sized_cache import ENTRY_BYTES
 from txconsul.connect.ca import agents_authority, known_datacenters
-from txconsul.connect.envoy import delta
+from txconsul.features.doctor.reports import member_history
+from txconsul.features.doctor.timeline import findings, load, recorder
+from txconsul.features.envoy.resources import delta
 from txconsul.metrics.instruments import LABELS_MAX
 from txconsul.records import filter
 from txconsul.rpc import router

@@ -5,7 +5,7 @@ from tests.agent.cluster.secured import LoggingTestCase, acl, ask
 from tests.memory.census import Census
 from tests.memory.limits import LIMITS
 from txconsul.acl import token_uses
-from txconsul.agent.timeline import load
+from txconsul.features.doctor.timeline import load
 from txconsul.state.catalog import check_history
 
 #: The checks that change in one round, and the tokens that are used in it.

@@ -5,10 +5,10 @@ from typing import Any
 
 from twisted.internet.task import deferLater
 
-from txconsul.agent.mesh import xds_stream
-from txconsul.agent.mesh.queries import SharedWatches
 from txconsul.api.methods.mesh import discovery_chain
 from txconsul.cli.main import run
+from txconsul.features.envoy import xds_stream
+from txconsul.features.envoy.proxies.queries import SharedWatches
 
 #: Seconds between the first results of two discovery chains.
 CHAIN_SECONDS = 0.3

@@ -5,7 +5,7 @@ import json
 from tests.mesh.envoy_json import envoy_address
 from tests.mesh.harness import MeshTestCase
 from tests.mesh.jwt_issuer import Issuer, requiring
-from txconsul.connect.envoy.envoy_protobuf import URLS
+from txconsul.connect.proxies.envoy_protobuf import URLS
 
 SCRIPT = """
 function envoy_on_request(request)

@@ -15,8 +15,8 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.connect.chains import HTTP, compiled
-from tests.connect.envoy.reading import content, envoy_reads
-from tests.connect.envoy.snapshots import configuration, found, instance, known, reach
+from tests.features.envoy.resources.reading import content, envoy_reads
+from tests.features.envoy.resources.snapshots import configuration, found, instance, known, reach
 from tests.mesh.extension_arguments import PERCENT, Row, declared_arguments, rows
 from tests.mesh.harness.envoy import envoy_program
 from tests.mesh.wasm_module import MODULE
@@ -24,7 +24,7 @@ from tests.real.process import ProcessTestCase, until
 from tests.waiting import DEADLINE_SECONDS
 from txconsul.api.methods.mesh.entry_warnings import entry_warnings
 from txconsul.basics.steps import finish
-from txconsul.connect.envoy.envoy_protobuf import CLUSTER, LISTENER
+from txconsul.connect.proxies.envoy_protobuf import CLUSTER, LISTENER
 from txconsul.errors import InvalidRequest
 from txconsul.records.codec.config_entry import entry_from
 

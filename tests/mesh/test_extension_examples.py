@@ -231,7 +231,7 @@ def on_request(*lines: str) -> str:
 
 
 class ScriptErrorTests(SharedServicesTestCase):
-    """See L{txconsul.connect.envoy.extensions.required_script}."""
+    """See L{txconsul.features.envoy.resources.extensions.required_script}."""
 
     def post(self, script: str, *, required: bool = True) -> Response:
         """Give C{db} a script, and return the first response to a request that the script has seen."""

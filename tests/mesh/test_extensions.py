@@ -4,12 +4,12 @@ import hashlib
 import json
 from typing import Any
 
-from tests.connect.envoy.rules import HAS_RULES
+from tests.features.envoy.resources.rules import HAS_RULES
 from tests.mesh.envoy_json import envoy_address
 from tests.mesh.harness import Address, MeshTestCase, Request, Response, Service, new_address
 from tests.mesh.harness.messages import GRPC, grpc_frame
 from tests.mesh.wasm_module import MODULE
-from txconsul.connect.envoy.envoy_protobuf import URLS
+from txconsul.connect.proxies.envoy_protobuf import URLS
 
 #: Envoy's C{CheckResponse} with the statuses OK and PERMISSION_DENIED.
 ALLOWED, DENIED = b"\x0a\x00", b"\x0a\x02\x08\x07"
@@ -45,7 +45,7 @@ class ExtensionTestCase(MeshTestCase):
 
 
 class ExtensionTests(ExtensionTestCase):
-    """See L{txconsul.connect.envoy.extensions}."""
+    """See L{txconsul.features.envoy.resources.extensions}."""
 
     def test_order(self) -> None:
         """
@@ -130,7 +130,7 @@ class ExtensionTests(ExtensionTestCase):
 
 
 class OwnJSONTests(ExtensionTestCase):
-    """See L{txconsul.connect.envoy.builders.custom_resources}."""
+    """See L{txconsul.features.envoy.resources.builders.custom_resources}."""
 
     def test_listenersAndClusters(self) -> None:
         """

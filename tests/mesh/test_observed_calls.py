@@ -11,8 +11,8 @@ from tests.mesh.harness.uvicorn import RawCaller, start_uvicorn, wait_for_instan
 from tests.mesh.jwt_issuer import ISSUER, Issuer, requiring
 from tests.mesh.peering_steps import export, intend, upstream
 from tests.real.process import own_address
-from txconsul.connect.envoy.call_log import WITH_HANDSHAKES
-from txconsul.connect.envoy.extensions.versions import satisfies
+from txconsul.features.envoy.resources.call_log import WITH_HANDSHAKES
+from txconsul.features.envoy.resources.extensions.versions import satisfies
 from txconsul.records.mesh.call_constants import PATH, SETTING
 
 OBSERVED = {"Config": {SETTING: True}}

@@ -13,7 +13,7 @@ from tests.mesh.harness import Address, MeshTestCase, Service, new_address
 from tests.mesh.harness.client import LongRequest
 from tests.mesh.jwt_issuer import Issuer, requiring
 from tests.mesh.pooled_callers import CALLERS, SERVICES, PooledCallers, changes
-from txconsul.connect.envoy.envoy_protobuf import URLS
+from txconsul.connect.proxies.envoy_protobuf import URLS
 
 
 def set_own_listener(service: Service, routes: list[dict[str, Any]], **chain: Any) -> None:

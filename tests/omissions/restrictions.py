@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 from tests.agent.auto_config.intro_tokens import authorization
-from tests.connect.envoy.example_entries import API, INGRESS, TERMINATING, WEB
+from tests.features.envoy.resources.example_entries import API, INGRESS, TERMINATING, WEB
 
 
 class Restriction(NamedTuple):

@@ -20,15 +20,15 @@ from tests.agent.auto_config.intro_tokens import intro_token
 from tests.agent.cluster.envoys import SECRET
 from tests.agent.cluster.memory_mesh import ACL, MeshTestCase
 from tests.agent.configuring import ConfigurationTestCase
-from tests.connect.envoy.example_entries import BASE, SERVICES
-from tests.connect.envoy.snapshots import current_resources
+from tests.features.envoy.resources.example_entries import BASE, SERVICES
+from tests.features.envoy.resources.snapshots import current_resources
 from tests.omissions import restrictions
 from tests.omissions.restrictions import Restriction
 from txconsul.agent.auto_config.authorizer import StaticAuthorizer
-from txconsul.agent.lifecycle.startup_validation import validate_configuration
-from txconsul.agent.mesh.xds_stream import PENDING_SECONDS, XDSStream
-from txconsul.connect.envoy.envoy_protobuf import LISTENER
+from txconsul.assembly.startup_validation import validate_configuration
+from txconsul.connect.proxies.envoy_protobuf import LISTENER
 from txconsul.errors import ConfigurationError, PermissionDenied
+from txconsul.features.envoy.xds_stream import PENDING_SECONDS, XDSStream
 from txconsul.net.memory import Wire
 
 

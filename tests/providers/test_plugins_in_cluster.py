@@ -21,7 +21,7 @@ from tests.providers.sample_plugins import (
     ignore_cancellation,
     returning,
 )
-from txconsul.agent.lifecycle.startup_validation import validate_configuration
+from txconsul.assembly.startup_validation import validate_configuration
 from txconsul.configuration import agent_flags, load
 from txconsul.connect.ca import signing
 from txconsul.connect.ca.certificate_parsing import read_certificate

@@ -113,7 +113,7 @@ def _serve(listener: socket.socket) -> None:
 
     from txconsul.testing import preloaded
 
-    for name in ("txconsul.cli.commands", "txconsul.connect.envoy"):
+    for name in ("txconsul.cli.commands", "txconsul.features.envoy.resources"):
         for module in pkgutil.walk_packages(import_module(name).__path__, f"{name}."):
             import_module(module.name)
     preloaded.load()

@@ -5,8 +5,8 @@ import shlex
 
 from tests.agent.damage.deployment_case import DeploymentTestCase
 from tests.agent.damage.deployments import INVITATION, KEYS
-from tests.agent.doctor.faults import Operator
-from txconsul.agent.lifecycle.startup import explain_error
+from tests.features.doctor.faults import Operator
+from txconsul.assembly.startup import explain_error
 
 
 class DataDirectoryTestCase(Operator, DeploymentTestCase):

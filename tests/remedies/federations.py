@@ -9,8 +9,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.agent.cluster.connected import Connected
 from tests.agent.cluster.mesh_trust import MeshTrust
-from tests.agent.doctor.faults import ACL, ROOT, Operator
 from tests.cli.invoking import invoke
+from tests.features.doctor.faults import ACL, ROOT, Operator
 from txconsul.testing import MemoryCluster
 
 KEPT = "config/service-defaults/kept"

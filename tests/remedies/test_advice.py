@@ -15,16 +15,16 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests import slow
 from tests.agent.cluster.connected import Connected
 from tests.agent.cluster.job_statuses import statuses
-from tests.agent.doctor.faults import KEY, ROOT, UNKNOWN, FaultTestCase, SecuredFaultTestCase, expired
-from tests.agent.doctor.traffic import DNS_PORT
 from tests.cli.invoking import invoke
 from tests.connect.making import supplied_root
+from tests.features.doctor.faults import KEY, ROOT, UNKNOWN, FaultTestCase, SecuredFaultTestCase, expired
+from tests.features.doctor.traffic import DNS_PORT
 from tests.net.tls.issued import SERVER, STRANGER
 from tests.remedies import follows
 from tests.remedies.following import Following
 from txconsul.agent.secure.operator_parts import UnadmittedMembers
 from txconsul.agent.secure.renewal import CredentialsRenewal
-from txconsul.api.methods.operator import doctor
+from txconsul.features.doctor import rules as doctor
 from txconsul.remedies import gossip_keys, membership
 from txconsul.state.secure import secure_state
 

@@ -8,14 +8,14 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow
 from tests.agent.damage.deployments import ALONE, BY_HAND, INVITATION, THREE, Kind
-from tests.agent.doctor.faults import KEY
 from tests.agent.server.raft_data.servers import ONE_SEGMENT, Group, crash_during_restore, snapshots, start
 from tests.cli.invoking import invoke
+from tests.features.doctor.faults import KEY
 from tests.remedies import follows
 from tests.remedies.data_directory_case import DataDirectoryTestCase
 from txconsul.agent.server.raft_data.progress import ProgressFile, RaftProgress
-from txconsul.api.methods.operator.doctor.warnings import WARNINGS
 from txconsul.errors import Corrupt
+from txconsul.features.doctor.rules.warnings import WARNINGS
 from txconsul.remedies import data_directory, data_files, first_start
 from txconsul.remedies.data_directory import AgentFacts, start_empty
 from txconsul.storage.group_id import encode_group_id

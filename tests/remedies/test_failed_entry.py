@@ -9,7 +9,7 @@ from tests.cli.invoking import invoke
 from tests.remedies import follows
 from tests.remedies.data_directory_case import DataDirectoryTestCase
 from tests.remedies.following import named_section
-from txconsul.agent.lifecycle.startup import explain_error
+from txconsul.assembly.startup import explain_error
 from txconsul.remedies import data_directory
 from txconsul.state.machine import StateMachine
 

@@ -3,8 +3,8 @@
 import re
 
 from tests import slow
-from tests.agent.doctor.faults import SecuredFaultTestCase
 from tests.agent.stored.restarting import RestartingTestCase
+from tests.features.doctor.faults import SecuredFaultTestCase
 from tests.remedies import follows
 from tests.remedies.following import Following
 from txconsul.agent.lifecycle.parts import basic

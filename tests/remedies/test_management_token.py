@@ -5,8 +5,8 @@ import re
 import shlex
 
 from tests.agent.cluster.connected import Connected
-from tests.agent.doctor.faults import SecuredFaultTestCase
 from tests.cli.invoking import FakeAgent, answer, invoke
+from tests.features.doctor.faults import SecuredFaultTestCase
 from tests.remedies import follows
 from tests.remedies.following import Following, named_section
 from txconsul.remedies import invitations, tokens

@@ -3,7 +3,7 @@
 import re
 
 from tests import slow
-from tests.agent.doctor.faults import KEY, FaultTestCase, SecuredFaultTestCase
+from tests.features.doctor.faults import KEY, FaultTestCase, SecuredFaultTestCase
 from tests.remedies import follows
 from tests.remedies.membership_case import Membership
 from txconsul.configuration.own_files import MANAGEMENT_TOKEN_FILE, SECURED_AGENT_FILE

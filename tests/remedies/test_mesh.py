@@ -14,7 +14,7 @@ from txconsul.testing.memory_agent import BEGAN_UTC
 UNTESTED = {
     mesh.replace_foreign_root: "tests/providers/vault/test_distrust follows it",
     certificates.replace_agents_authority: "it changes only files of the operator, and trusts both CAs meanwhile",
-    mesh.replace_expiring_root: "tests/agent/doctor/test_advice runs its command, but not in a secondary",
+    mesh.replace_expiring_root: "tests/features/doctor/test_advice runs its command, but not in a secondary",
     mesh.renew_peering_token: "it keeps the peering and its data",
 }
 SET_CONFIG = ("connect", "ca", "set-config", "-config-file")

@@ -1,7 +1,7 @@
 """Follows the remedies that change or delete a stored object."""
 
 from tests import slow
-from tests.agent.doctor.faults import FaultTestCase, SecuredFaultTestCase
+from tests.features.doctor.faults import FaultTestCase, SecuredFaultTestCase
 from tests.remedies import follows
 from tests.remedies.following import Following
 from txconsul.remedies import objects

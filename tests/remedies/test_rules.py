@@ -23,7 +23,7 @@ STEPS = re.compile(
 OTHER_PLACES = {
     "txconsul.agent.server.read_replica": "it introduces the steps of start_empty",
     "txconsul.leader.secure.removal": "a refusal names the right command",
-    "txconsul.api.methods.operator.doctor.wording": "findings are recognized by a command",
+    "txconsul.features.doctor.rules.wording": "findings are recognized by a command",
 }
 
 

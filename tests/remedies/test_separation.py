@@ -4,7 +4,7 @@ import re
 import shlex
 
 from tests import slow
-from tests.agent.doctor.faults import FaultTestCase, SecuredFaultTestCase
+from tests.features.doctor.faults import FaultTestCase, SecuredFaultTestCase
 from tests.remedies import follows
 from tests.remedies.following import configure
 from tests.remedies.membership_case import Membership

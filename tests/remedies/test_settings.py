@@ -6,7 +6,7 @@ from pathlib import Path
 
 from simulation.agents_tls import openssl_time
 from tests import slow
-from tests.agent.doctor.faults import KEY, ROOT, FaultTestCase
+from tests.features.doctor.faults import KEY, ROOT, FaultTestCase
 from tests.net.tls.issued import CA, authority, certificate_pem
 from tests.remedies import follows
 from tests.remedies.following import Following, configure, named_section, settings_in

@@ -1,8 +1,8 @@
 """The advice for a setting that only some agents have works in both directions."""
 
 from tests import slow
-from tests.agent.doctor.faults import KEY
-from tests.agent.doctor.settings import ACLS, HOSTNAME, INCOMING, OUTGOING, POLICY, SettingsTestCase
+from tests.features.doctor.faults import KEY
+from tests.features.doctor.settings import ACLS, HOSTNAME, INCOMING, OUTGOING, POLICY, SettingsTestCase
 from tests.remedies import follows
 from txconsul.remedies.shared_settings import align_setting
 

@@ -7,8 +7,8 @@ from pathlib import Path
 
 from tests import slow
 from tests.agent.damage.deployments import BY_HAND, THREE, Kind
-from tests.agent.doctor.faults import KEY
 from tests.cli.invoking import invoke
+from tests.features.doctor.faults import KEY
 from tests.remedies import follows
 from tests.remedies.data_directory_case import DataDirectoryTestCase
 from txconsul.remedies import data_files, first_start, gossip_keys, membership

@@ -3,8 +3,8 @@
 import re
 
 from tests import slow
-from tests.agent.doctor.faults import ROOT, UNKNOWN, FaultTestCase, SecuredFaultTestCase
-from tests.agent.doctor.traffic import DNS_PORT
+from tests.features.doctor.faults import ROOT, UNKNOWN, FaultTestCase, SecuredFaultTestCase
+from tests.features.doctor.traffic import DNS_PORT
 from tests.remedies import follows
 from tests.remedies.following import Following, configure
 from txconsul.records.acl.objects import ACLToken, ACLTokenBatchSetRequest

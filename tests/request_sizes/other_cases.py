@@ -9,7 +9,7 @@ from hpack import Encoder
 
 from tests.request_sizes.measuring import DNS, GRPC, RPC, Case
 from txconsul.api.rpc.methods import SERVED
-from txconsul.connect.envoy.delta import NAMES_MAX
+from txconsul.features.envoy.resources.delta import NAMES_MAX
 from txconsul.net.http2.frames import FRAME_BYTES_MAX, PREFACE
 from txconsul.net.http2.header_compression import encode_headers
 from txconsul.records.codec.gomsgpack import pack

@@ -15,7 +15,7 @@ MAY_HIDE_ERRORS = {
         system.process.child_processes
     """,
     "it looks for something that this user can use": """
-        agent.aws_session agent.doctor.missing.files agent.lifecycle.start_remedies cli.commands.mesh.envoy
+        agent.aws_session agent.monitoring.lost_files assembly.start_remedies cli.commands.mesh.envoy
         cli.completion_install configuration.host.info configuration.merged_values system.process.plugin_loading
         system.authorities system.owners system.private_files api.ui.files api.ui.own_files
     """,

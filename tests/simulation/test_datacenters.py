@@ -13,12 +13,12 @@ from simulation.invariants import InvariantViolated
 from simulation.seeds import simulate, simulate_all
 from tests import failed_seeds, long_search, new_seeds, planted_error, seeds, slow
 from tests.simulation.planted_errors import PlantedErrorCase
-from txconsul.agent.mesh import gateway_queries, upstreams
 from txconsul.agent.tokens import remote_token_resolver
 from txconsul.api.methods import replicated_writes
 from txconsul.api.methods.catalog import failover_race
 from txconsul.api.rpc.remote_requests import RemoteRequest
 from txconsul.door import token_resolver
+from txconsul.features.envoy.proxies import gateway_queries, upstreams
 from txconsul.leader.acl.replication import RemainingTokens
 from txconsul.leader.mesh.primary_ca import PrimaryAuthority
 from txconsul.leader.replication_sources import VerifiedSource

@@ -8,8 +8,8 @@ from simulation.seeds import WORLDS, simulate
 from simulation.single_faults.expectations import EXPECTATIONS
 from simulation.single_faults.world import FAULTS, SOURCES, DoctorWorld, seed_of
 from tests import SEED_BASE, failed_seeds, long_search, planted_error, slow
-from txconsul.api.methods.operator.doctor import agents, diagnosis
-from txconsul.api.methods.operator.doctor.grouping import group_by_cause
+from txconsul.features.doctor.rules import agents, diagnosis
+from txconsul.features.doctor.rules.grouping import group_by_cause
 
 
 class DeclarationTests(SynchronousTestCase):

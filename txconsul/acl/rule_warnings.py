@@ -13,10 +13,10 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from txconsul.acl.resource_types import CLUSTER_WIDE, KINDS
+from txconsul.basics.spelling import did_you_mean, nearest
 from txconsul.language.go.quote import quote
 from txconsul.language.hcl.scanner import HCLError
 from txconsul.language.hcl.tree import Body, Elements, Item, read
-from txconsul.language.spelling import did_you_mean, nearest
 
 #: Rules and fields of Consul Enterprise, and rules of former versions.
 _ELSEWHERE = frozenset({"namespace", "namespace_prefix", "partition", "partition_prefix", "sentinel", "sameness"})

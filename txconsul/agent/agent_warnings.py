@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 from twisted.logger import Logger
 
-from txconsul.api.methods.operator.doctor.warnings import WARNINGS
+from txconsul.features.doctor.rules.warnings import WARNINGS
 from txconsul.records.operator.client_problems import ACLS_NOT_ENABLED, ACLS_OFF
 
 _log = Logger("txconsul.agent")

@@ -14,8 +14,8 @@ from contextlib import ExitStack, suppress
 from functools import cache
 from typing import TYPE_CHECKING
 
+from txconsul.basics.credentials import hide_credentials
 from txconsul.errors import error_text, mask_secrets
-from txconsul.language.credentials import hide_credentials
 from txconsul.language.text_file_decoding import decode_text
 from txconsul.system.authorities import system_authorities
 from txconsul.system.private_files import private_file

@@ -24,20 +24,20 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING
 
-from txconsul.agent.grpc_services.catalog_registration import CatalogRegistration
-from txconsul.agent.grpc_services.dataplane import DataplaneService
 from txconsul.agent.grpc_services.dns import dns_methods
 from txconsul.agent.grpc_services.forwarded import forwarded_methods
-from txconsul.agent.grpc_services.leader_contact import LeaderContact
 from txconsul.agent.grpc_services.server_discovery import ServerDiscoveryService
-from txconsul.agent.grpc_services.xds_capacity import XDSCapacity
-from txconsul.agent.mesh.proxy_registration import RegistrationSource
 from txconsul.agent.routing.routing import Routing
 from txconsul.api.dns.server import DNSServer
 from txconsul.api.rpc.grpc_methods import CONFIG_ENTRY_SERVICE, GRPCMethods
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.door.door_context import DoorContext
 from txconsul.door.rate_limits import RateLimiter
+from txconsul.features.envoy.dataplane.catalog_registration import CatalogRegistration
+from txconsul.features.envoy.dataplane.leader_contact import LeaderContact
+from txconsul.features.envoy.dataplane.service import DataplaneService
+from txconsul.features.envoy.dataplane.xds_capacity import XDSCapacity
+from txconsul.features.envoy.proxies.proxy_registration import RegistrationSource
 from txconsul.net.grpc.server import Converse, GRPCServer
 
 if TYPE_CHECKING:

@@ -12,6 +12,7 @@ import re
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
+from txconsul.basics.spelling import nearest
 from txconsul.configuration.references import UnresolvedReference, is_one_reference
 from txconsul.configuration.schema import CONFIGURATION
 from txconsul.configuration.value_types import (
@@ -27,7 +28,6 @@ from txconsul.configuration.value_types import (
     ValueKind,
 )
 from txconsul.errors import ConfigurationError
-from txconsul.language.spelling import nearest
 from txconsul.records.weak_decode import brief, opaque, unwrap_block
 
 _INTEGER_RANGES = {

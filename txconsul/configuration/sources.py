@@ -15,6 +15,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 
+from txconsul.basics.spelling import did_you_mean
 from txconsul.configuration.decode import decode
 from txconsul.configuration.deprecated import move_deprecated
 from txconsul.configuration.flags import AgentFlags
@@ -28,7 +29,6 @@ from txconsul.language.hcl.key_line_numbers import KeyLines
 from txconsul.language.hcl.scanner import HCLError
 from txconsul.language.hcl.values import parse as parse_hcl
 from txconsul.language.jsontext import BadJSONText, parse_object
-from txconsul.language.spelling import did_you_mean
 from txconsul.language.text_file_decoding import BadText, decode_text
 
 #: Definitions of ten thousand services are about 3 MiB.

@@ -1,1 +1,1 @@
-"""The service mesh without I/O: the CA, discovery chains, and Envoy's configuration."""
+"""The service mesh without I/O: the CA, discovery chains, intentions, and the validation of config entries."""

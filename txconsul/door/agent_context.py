@@ -288,7 +288,7 @@ class Leaves(typing.Protocol):
 
 
 class AgentExaminer(typing.Protocol):
-    """For C{txconsul doctor}; L{txconsul.agent.doctor.examiner.Examiner} implements it."""
+    """For C{txconsul doctor}; L{txconsul.features.doctor.reports.examiner.Examiner} implements it."""
 
     def report(self, authorizer: Authorizer) -> Deferred[AgentReport]:
         """This agent's state and that of its connections, with the names that a token may read."""
@@ -324,7 +324,7 @@ class AgentExaminer(typing.Protocol):
 
 
 class TimelineSource(typing.Protocol):
-    """L{txconsul.agent.timeline.collector.TimelineCollector} implements it."""
+    """L{txconsul.features.doctor.timeline.collector.TimelineCollector} implements it."""
 
     def own(self, authorizer: Authorizer, limit: int) -> Deferred[ServerTimeline]:
         """What this server has recorded, as far as a token may read it."""

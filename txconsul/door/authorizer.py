@@ -18,9 +18,9 @@ from twisted.internet.defer import Deferred
 
 from txconsul.acl.authorizer import PolicyAuthorizer
 from txconsul.acl.rules import read_rules
+from txconsul.basics.prefixes import common_prefix
 from txconsul.errors import PermissionDenied, TokenUnchecked, Unavailable
 from txconsul.language.go.quote import quote
-from txconsul.language.prefixes import common_prefix
 from txconsul.records.acl.builtin_policies import ANONYMOUS, ANONYMOUS_SECRET
 from txconsul.state.history.authors import NOBODY, ChangeAuthor, token_author
 

@@ -8,7 +8,7 @@ little, and for requests of a higher I{importance}, such as the renewal of a ses
 An argument C{accessor} is the accessor ID, the public identifier, of the request's token. It is empty if the token is
 invalid, and None if the token is I{unknown}: this agent must ask a server whether it is valid.
 
-The leader's background work is not limited, nor are the requests in L{txconsul.door.limits.exemptions}. Without a
+The leader's background work is not limited, nor are the requests in L{txconsul.door.limit_exemptions}. Without a
 limit, the limiter's C{call} is that of the door, and costs nothing.
 
 Source: Consul's pages on C{limits} in the agent's configuration, and on traffic rate limits.

@@ -6,8 +6,8 @@ import re
 import weakref
 from collections.abc import Iterable, Iterator, Mapping
 
+from txconsul.basics.credentials import DISTINCT_CHARACTERS_MIN, secret_forms
 from txconsul.errors import mask_secrets
-from txconsul.language.credentials import DISTINCT_CHARACTERS_MIN, secret_forms
 from txconsul.language.go.quote import quote
 
 #: Shorter texts are left in the log.

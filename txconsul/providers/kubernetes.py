@@ -15,9 +15,9 @@ import msgspec
 from twisted.internet.task import deferLater
 from zope.interface import implementer
 
+from txconsul.basics.credentials import hide_credentials
 from txconsul.errors import InvalidRequest, ProviderFailed, invalid_as
 from txconsul.interfaces import IAuthMethod
-from txconsul.language.credentials import hide_credentials
 from txconsul.net.http_client.http1 import Response
 from txconsul.net.http_client.retry_after import REPEATS_MAX, pause_before_repeat
 from txconsul.providers.auth_context import AuthMethodContext

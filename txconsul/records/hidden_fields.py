@@ -24,8 +24,8 @@ from itertools import chain
 from operator import getitem
 from typing import Any
 
+from txconsul.basics.credentials import without_passwords
 from txconsul.basics.steps import Steps, finish
-from txconsul.language.credentials import without_passwords
 from txconsul.records.acl.kinds import ACL_KINDS
 from txconsul.records.acl.requests import HIDDEN
 

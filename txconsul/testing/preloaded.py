@@ -163,8 +163,8 @@ def load() -> None:
 
     import twisted.internet.epollreactor  # noqa: F401
 
-    import txconsul.agent.lifecycle.startup
-    import txconsul.agent.lifecycle.startup_validation
+    import txconsul.assembly.startup
+    import txconsul.assembly.startup_validation
     import txconsul.cli.commands.agent  # noqa: F401
 
     _warm_up()

@@ -7,7 +7,7 @@ from twisted.internet.task import Clock
 
 from tests.agent.auto_config.intro_tokens import authorization
 from tests.agent.configuring import ConfigurationTestCase, host_info
-from txconsul.agent.lifecycle.startup_validation import validate_configuration
+from txconsul.assembly.startup_validation import validate_configuration
 from txconsul.errors import ConfigurationError
 
 _CLIENT = 'tls { internal_rpc { verify_outgoing = true } } auto_config { enabled = true server_addresses = ["%s"] %s }'

@@ -12,7 +12,7 @@ from tests.agent.cluster.envoys import PATH, Calling
 from tests.agent.cluster.mesh_trust import chain_problem
 from tests.cli.invoking import invoke
 from txconsul.cli.commands.mesh import ca_rotation
-from txconsul.connect.envoy.envoy_protobuf import SECRET
+from txconsul.connect.proxies.envoy_protobuf import SECRET
 from txconsul.net.grpc.client import SingleCall
 from txconsul.testing import MemoryCluster
 from txconsul.testing.memory_agent import BEGAN_UTC

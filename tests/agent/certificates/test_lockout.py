@@ -12,11 +12,11 @@ from tests.agent.cluster.envoys import Stream
 from tests.agent.grpc_services.messages import registration
 from tests.agent.secure.operated import OperatedTestCase
 from tests.cli.invoking import FakeAgent, answer, invoke
-from txconsul.agent.mesh.xds_stream import XDSStream
 from txconsul.agent.pools.tags import BUILD
 from txconsul.cli.commands.mesh import ca_rotation
 from txconsul.connect.ca.signing import new_key
-from txconsul.connect.envoy.envoy_protobuf import SECRET
+from txconsul.connect.proxies.envoy_protobuf import SECRET
+from txconsul.features.envoy.xds_stream import XDSStream
 from txconsul.records.mesh.closing_mark import closing_mark
 from txconsul.serf.queries import SerfQueries
 

@@ -19,7 +19,7 @@ from tests.agent.configuring import ConfigurationTestCase
 from tests.net.tls.issued import authority, certificate_pem
 from txconsul.agent.certificates.internal_tls import InternalTLS
 from txconsul.agent.certificates.refusals import refused_certificates
-from txconsul.agent.lifecycle.startup_validation import validate_configuration
+from txconsul.assembly.startup_validation import validate_configuration
 from txconsul.cli.commands.migrate.configuration_files import check_files
 from txconsul.configuration import AgentConfiguration
 from txconsul.net.tls import authorities

@@ -6,8 +6,8 @@ from twisted.internet.protocol import Factory
 from twisted.python.failure import Failure
 
 from tests.agent.grpc_services.calling import GRPC_PORT, ROOT, GRPCTestCase
-from tests.connect.envoy.envoy import Envoy
-from txconsul.connect.envoy.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, encode_message
+from tests.features.envoy.resources.envoy import Envoy
+from txconsul.connect.proxies.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, encode_message
 from txconsul.net.grpc.client import SingleCall
 from txconsul.net.grpc.framing import CallFailed
 from txconsul.net.grpc.server import StatusCode

@@ -6,7 +6,7 @@ from typing import Any
 from unittest.mock import patch
 
 from tests.request_sizes.measuring import MeteredClock
-from txconsul.agent.doctor.examiner import SHARED_SECONDS
+from txconsul.features.doctor.reports.examiner import SHARED_SECONDS
 from txconsul.records.operator.client_problems import ClientProblem, ReportProblemsRequest
 from txconsul.records.query import Context
 from txconsul.serf.members import Member

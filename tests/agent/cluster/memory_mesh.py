@@ -8,8 +8,8 @@ from twisted.logger import formatEvent, globalLogPublisher
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.agent.cluster.envoys import PATH, PORTS, SECRET, Calling
-from tests.connect.envoy.envoy import Envoy, rule_names
-from txconsul.connect.envoy.envoy_protobuf import FILTER, LISTENER
+from tests.features.envoy.resources.envoy import Envoy, rule_names
+from txconsul.connect.proxies.envoy_protobuf import FILTER, LISTENER
 from txconsul.errors import CallLost
 from txconsul.net.grpc.client import SingleCall
 from txconsul.testing import MemoryCluster

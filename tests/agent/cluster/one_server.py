@@ -5,8 +5,8 @@ import json
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.agent.cluster.connected import Connected
-from tests.agent.doctor.faults import ROOT
 from tests.cli.invoking import invoke
+from tests.features.doctor.faults import ROOT
 from txconsul.testing import MemoryCluster
 
 EXACT = "/v1/connect/intentions/exact?source={}&destination=db"

@@ -2,8 +2,8 @@
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.agent.doctor.examiner import SHARED_SECONDS
 from txconsul.errors import InvalidRequest
+from txconsul.features.doctor.reports.examiner import SHARED_SECONDS
 from txconsul.testing import MemoryCluster
 
 ROOT = "7d1c5a0e-9a0f-4c1e-8f43-0c6d4f1f2b6a"

@@ -5,7 +5,7 @@ from base64 import b64encode
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.agent.doctor.examiner import SHARED_SECONDS
+from txconsul.features.doctor.reports.examiner import SHARED_SECONDS
 from txconsul.testing import MemoryCluster
 
 ROOT, RECOVERY = "7d1c5a0e-9a0f-4c1e-8f43-0c6d4f1f2b6a", "1b0f0c55-63a1-4c0e-9d55-2f6c1f7a9e01"

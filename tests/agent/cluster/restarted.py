@@ -10,9 +10,9 @@ from twisted.trial.unittest import SynchronousTestCase
 from simulation.ordinary.faulty_disks import FaultyDisks
 from simulation.ordinary.machine import OrdinaryMachine
 from txconsul.agent.checks import check_types
-from txconsul.agent.mesh import proxy_state
 from txconsul.agent.tokens import agent_tokens
 from txconsul.agent.watches import actions
+from txconsul.features.envoy.proxies import proxy_state
 from txconsul.records.health import PASSING, CheckResult
 from txconsul.testing import MemoryCluster
 

@@ -7,9 +7,9 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow
 from tests.agent.cluster.envoys import ANONYMOUS, PATH, PORTS, SECRET, Calling
-from tests.connect.envoy.envoy import Envoy
-from tests.connect.envoy.snapshots import found
-from txconsul.connect.envoy.envoy_protobuf import ROUTE
+from tests.features.envoy.resources.envoy import Envoy
+from tests.features.envoy.resources.snapshots import found
+from txconsul.connect.proxies.envoy_protobuf import ROUTE
 from txconsul.errors import CallLost
 from txconsul.net.grpc.client import SingleCall
 from txconsul.testing import MemoryCluster

@@ -2,7 +2,7 @@
 
 from tests import seeds, slow
 from tests.agent.secure.operated import OperatedTestCase
-from txconsul.agent.doctor.examiner import SHARED_SECONDS
+from txconsul.features.doctor.reports.examiner import SHARED_SECONDS
 from txconsul.swim.messages import Ping
 from txconsul.testing import MemoryCluster
 from txconsul.testing.memory_agent import MemoryAgent

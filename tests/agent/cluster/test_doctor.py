@@ -12,7 +12,7 @@ from tests import slow
 from tests.agent.cluster.connected import Connected
 from tests.cli.invoking import Outcome, invoke
 from tests.net.tls.issued import CA, SERVER, authority, certificate_pem, key_pem
-from txconsul.agent.doctor.examiner import SHARED_SECONDS
+from txconsul.features.doctor.reports.examiner import SHARED_SECONDS
 from txconsul.testing import MemoryAgent, MemoryCluster
 from txconsul.testing.memory_agent import BEGAN_UTC
 

@@ -13,10 +13,10 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import long_search, slow
 from tests.net.tls.issued import CA, SERVER, certificate_pem, key_pem
-from txconsul.agent.doctor.examiner import SHARED_SECONDS
-from txconsul.agent.doctor.member_history import FILE_NAME
 from txconsul.agent.server.stores import Stores
 from txconsul.door.authorizer import ALLOW_ALL
+from txconsul.features.doctor.reports.examiner import SHARED_SECONDS
+from txconsul.features.doctor.reports.member_history import FILE_NAME
 from txconsul.metrics.jobs import Job
 from txconsul.testing import MemoryAgent, MemoryCluster, memory_agent
 from txconsul.testing.memory_agent import BEGAN_UTC

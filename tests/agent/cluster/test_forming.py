@@ -5,7 +5,7 @@ from msgspec.structs import replace
 from tests import slow
 from tests.agent.cluster.forming import FormingTestCase
 from txconsul.api.methods.operator import status
-from txconsul.api.methods.operator.doctor.separate_clusters import check_separate_clusters
+from txconsul.features.doctor.rules.separate_clusters import check_separate_clusters
 from txconsul.records.operator.doctor import AgentReport, Examination, GroupMember
 from txconsul.records.raft.status import RaftStats
 

@@ -2,7 +2,7 @@
 
 from tests import slow
 from tests.agent.cluster.one_server import EXACT, HTTP, OneServerTestCase
-from tests.agent.doctor.faults import ACL, ROOT
+from tests.features.doctor.faults import ACL, ROOT
 from txconsul.testing import MemoryCluster
 
 ROUTER = {"Kind": "service-router", "Name": "shop", "Routes": [{"Destination": {"Service": "billing"}}]}

@@ -11,7 +11,7 @@ from tests.agent.cluster.envoys import PATH, Calling
 from tests.agent.cluster.federated import NOTICE_SECONDS, FederationTestCase
 from tests.agent.cluster.secured import ROOT, ask
 from tests.api.http.route_samples import AGENT_DATA, DATA, RULES, SAMPLES, path, signing_variables
-from txconsul.connect.envoy.envoy_protobuf import LISTENER
+from txconsul.connect.proxies.envoy_protobuf import LISTENER
 from txconsul.net.grpc.client import SingleCall
 from txconsul.records.acl.builtin_policies import ANONYMOUS
 from txconsul.rpc.suspicion import PROBE_SECONDS, PROBES_MAX

@@ -6,7 +6,7 @@ from tests import slow
 from tests.agent.cluster.connected import Connected
 from tests.agent.cluster.federated import FederationTestCase
 from tests.agent.cluster.secured import ask
-from tests.cli.commands.sets.set_case import FilesTestCase
+from tests.cli.commands.apply.set_case import FilesTestCase
 from tests.cli.invoking import invoke
 from txconsul.records.acl.builtin_policies import ANONYMOUS
 

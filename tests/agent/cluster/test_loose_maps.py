@@ -15,11 +15,11 @@ from tests.providers.vault.mock_vault import MockVault
 from txconsul.api.methods.mesh.central_config import merge_proxy
 from txconsul.cli.proxy.settings import read_service
 from txconsul.connect.ca.ca_settings import AuthoritySettings, VaultConfig, read_vault_config, settings_for
-from txconsul.connect.envoy.bootstrap.options import BootstrapOptions, SocketAddress
-from txconsul.connect.envoy.bootstrap.parts import read_parts
-from txconsul.connect.envoy.envoy_protobuf import CLUSTER
-from txconsul.connect.envoy.proxy_config import proxy_settings, upstream_settings
+from txconsul.connect.proxies.envoy_protobuf import CLUSTER
+from txconsul.connect.proxies.proxy_config import proxy_settings, upstream_settings
 from txconsul.connect.proxy_listeners import listeners_of
+from txconsul.features.envoy.resources.bootstrap.options import BootstrapOptions, SocketAddress
+from txconsul.features.envoy.resources.bootstrap.parts import read_parts
 from txconsul.providers import jwt_method, kubernetes
 from txconsul.providers.auth_methods import VerifiedMethod
 from txconsul.providers.oidc.settings import OIDCSettings

@@ -10,9 +10,9 @@ from typing import Any
 
 from tests import slow
 from tests.agent.cluster.memory_mesh import MeshTestCase
-from tests.connect.envoy.envoy import Envoy
-from tests.connect.envoy.snapshots import found
-from txconsul.connect.envoy.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER
+from tests.features.envoy.resources.envoy import Envoy
+from tests.features.envoy.resources.snapshots import found
+from txconsul.connect.proxies.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER
 from txconsul.testing import MemoryCluster
 
 #: The path and the body of a C{PUT}.

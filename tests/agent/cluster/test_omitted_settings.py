@@ -5,8 +5,8 @@ from twisted.logger import capturedLogs, formatEvent
 from tests import slow
 from tests.agent.auto_config.datacenter import DatacenterTestCase
 from tests.agent.cluster.problems import ACL, ProblemsTestCase
-from txconsul.agent.doctor.client_reports import ClientReports
 from txconsul.configuration.own_files import MANAGEMENT_TOKEN_FILE
+from txconsul.features.doctor.reports.client_reports import ClientReports
 from txconsul.records.operator.client_problems import ReportProblemsReply
 from txconsul.testing import MemoryCluster
 

@@ -7,11 +7,11 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow
 from tests.agent.cluster.envoys import ANONYMOUS, PATH, PORTS, SECRET, Calling, hosts
-from tests.connect.envoy.envoy import Envoy
-from txconsul.connect.envoy import output
-from txconsul.connect.envoy.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, ROUTE
-from txconsul.connect.envoy.envoy_protobuf import SECRET as CERTIFICATE
+from tests.features.envoy.resources.envoy import Envoy
+from txconsul.connect.proxies.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, ROUTE
+from txconsul.connect.proxies.envoy_protobuf import SECRET as CERTIFICATE
 from txconsul.errors import CallLost, TxconsulError
+from txconsul.features.envoy.resources import output
 from txconsul.net.grpc.client import CallFailed, SingleCall
 from txconsul.net.grpc.server import StatusCode
 from txconsul.testing import MemoryCluster

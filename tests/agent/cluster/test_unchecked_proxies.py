@@ -6,8 +6,8 @@ from tests import slow
 from tests.agent.cluster.envoys import Stream
 from tests.agent.cluster.secured import ask
 from tests.agent.cluster.unchecked import UncheckedTestCase
-from txconsul.agent.mesh.queries import SharedWatches
 from txconsul.errors import TokenUnchecked
+from txconsul.features.envoy.proxies.queries import SharedWatches
 
 GATEWAYS = ("api-gateway", "ingress-gateway", "mesh-gateway", "terminating-gateway")
 RULES = 'service_prefix "" { policy = "write" } node_prefix "" { policy = "read" } mesh = "write" peering = "read"'

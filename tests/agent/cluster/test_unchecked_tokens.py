@@ -9,7 +9,7 @@ from tests.agent.cluster.envoys import Stream
 from tests.agent.cluster.secured import ask
 from tests.agent.cluster.unchecked import ADDRESS, EMPTY, FOUND, UNCHECKED, UncheckedTestCase, outcome
 from txconsul.api.rpc import remote_errors
-from txconsul.connect.envoy.envoy_protobuf import ENDPOINT
+from txconsul.connect.proxies.envoy_protobuf import ENDPOINT
 from txconsul.errors import InvalidRequest, TokenUnchecked
 
 #: For each read of something that exists: its outcome by default, and with C{down_policy = "deny"}.

@@ -2,7 +2,7 @@
 
 from tests.agent.cluster.federated import FederationTestCase
 from tests.agent.cluster.secured import ask
-from tests.agent.doctor.traffic import look_up
+from tests.features.doctor.traffic import look_up
 from txconsul.api.dns.message import NOERROR, NXDOMAIN, SERVFAIL
 from txconsul.errors import TokenUnchecked
 

@@ -17,7 +17,7 @@ from twisted.logger import LogLevel, formatEvent, globalLogPublisher
 
 from tests.agent.damage.deployments import KEYS, LAYOUTS, METHODS, Deployment, Kind
 from tests.agent.damage.disk_agents import without_threads
-from txconsul.agent.lifecycle.startup import explain_error
+from txconsul.assembly.startup import explain_error
 from txconsul.errors import TxconsulError
 
 KINDS = [Kind(method, layout) for method in METHODS for layout in LAYOUTS]

@@ -10,9 +10,9 @@ from unittest.mock import patch
 from twisted.python.failure import Failure
 
 from txconsul.agent.environment import Environment
-from txconsul.agent.lifecycle.startup import open_agent
-from txconsul.agent.lifecycle.startup_validation import validate_configuration
 from txconsul.agent.server import stores
+from txconsul.assembly.startup import open_agent
+from txconsul.assembly.startup_validation import validate_configuration
 from txconsul.configuration import HostInfo, agent_flags, load
 from txconsul.errors import TxconsulError
 from txconsul.net.http_client.client import request

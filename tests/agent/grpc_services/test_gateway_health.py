@@ -6,8 +6,8 @@ from tests import slow
 from tests.agent.cluster.envoys import Stream
 from tests.agent.grpc_services.calling import GRPCTestCase
 from tests.agent.grpc_services.messages import registration
-from tests.connect.envoy.snapshots import found
-from txconsul.connect.envoy.envoy_protobuf import ENDPOINT
+from tests.features.envoy.resources.snapshots import found
+from txconsul.connect.proxies.envoy_protobuf import ENDPOINT
 
 
 class GatewayHealthTests(GRPCTestCase):

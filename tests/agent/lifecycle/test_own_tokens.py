@@ -9,7 +9,7 @@ from txconsul.agent.stored.items import secret_hash
 from txconsul.agent.stored.unconfirmed import TRY_SECONDS
 from txconsul.agent.tokens.token_use_sender import GATHER_SECONDS
 from txconsul.api.methods.acl.token_use import report_token_use
-from txconsul.connect.envoy.envoy_protobuf import LISTENER
+from txconsul.connect.proxies.envoy_protobuf import LISTENER
 from txconsul.testing.cache_disk import CacheDisk
 
 MAX_AGE = 20

@@ -11,12 +11,13 @@ from tests.agent.damage import disk_agents
 from tests.agent.lifecycle.one_agent import OneAgentTestCase
 from tests.net.tls.issued import CA, SERVER, certificate_pem, key_pem
 from tests.storage.held_worker import HeldWorker
-from txconsul.agent.lifecycle import installation, startup
+from txconsul.agent.lifecycle import installation
 from txconsul.agent.lifecycle.graceful_leave import LEAVE_SECONDS
 from txconsul.agent.lifecycle.parts import serving
 from txconsul.agent.logs import syslog
 from txconsul.agent.memory.full_collection import UNHANDLED_SECONDS
 from txconsul.agent.monitoring import long_turns
+from txconsul.assembly import startup
 from txconsul.basics import sized_cache
 from txconsul.errors import TxconsulError
 from txconsul.testing import MemoryCluster
@@ -42,7 +43,9 @@ class StartTests(OneAgentTestCase):
         (key := self.folder / "key.pem").write_bytes(key_pem(SERVER[1]))
         files = {"cert_file": str(certificate), "key_file": str(key)}
         self.begin(ports={"grpc": 8502, "https": 8501}, tls={"https": files})
-        self.assertLessEqual({"txconsul.agent.mesh.xds_server", "txconsul.net.http_server.http2_connection"}, imported)
+        self.assertLessEqual(
+            {"txconsul.features.envoy.xds_server", "txconsul.net.http_server.http2_connection"}, imported
+        )
 
     def test_failedStart(self):
         """An agent that cannot write its PID file fails to start, with an error that names C{pid_file}."""

@@ -8,8 +8,8 @@ from tests import slow
 from tests.agent.lifecycle.one_agent import INVITATION, OneAgentTestCase
 from tests.agent.secure.operated import OperatedTestCase
 from txconsul.agent.lifecycle.parts.secured import _reachable
-from txconsul.agent.lifecycle.startup import log_file
 from txconsul.agent.secure.renewal import VERSION_TAG
+from txconsul.assembly.startup import log_file
 from txconsul.configuration.addresses import ListenAddress
 from txconsul.configuration.own_files import LISTENERS_FILE, SECURED_AGENT_FILE
 from txconsul.serf.keyring_tag import RING_TAG

@@ -6,9 +6,9 @@ from twisted.internet.error import ConnectionRefusedError
 import txconsul.agent.lifecycle.agent
 from tests.agent.auto_config.datacenter import DatacenterTestCase
 from tests.agent.cluster.secured import ROOT, LoggingTestCase, ask
-from tests.agent.external_checks.sites import ExternalTestCase
 from tests.agent.lifecycle.one_agent import OneAgentTestCase
 from tests.agent.stored.restarting import RestartingTestCase
+from tests.features.external_checks.sites import ExternalTestCase
 from tests.storage.held_worker import HeldWorker
 from txconsul.agent.auto_config import client as auto_config
 from txconsul.agent.pools.pools import Pools

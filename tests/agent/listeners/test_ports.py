@@ -10,8 +10,8 @@ from twisted.internet.protocol import Factory, Protocol
 from twisted.internet.task import Clock
 from twisted.trial.unittest import TestCase
 
-from txconsul.agent.lifecycle.startup_validation import load_and_validate
 from txconsul.agent.listeners.ports import Ports
+from txconsul.assembly.startup_validation import load_and_validate
 from txconsul.configuration import agent_flags
 from txconsul.net.direct import DirectNetwork
 from txconsul.net.reactor import ReactorNetwork

@@ -15,8 +15,8 @@ from tests import slow
 from tests.agent.local.recorded_disk import Image, Moment, RecordedDisk, unpack
 from tests.agent.local_agent import LocalAgent
 from tests.storage.held_worker import HeldWorker
-from txconsul.agent.lifecycle.startup_validation import load_and_validate
 from txconsul.agent.local.registrations import Registrations
+from txconsul.assembly.startup_validation import load_and_validate
 from txconsul.configuration import agent_flags
 from txconsul.records.agent import CheckDefinition
 from txconsul.records.catalog.services import CheckType, ServiceConnect, ServiceDefinition

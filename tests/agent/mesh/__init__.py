@@ -1,1 +1,1 @@
-"""Tests of L{txconsul.agent.mesh}."""
+"""Tests of C{txconsul.agent.mesh}."""

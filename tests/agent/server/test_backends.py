@@ -11,8 +11,8 @@ from twisted.trial.unittest import SynchronousTestCase, TestCase
 from tests.agent.configuring import host_info
 from tests.agent.server.plugin_backend import Plugin
 from tests.storage.held_worker import HeldWorker
-from txconsul.agent.lifecycle.startup_validation import validate_configuration
 from txconsul.agent.server.backends import OpenBackend, configured_backend, find_backend
+from txconsul.assembly.startup_validation import validate_configuration
 from txconsul.configuration import AgentConfiguration, agent_flags, load
 from txconsul.errors import ConfigurationError, DiskFailed
 from txconsul.interfaces import IRaftStoreProvider

@@ -6,8 +6,8 @@ from zlib import crc32
 from twisted.internet.testing import MemoryReactorClock
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.agent.lifecycle.startup_validation import load_and_validate
 from txconsul.api.methods import new_capitals
+from txconsul.assembly.startup_validation import load_and_validate
 from txconsul.configuration import agent_flags
 from txconsul.errors import InvalidRequest
 from txconsul.testing import MemoryCluster

@@ -6,10 +6,10 @@ from random import Random
 
 from tests import seeds, slow
 from tests.agent.cluster.one_server import HTTP, OneServerTestCase
-from tests.agent.doctor.faults import ACL
-from tests.connect.envoy.random_intentions import CALLERS, REQUESTS, random_intentions, sources_for
-from tests.connect.envoy.rbac_evaluation import TRUST, lets_in
-from txconsul.connect.envoy.builders.rbac import rbac_rules
+from tests.connect.rbac.random_intentions import CALLERS, REQUESTS, random_intentions, sources_for
+from tests.connect.rbac.rbac_evaluation import TRUST, lets_in
+from tests.features.doctor.faults import ACL
+from txconsul.connect.rbac.policies import rbac_rules
 from txconsul.records.codec.json import from_json
 from txconsul.records.mesh.intentions import Intention
 from txconsul.testing import MemoryCluster

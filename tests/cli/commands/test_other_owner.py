@@ -11,9 +11,9 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests import ROOT
 from tests.cli.invoking import invoke
 from tests.cli.other_users import can_give_files_to
-from txconsul.agent.lifecycle.startup import explain_error
 from txconsul.agent.server import stores
 from txconsul.agent.server.backends import find_backend
+from txconsul.assembly.startup import explain_error
 from txconsul.cli.commands.operator import export_for_consul
 from txconsul.errors import TxconsulError
 from txconsul.records.raft.log import Entry, EntryType

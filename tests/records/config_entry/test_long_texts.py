@@ -5,8 +5,8 @@ from sys import getrefcount
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.records.config_entry.judging import problem
-from txconsul.connect.envoy.errors import BadSetting
-from txconsul.connect.envoy.extensions.versions import satisfies
+from txconsul.connect.proxies.errors import BadSetting
+from txconsul.features.envoy.resources.extensions.versions import satisfies
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.codec import json
 from txconsul.records.codec.config_entry import entry_from

@@ -12,7 +12,7 @@ from txconsul.agent.local.local_state import LocalState
 from txconsul.agent.mesh.subscription_streams import SubscriptionStreams
 
 if TYPE_CHECKING:
-    from txconsul.agent.mesh.registered_proxies import ConnectedEnvoy, RegisteredProxies
+    from txconsul.features.envoy.proxies.registered_proxies import ConnectedEnvoy, RegisteredProxies
 
 #: Seconds in which new roots or a new certificate get from the agent to the proxies that are connected.
 DELIVERY_SECONDS = 3.0

@@ -16,7 +16,7 @@ from cryptography.x509 import Certificate
 from twisted.internet.interfaces import IReactorTime
 from twisted.logger import LogLevel
 
-from txconsul.api.methods.operator.doctor import expires_soon
+from txconsul.features.doctor.rules import expires_soon
 from txconsul.metrics.jobs import NoJob
 from txconsul.metrics.metrics import Gauge
 from txconsul.system.scheduling.timers import PeriodicService

@@ -23,8 +23,8 @@ from zope.interface import implementer
 
 from txconsul.agent.aws_session import AwsSession
 from txconsul.agent.joining.provider_plugins import in_thread
+from txconsul.basics.credentials import without_password
 from txconsul.interfaces import IAddressProvider, INetwork
-from txconsul.language.credentials import without_password
 from txconsul.language.go.strconv import parse_bool
 
 if TYPE_CHECKING:

@@ -18,10 +18,10 @@ from txconsul.agent.joining.auto_join_settings import BadAutoJoinSettings, forma
 from txconsul.agent.joining.auto_join_settings import parse as parse_settings
 from txconsul.agent.joining.provider_plugins import find_provider
 from txconsul.agent.monitoring.debug_config import without_secrets
+from txconsul.basics.credentials import hide_credentials
 from txconsul.errors import TxconsulError, Unavailable
 from txconsul.gossip.addresses import BadAddress, address_of, parse
 from txconsul.interfaces import INetwork
-from txconsul.language.credentials import hide_credentials
 from txconsul.providers.plugin_calls import PluginCaller, PluginTimedOut
 from txconsul.system.private_files import unnamed_file
 from txconsul.system.process.child_processes import CannotStartProgram

@@ -17,9 +17,9 @@ from zope.interface import implementer
 
 from txconsul.agent.joining.kubeconfig import ClusterAccess, find_access
 from txconsul.agent.joining.provider_plugins import in_thread
+from txconsul.basics.credentials import hide_credentials
 from txconsul.errors import error_text
 from txconsul.interfaces import IAddressProvider, INetwork
-from txconsul.language.credentials import hide_credentials
 from txconsul.language.go.strconv import parse_bool
 from txconsul.language.host_port import join_address
 from txconsul.net.http_client.retry_after import pause_before_repeat

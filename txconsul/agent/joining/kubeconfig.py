@@ -17,8 +17,8 @@ from base64 import b64encode
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
+from txconsul.basics.credentials import hide_credentials
 from txconsul.errors import mask_secrets
-from txconsul.language.credentials import hide_credentials
 from txconsul.language.host_port import join_address
 from txconsul.language.text_file_decoding import BadText, decode_text
 from txconsul.system.authorities import system_authorities

@@ -28,7 +28,6 @@ from txconsul.agent.lifecycle.graceful_leave import GracefulLeave
 from txconsul.agent.lifecycle.installation import InstallationCheck
 from txconsul.agent.lifecycle.parts.basic import BasicParts
 from txconsul.agent.lifecycle.parts.cluster import ClusterParts
-from txconsul.agent.lifecycle.parts.external_checks import ExternalCheckParts
 from txconsul.agent.lifecycle.parts.local import LocalParts
 from txconsul.agent.lifecycle.parts.requests import RequestParts
 from txconsul.agent.lifecycle.parts.serving import ServingParts
@@ -47,6 +46,7 @@ from txconsul.agent.watches.watch_definitions import ConfiguredWatch, configured
 from txconsul.agent.watches.watcher import Watcher, Watchers
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.errors import ConfigurationError
+from txconsul.features.external_checks.feature import ExternalCheckParts
 from txconsul.interfaces import INetwork
 from txconsul.metrics.jobs import Job
 from txconsul.storage.disk_thread import Worker

@@ -11,10 +11,10 @@ from txconsul.api.http.route_table import ROUTES, ROUTES_WITH_ACL
 from txconsul.api.http.settings import HTTPSettings
 from txconsul.api.ui.files import disabled_routes, web_routes
 from txconsul.api.ui.metrics_proxy import NO_METRICS, metrics_route
+from txconsul.basics.credentials import without_password
 from txconsul.configuration.addresses import is_wildcard
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.interfaces import INetwork
-from txconsul.language.credentials import without_password
 from txconsul.language.duration import SECOND
 from txconsul.language.host_port import join_address
 from txconsul.storage.disk_thread import Worker

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator, Sequence
 from twisted.logger import Logger
 
 from txconsul.api.rpc.methods import METHOD_NAMES, METHODS
-from txconsul.door.limits.addresses import AddressLimits
+from txconsul.door.address_limits import AddressLimits
 from txconsul.door.rate_limits import SUBSCRIBE, ServerRateLimits
 from txconsul.language.go.quote import quote
 from txconsul.records.config_entry.base import ConfigEntry

@@ -57,8 +57,8 @@ from txconsul.system.scheduling.load_meter import Load
 
 if TYPE_CHECKING:
     from txconsul.agent.certificates.server_certificate import ServerCertificateRenewal
-    from txconsul.agent.mesh.xds_server import XDSServer
     from txconsul.door.server_context import ServerContext
+    from txconsul.features.envoy.xds_server import XDSServer
 
 #: Seconds for pending responses when the agent stops.
 STOP_SECONDS = 5.0

@@ -26,7 +26,7 @@ from txconsul.state.db.watches import config_entries
 
 if TYPE_CHECKING:
     from txconsul.agent.listeners.limit_entries import LimitEntries
-    from txconsul.door.limits.addresses import ServerSources
+    from txconsul.door.address_limits import ServerSources
     from txconsul.door.server_context import ServerContext
 
 
@@ -98,7 +98,7 @@ class RateLimiters:
         self.others.limits = (*by_address, self._requests)
         self.own.limits = (*by_address, self._calls, self._requests)
         if self.own.exemptions is None and any(limit.on for limit in self.own.limits):
-            from txconsul.door.limits.exemptions import LimitExemptions
+            from txconsul.door.limit_exemptions import LimitExemptions
 
             exemptions = LimitExemptions(self._agent, self._lookups, self._server_addresses.has_sent)
             self.own.exemptions = self.others.exemptions = exemptions
@@ -119,7 +119,7 @@ class RateLimiters:
 
     @cached_property
     def _server_addresses(self) -> ServerSources:
-        from txconsul.door.limits.addresses import ServerSources
+        from txconsul.door.address_limits import ServerSources
 
         return ServerSources(lambda: [server.address for server in self._servers()], self._seconds)
 

@@ -11,7 +11,7 @@ from txconsul.configuration.agent_configuration import AgentConfiguration
 if TYPE_CHECKING:
     from twisted.internet.ssl import CertificateOptions
 
-    from txconsul.agent.mesh.update_rate import UpdateRate
+    from txconsul.features.envoy.proxies.update_rate import UpdateRate
     from txconsul.net.connection_limit import ClientLimit
     from txconsul.net.http_server.server import HTTPFactory
     from txconsul.net.tls.contexts import RenewableOptions

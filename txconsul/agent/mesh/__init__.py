@@ -1,1 +1,1 @@
-"""The agent's part of the service mesh: leaf certificates, and the configuration of its proxies."""
+"""The streams by which programs in the mesh follow their certificates, rules and instances."""

@@ -43,7 +43,11 @@ from txconsul.api.dns.message import (
     make_name,
 )
 from txconsul.api.dns.queries import Form
-from txconsul.api.dns.query_names import (
+from txconsul.api.dns.settings import ServiceTTLs
+from txconsul.api.dns.truncation import TCP_ANSWERS_MAX, Room, encode_for_tcp, encode_for_udp, room_for_answers
+from txconsul.api.dns.weights import Weigher, WeightedHosts
+from txconsul.errors import TxconsulError
+from txconsul.language.dns_names import (
     ParsedName,
     address_of,
     is_arpa,
@@ -52,10 +56,6 @@ from txconsul.api.dns.query_names import (
     parse,
     reversed_address,
 )
-from txconsul.api.dns.settings import ServiceTTLs
-from txconsul.api.dns.truncation import TCP_ANSWERS_MAX, Room, encode_for_tcp, encode_for_udp, room_for_answers
-from txconsul.api.dns.weights import Weigher, WeightedHosts
-from txconsul.errors import TxconsulError
 from txconsul.records.catalog.requests import ServiceSpecificRequest
 from txconsul.records.catalog.services import SERVERS_SERVICE
 from txconsul.records.operator.entrances import SETTING

@@ -14,13 +14,13 @@ from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.python.failure import Failure
 
 from txconsul.api.dns.query_metrics import QueryMetrics
-from txconsul.api.dns.query_names import ParsedName
 from txconsul.api.dns.settings import DNSSettings
 from txconsul.api.methods.catalog import dns_lookups, query_execution, reads
 from txconsul.api.methods.mesh import gateways
 from txconsul.door.method_registry import Method
 from txconsul.door.read_responses import ReadResponse, View
 from txconsul.errors import TxconsulError, UnknownMethod, drop_frames, is_unknown_method
+from txconsul.language.dns_names import ParsedName
 from txconsul.language.duration import SECOND
 from txconsul.language.ip_addresses import canonical_address
 from txconsul.records.base import Record

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 import msgspec
 
 from txconsul.api.dns.message import Name, make_name
-from txconsul.api.dns.query_names import Zone
+from txconsul.language.dns_names import Zone
 
 
 class DNSSettings(msgspec.Struct, frozen=True, kw_only=True):

@@ -15,7 +15,7 @@ from txconsul.door import method_registry
 NOT_IMPORTED = {
     "txconsul.api.methods.acl.binding_rule_evaluation",
     "txconsul.api.methods.mesh.unused_fields",
-    "txconsul.api.methods.operator.promotion_rules",
+    "txconsul.features.doctor.promotion_rules",
     "txconsul.api.methods.replicated_writes",
 }
 

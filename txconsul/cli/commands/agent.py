@@ -47,8 +47,8 @@ def run(call: Call) -> int:
         from twisted.internet import reactor
         from twisted.python.failure import Failure
 
-        from txconsul.agent.lifecycle.startup import assemble, explain_error, log_file, repeat_failed_entry, syslog
-        from txconsul.agent.lifecycle.startup_validation import load_and_validate, validate_configuration
+        from txconsul.assembly.startup import assemble, explain_error, log_file, repeat_failed_entry, syslog
+        from txconsul.assembly.startup_validation import load_and_validate, validate_configuration
 
         configuration = validate_configuration(configuration, reactor)
     except TxconsulError as error:

@@ -25,5 +25,5 @@ class ProgressLines:
             self._call.print_error(text)
 
     def show_check(self, kind: str, done: int, total: int) -> None:
-        """Write a line about a snapshot if one is due; see L{txconsul.agent.object_check.check.Progress}."""
+        """Write a line about a snapshot if one is due; see L{txconsul.features.doctor.object_check.check.Progress}."""
         self.print(f"Checking {kind} {done} of {total}" if kind else f"Loading the snapshot: {done} %")

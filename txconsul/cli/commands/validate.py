@@ -8,7 +8,7 @@ from txconsul.cli.arguments import MANY
 from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.language.go.flags import BOOL, STRING, Flag
 lazy from txconsul.agent.lifecycle.missing_libraries import missing_libraries
-lazy from txconsul.agent.lifecycle.startup_validation import load_and_validate
+lazy from txconsul.assembly.startup_validation import load_and_validate
 lazy from txconsul.configuration import ConfigurationError
 lazy from txconsul.configuration.flags import AgentFlags
 

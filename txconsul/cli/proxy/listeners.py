@@ -28,7 +28,7 @@ from txconsul.client.mesh.instances import InstanceGroup, rows_in
 from txconsul.client.mesh.polling import CACHED
 from txconsul.client.mesh.subscriber import PlaneView, Subscriber
 from txconsul.client.mesh.upstream import MeshUpstream
-from txconsul.connect.envoy.unsupported_listeners import OUTBOUND
+from txconsul.connect.proxies.unsupported_listeners import OUTBOUND
 from txconsul.errors import Unavailable
 from txconsul.language.ip_addresses import LOOPBACK_IPV4, LOOPBACK_IPV6
 from txconsul.net.dialing import CannotDial, DialTarget, dial

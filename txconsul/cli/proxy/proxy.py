@@ -21,7 +21,7 @@ from txconsul.cli.proxy.settings import BuiltinProxySettings, Public, UpstreamPo
 from txconsul.client.mesh.admission import CallerAdmission
 from txconsul.client.mesh.connection_requirements import Requirements
 from txconsul.client.mesh.credentials import MeshIdentity
-from txconsul.connect.envoy.unsupported_listeners import DEFAULTS_UNKNOWN, INTENTIONS_UNKNOWN
+from txconsul.connect.proxies.unsupported_listeners import DEFAULTS_UNKNOWN, INTENTIONS_UNKNOWN
 from txconsul.errors import InvalidRequest, Unavailable
 from txconsul.language.host_port import join_address
 from txconsul.language.ip_addresses import ANY_IPV4

@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from txconsul.connect.envoy.proxy_config import proxy_settings, read_integer, upstream_settings
-from txconsul.connect.envoy.unsupported_listeners import OWN_LISTENER
+from txconsul.connect.proxies.proxy_config import proxy_settings, read_integer, upstream_settings
+from txconsul.connect.proxies.unsupported_listeners import OWN_LISTENER
 from txconsul.connect.proxy_listeners import bound_hosts, loopback_host, uses_ipv6
 from txconsul.errors import InvalidRequest
 from txconsul.language.duration import SECOND

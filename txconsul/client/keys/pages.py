@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections import deque
 
+from txconsul.basics import page_cursors
 from txconsul.client.connection import Connection
 from txconsul.client.errors import ClientError, Closed
 from txconsul.client.iterators import Values
 from txconsul.client.keys.entries import Entry, entry_of
 from txconsul.client.keys.extensions import KV_PATH, needs_txconsul
 from txconsul.client.reads import ReadOptions, age_of, with_age
-from txconsul.language import page_cursors
 
 #: The most keys that an agent puts into a page.
 PAGE_SIZE_MAX = 1000

@@ -17,7 +17,7 @@ from txconsul.client.mesh.credentials import MeshIdentity, UnusableCertificate
 from txconsul.client.mesh.inbound import REVIEW_SECONDS, InboundState
 from txconsul.connect.ca.certificate_parsing import uris_of
 from txconsul.connect.ca.spiffe import ServiceID
-from txconsul.connect.envoy.unsupported_listeners import INBOUND
+from txconsul.connect.proxies.unsupported_listeners import INBOUND
 from txconsul.errors import PermissionDenied, Unavailable
 from txconsul.net.tls.contexts import RenewableOptions
 from txconsul.system.scheduling.alarm import Alarm

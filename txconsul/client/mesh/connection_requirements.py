@@ -13,9 +13,9 @@ from collections.abc import Mapping
 from functools import cached_property
 from typing import Any
 
-from txconsul.connect.envoy.proxy_config import proxy_settings
-from txconsul.connect.envoy.tls import cipher_name
-from txconsul.connect.envoy.unsupported_listeners import INBOUND, OWN_LISTENER, extensions_problem
+from txconsul.connect.proxies.proxy_config import proxy_settings
+from txconsul.connect.proxies.tls import cipher_name
+from txconsul.connect.proxies.unsupported_listeners import INBOUND, OWN_LISTENER, extensions_problem
 from txconsul.net.tls.contexts import TLS_VERSIONS, TLSLimits
 from txconsul.net.tls.curves import chosen_curves, curves_problem
 from txconsul.records.catalog.proxy_config import settings

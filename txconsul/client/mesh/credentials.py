@@ -14,7 +14,7 @@ from twisted.internet.ssl import CertificateOptions
 from txconsul.client.mesh.connection_requirements import NO_ENTRY, Entry, Requirements
 from txconsul.client.mesh.subscriber import PlaneView
 from txconsul.connect.ca.spiffe import ServiceID, SpiffeID, parse_spiffe_id
-from txconsul.connect.envoy.unsupported_listeners import INBOUND, OUTBOUND
+from txconsul.connect.proxies.unsupported_listeners import INBOUND, OUTBOUND
 from txconsul.errors import PermissionDenied, Unavailable
 from txconsul.net.dialing import OutgoingTLS
 from txconsul.net.tls.certificates import Identity, TLSUnusable, certificates, pair

@@ -1,7 +1,7 @@
 """
 Decides about the callers of a service, by the rules that Envoy gets for the same intentions. This does no I/O.
 
-L{txconsul.connect.envoy.builders.rbac} makes the rules of each intention, and says which one passes a request on to
+L{txconsul.connect.rbac.policies} makes the rules of each intention, and says which one passes a request on to
 the next.
 """
 
@@ -16,11 +16,11 @@ from urllib.parse import unquote_to_bytes
 
 from txconsul.client.mesh.request_matchers import JudgedRequest, Matcher, any_matcher
 from txconsul.connect.ca.spiffe import DEFAULT, ServiceID
-from txconsul.connect.envoy.builders.jwt_requirements import providers_of
-from txconsul.connect.envoy.builders.path_normalization import HAS_DOT_SEGMENT
-from txconsul.connect.envoy.builders.permission_matchers import other_requests
-from txconsul.connect.envoy.builders.rbac import passes_on, rbac_rules
+from txconsul.connect.rbac.jwt_requirements import providers_of
+from txconsul.connect.rbac.permission_matchers import other_requests
+from txconsul.connect.rbac.policies import passes_on, rbac_rules
 from txconsul.errors import InvalidRequest
+from txconsul.features.envoy.resources.builders.path_normalization import HAS_DOT_SEGMENT
 from txconsul.language.regexp.syntax import BadRegexp
 from txconsul.records.codec.json import from_json
 from txconsul.records.mesh.intentions import Intention

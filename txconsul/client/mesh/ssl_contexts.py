@@ -7,7 +7,7 @@ from contextlib import suppress
 from typing import Any, NamedTuple
 
 from txconsul.client.mesh.credentials import MeshCredentials
-from txconsul.connect.envoy.unsupported_listeners import INBOUND, OUTBOUND
+from txconsul.connect.proxies.unsupported_listeners import INBOUND, OUTBOUND
 from txconsul.errors import TxconsulError, Unavailable
 from txconsul.language.pem import certificate_blocks
 from txconsul.net.tls.contexts import CIPHER_SUITES, TLSLimits

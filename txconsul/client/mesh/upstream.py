@@ -14,7 +14,7 @@ from txconsul.client.mesh.mesh_log import log
 from txconsul.client.mesh.routes import Routes, RouteTarget
 from txconsul.client.mesh.subscriber import NotArrived, PlaneView
 from txconsul.client.services import Instance
-from txconsul.connect.envoy.unsupported_listeners import OUTBOUND
+from txconsul.connect.proxies.unsupported_listeners import OUTBOUND
 from txconsul.errors import Unavailable
 from txconsul.records.mesh.subscriptions import CHAIN, INSTANCES, MeshSubscription
 

@@ -7,10 +7,10 @@ from collections.abc import Callable, MutableMapping
 from concurrent.futures import Future
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from txconsul.api.dns.query_names import ParsedName, parse
 from txconsul.client import Client, Instance
 from txconsul.client.web.instance_lists import Address, InstanceList, InstanceLists, InstanceQuery
 from txconsul.errors import Unavailable
+from txconsul.language.dns_names import ParsedName, parse
 from txconsul.language.host_port import PORT_MAX
 
 if TYPE_CHECKING:

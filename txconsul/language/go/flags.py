@@ -19,11 +19,11 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, NamedTuple
 
+from txconsul.basics.spelling import did_you_mean, nearest
 from txconsul.errors import TxconsulError, mask_secrets
 from txconsul.language.duration import BadDuration, format_duration, parse_duration
 from txconsul.language.go.quote import quote
 from txconsul.language.go.strconv import NumError, atoi, parse_bool, parse_float, parse_int, parse_uint
-from txconsul.language.spelling import did_you_mean, nearest
 
 
 class FlagError(TxconsulError):

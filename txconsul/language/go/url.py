@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 
-from txconsul.language.credentials import without_password
+from txconsul.basics.credentials import without_password
 from txconsul.language.go.quote import quote
 
 _CONTROL = re.compile(r"[\x00-\x1f\x7f]")

@@ -17,9 +17,9 @@ from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IOpenSSLClientConnectionCreator, IProtocol, IProtocolFactory
 from twisted.python.failure import Failure
 
+from txconsul.basics.credentials import without_password
 from txconsul.errors import PeerMisbehaved
 from txconsul.interfaces import INetwork
-from txconsul.language.credentials import without_password
 from txconsul.language.host_port import split_address
 from txconsul.net.dial_errors import as_cancelled
 from txconsul.net.dialing import LOOPBACK, CannotDial, Connect, DialTarget, TLSOptions, as_go_error, dial, factory_for

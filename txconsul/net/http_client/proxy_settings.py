@@ -14,7 +14,7 @@ from collections.abc import Mapping
 from ipaddress import ip_network
 from urllib.parse import SplitResult, unquote, urlsplit
 
-from txconsul.language.credentials import without_password
+from txconsul.basics.credentials import without_password
 from txconsul.language.host_port import split_address
 from txconsul.language.ip_addresses import parse_ip
 

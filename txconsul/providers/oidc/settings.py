@@ -15,8 +15,8 @@ from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives.asymmetric.rsa import RSAPrivateKey
 from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
+from txconsul.basics.credentials import without_password
 from txconsul.errors import InvalidRequest
-from txconsul.language.credentials import without_password
 from txconsul.language.go.quote import quote
 from txconsul.providers.jwt_keys import validate_algorithms
 from txconsul.records.acl.requests import HIDDEN

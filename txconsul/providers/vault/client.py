@@ -15,8 +15,8 @@ import msgspec
 from twisted.internet.defer import Deferred
 from twisted.internet.defer import TimeoutError as DeferredTimeout
 
+from txconsul.basics.credentials import hide_credentials
 from txconsul.errors import InvalidRequest, PeerMisbehaved
-from txconsul.language.credentials import hide_credentials
 from txconsul.net.dialing import CannotDial, DialTarget, OutgoingTLS, TLSOptions
 from txconsul.net.http_client.client import HTTPClient
 from txconsul.net.http_client.http1 import Response

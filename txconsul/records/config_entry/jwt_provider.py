@@ -11,8 +11,8 @@ from typing import Annotated, ClassVar
 import msgspec
 from msgspec.structs import replace
 
+from txconsul.basics.credentials import without_password
 from txconsul.errors import InvalidRequest, several
-from txconsul.language.credentials import without_password
 from txconsul.language.go.base64 import BadBase64, decode_base64
 from txconsul.language.go.quote import quote
 from txconsul.language.go.url import address_problem

@@ -1,4 +1,4 @@
-"""What is wrong with stored objects, and with those of a snapshot; see L{txconsul.agent.object_check}."""
+"""What is wrong with stored objects, and with those of a snapshot; see L{txconsul.features.doctor.object_check}."""
 
 from __future__ import annotations
 

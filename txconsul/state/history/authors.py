@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import msgspec
 
-from txconsul.language.credentials import searchable_start, without_passwords
+from txconsul.basics.credentials import searchable_start, without_passwords
 from txconsul.records.codec.gomsgpack import BadMessage, pack, unpack, unpack_first
 from txconsul.records.command import IGNORABLE, Command
 

@@ -7,8 +7,8 @@ from typing import Any
 
 import msgspec
 
+from txconsul.basics.credentials import searchable_start
 from txconsul.basics.steps import Steps
-from txconsul.language.credentials import searchable_start
 from txconsul.language.nesting import is_deep
 from txconsul.records.acl.kinds import ACL_KINDS
 from txconsul.records.hidden_fields import Fields, hide_change_in_steps, may_have_credentials

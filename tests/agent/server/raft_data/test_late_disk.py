@@ -8,7 +8,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.agent.server.raft_data.servers import ONE_SEGMENT, Group, contents
 from txconsul.agent.agent_warnings import AgentWarnings
-from txconsul.agent.doctor.missing.files import DataFiles
+from txconsul.agent.monitoring.lost_files import DataFiles
 from txconsul.agent.server import stores
 from txconsul.agent.server.raft_data.progress import ProgressFile, RaftProgress
 from txconsul.errors import DiskFailed

@@ -52,7 +52,7 @@ NOT_SAMPLED = {
         *("Operator.TransferLeader", "Snapshot.Restore"),
     ),
     "it changes only the leader's memory, with permissions that test_sharing checks": ("Health.ShareChecks",),
-    "they only add observed calls; see tests/agent/calls": ("Agent.ProgramCalls", "Intention.ReportCalls"),
+    "they only add observed calls; see tests/features/calls": ("Agent.ProgramCalls", "Intention.ReportCalls"),
     "it sets a feature gate, with a permission that test_feature_gates checks": ("Operator.FeatureGateSet",),
     "it lets replication continue, with permissions that test_replication_sources checks": ("Operator.ConfirmSource",),
     "it needs acl:write; see tests/agent/secure/test_datacenters": ("Operator.ForgetDatacenter",),

@@ -5,11 +5,11 @@ import json
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.api.http.asking import Asking
-from txconsul.agent.doctor.stored_objects import find_object_warnings
 from txconsul.api.methods.mesh.entry_warnings import entry_warnings
 from txconsul.basics.steps import finish
 from txconsul.door.authorizer import ALLOW_ALL
 from txconsul.errors import InvalidRequest
+from txconsul.features.doctor.reports.stored_objects import find_object_warnings
 from txconsul.records.codec.config_entry import entry_from
 
 TARGET = {"URI": "127.0.0.1:9191"}

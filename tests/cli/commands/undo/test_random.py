@@ -8,10 +8,10 @@ from tests import new_seeds, slow
 from tests.agent.cluster.histories import defaults, intentions
 from tests.agent.grpc_services.calling import ROOT
 from tests.agent.grpc_services.messages import AUTH_METHOD
-from tests.cli.commands.sets.set_case import reads
+from tests.cli.commands.apply.set_case import reads
 from tests.cli.commands.undo.undo_case import UndoTestCase
 from tests.cli.invoking import invoke
-from txconsul.cli.commands.sets.marks import take_mark
+from txconsul.cli.commands.apply.marks import take_mark
 from txconsul.records.codec.json import encode
 from txconsul.records.history import written_fields
 

@@ -1,6 +1,6 @@
 """C{txconsul undo} for the objects of a set."""
 
-from tests.cli.commands.sets.set_case import PADDING, defaults, intentions, reads
+from tests.cli.commands.apply.set_case import PADDING, defaults, intentions, reads
 from tests.cli.commands.undo.undo_case import UndoTestCase
 
 #: For each kind, the query for its rows, and two versions of a set's file.

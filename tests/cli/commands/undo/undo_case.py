@@ -3,7 +3,7 @@
 import time
 
 from tests.agent.cluster.histories import EVENTS, HistoryTestCase
-from tests.cli.commands.sets.set_case import FilesTestCase
+from tests.cli.commands.apply.set_case import FilesTestCase
 from txconsul.testing.memory_agent import BEGAN_UTC
 
 

@@ -9,12 +9,12 @@ from twisted.python.failure import Failure
 
 from txconsul.agent.agent_warnings import AgentWarnings
 from txconsul.agent.cache.cache_settings import CacheBudget
-from txconsul.agent.doctor.missing.files import DataFiles, SocketFiles
 from txconsul.agent.environment import Environment
 from txconsul.agent.introspection.host_info import DiskUsage, host_gauges
 from txconsul.agent.listeners.limited_network import LimitedNetwork
 from txconsul.agent.local.local_state import LocalState
 from txconsul.agent.monitoring.gauges import runtime_gauges
+from txconsul.agent.monitoring.lost_files import DataFiles, SocketFiles
 from txconsul.agent.monitoring.metric_sinks import sinks_for
 from txconsul.agent.monitoring.telemetry import Telemetry, metrics_for
 from txconsul.agent.server.stores import Stores

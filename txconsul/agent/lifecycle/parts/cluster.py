@@ -6,12 +6,11 @@ from typing import TYPE_CHECKING
 
 from txconsul.agent.certificates.expiry import CertificateExpiry
 from txconsul.agent.certificates.internal_tls import InternalTLS
-from txconsul.agent.doctor.acl_comparison import ServersWithACLs
-from txconsul.agent.doctor.primary_comparison import PrimaryComparison
 from txconsul.agent.joining.server_search import AddressSources
 from txconsul.agent.lifecycle.parts.basic import BasicParts
 from txconsul.agent.links import Links, has_wan_link, make_links
 from txconsul.agent.listeners.grpc_tls import GRPCTLSPort
+from txconsul.agent.pools.acl_comparison import ServersWithACLs
 from txconsul.agent.pools.metrics import PoolMetrics
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.pools.settings_comparison import SettingsComparison
@@ -19,6 +18,7 @@ from txconsul.agent.pools.tags import wan_name_of
 from txconsul.agent.pools.wan_encryption import WANEncryption
 from txconsul.agent.pools.wan_servers import WANServers
 from txconsul.agent.routing.routing import Routing
+from txconsul.features.doctor.reports.primary_comparison import PrimaryComparison
 from txconsul.interfaces import ISinglePortNetwork
 from txconsul.providers.network_services import NetworkServices
 from txconsul.rpc.dialer import Dialer, Peer

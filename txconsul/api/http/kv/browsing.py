@@ -34,10 +34,10 @@ from txconsul.api.http.request_target import RequestTarget
 from txconsul.api.http.responses import json_value, meta_head
 from txconsul.api.http.route_definition import Route, check_cache_control, datacenter, options_of, render_result
 from txconsul.api.methods.kv import browsing, history
+from txconsul.basics import page_cursors
 from txconsul.door.method_registry import Method
 from txconsul.door.read_responses import ReadResponse
 from txconsul.errors import NotFound
-from txconsul.language import page_cursors
 from txconsul.net.http_server.request import Request
 from txconsul.net.http_server.response import HTTPResponse
 from txconsul.records.base import Record

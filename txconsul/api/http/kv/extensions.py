@@ -29,10 +29,10 @@ from txconsul.api.methods.kv import keys as kv
 from txconsul.api.methods.kv import pages, replication_status
 from txconsul.api.methods.kv.keys import EXPIRY_CONDITION
 from txconsul.api.methods.kv.pages import PAGE_KEYS_MAX
+from txconsul.basics import page_cursors
 from txconsul.door.method_registry import Method
 from txconsul.door.read_responses import ReadResponse
 from txconsul.errors import BadRequest, NotFound, NotYetUpgraded, TxconsulError, is_unknown_method
-from txconsul.language import page_cursors
 from txconsul.language.duration import BadDuration, parse_duration
 from txconsul.net.http_server.request import Request
 from txconsul.net.http_server.response import HTTPResponse

@@ -5,7 +5,7 @@ from __future__ import annotations
 from base64 import b64decode
 from collections.abc import Iterator
 
-from txconsul.cli.commands.sets.marks import take_mark
+from txconsul.cli.commands.apply.marks import take_mark
 from txconsul.cli.control_characters import escaped_line
 from txconsul.cli.objects.differences import as_json, field_differences, item_differences, line_differences
 from txconsul.language.duration import MILLISECOND

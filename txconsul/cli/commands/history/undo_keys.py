@@ -4,18 +4,18 @@ from __future__ import annotations
 
 import time
 
+from txconsul.basics.prefixes import common_prefix
 from txconsul.cli.api_client import APIClient, StatusError
 from txconsul.cli.command_call import Call, Failed
+from txconsul.cli.commands.apply.record_format import RECORDS
 from txconsul.cli.commands.history.undo_outcomes import ChangedSince, cannot_undo, warn_of_sets
 from txconsul.cli.commands.history_requests import Row, read_changes
 from txconsul.cli.commands.kv.former_keys import entry_of
 from txconsul.cli.commands.kv.restorer import KeyRestorer, KeyResult, PresentKey, list_present, name_of, read_present
-from txconsul.cli.commands.sets.record_format import RECORDS
 from txconsul.cli.go_error_messages import go_quoted
 from txconsul.cli.kv_requests import OPERATIONS_MAX
 from txconsul.cli.objects.datacenter_client import DatacenterClient, NeededPermission
 from txconsul.language.duration import MILLISECOND
-from txconsul.language.prefixes import common_prefix
 from txconsul.records.history import KEY, Content
 
 

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 from txconsul.cli.api_client import APIClient
 from txconsul.cli.command_call import Call, Failed
-from txconsul.cli.commands.sets.owners import find_sets
+from txconsul.cli.commands.apply.owners import find_sets
 from txconsul.errors import TxconsulError
 from txconsul.records.history import Content
 

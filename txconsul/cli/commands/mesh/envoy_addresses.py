@@ -9,9 +9,9 @@ from collections.abc import Mapping
 from txconsul.cli.command_call import Call, Failed, failing, failing_on_os_error
 from txconsul.cli.commands.mesh.envoy_environment import envoy_environment
 from txconsul.cli.commands.mesh.own_agent import OwnAgent, wants_dual_stack
-from txconsul.connect.envoy.bootstrap.admin_pages import PAGES
-from txconsul.connect.envoy.bootstrap.metrics import SINKS
-from txconsul.connect.envoy.bootstrap.options import Prometheus, SocketAddress
+from txconsul.features.envoy.resources.bootstrap.admin_pages import PAGES
+from txconsul.features.envoy.resources.bootstrap.metrics import SINKS
+from txconsul.features.envoy.resources.bootstrap.options import Prometheus, SocketAddress
 from txconsul.language.go.flags import INT, STRING, Flag
 from txconsul.language.host_port import PORT_MAX, split_address
 from txconsul.language.ip_addresses import LOOPBACK_IPV6

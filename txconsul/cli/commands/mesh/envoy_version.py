@@ -8,7 +8,7 @@ import subprocess
 from txconsul.cli.command_call import Call
 from txconsul.cli.commands.mesh.envoy_addresses import warn
 from txconsul.cli.commands.mesh.envoy_environment import envoy_environment
-from txconsul.connect.envoy.bootstrap.token import FIRST_VERSION
+from txconsul.features.envoy.resources.bootstrap.token import FIRST_VERSION
 from txconsul.language.go.flags import BOOL, STRING, Flag
 
 _FIRST = ".".join(map(str, FIRST_VERSION))

@@ -17,7 +17,7 @@ from txconsul.client.mesh.request_matchers import JudgedRequest
 from txconsul.client.mesh.request_paths import RedirectedPath, normalized, path_of_target, without_underscores
 from txconsul.client.mesh.rules import CANNOT_APPLY, HIDDEN_DOT_SEGMENT, PATTERN_ERRORS, IntentionRules
 from txconsul.connect.ca.spiffe import ServiceID
-from txconsul.connect.envoy.builders.rbac import denial_reason, passes_on
+from txconsul.connect.rbac.policies import denial_reason, passes_on
 from txconsul.errors import BadRequest
 from txconsul.records.codec.json import from_json
 from txconsul.records.config_entry.mesh import MeshConfigEntry, RequestNormalizationMeshConfig

@@ -20,8 +20,8 @@ from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
 from txconsul.records.operator.object_problems import DIFFERS, FAILS, ObjectProblem
 from txconsul.records.operator.snapshot import SnapshotMeta
 from txconsul.remedies.first_start import replace_bootstrap
-lazy from txconsul.agent.object_check.snapshot_file import load_state, problems_of_state
 lazy from txconsul.cli.commands.migrate.configuration_files import bootstrap_problems, check_files
+lazy from txconsul.features.doctor.object_check.snapshot_file import load_state, problems_of_state
 lazy from txconsul.state.store import Store
 
 #: The exit status if there are findings.

@@ -13,12 +13,12 @@ from txconsul.agent.certificates.refusals import refused_certificates
 from txconsul.agent.joining.auto_join_settings import BadAutoJoinSettings, parse
 from txconsul.agent.joining.discovery import is_discovered
 from txconsul.agent.joining.provider_plugins import find_provider
-from txconsul.agent.lifecycle.startup_validation import validate_configuration
-from txconsul.agent.object_check.kinds import Problems, differs, fails
 from txconsul.agent.unsupported_settings import keys_without_effect
+from txconsul.assembly.startup_validation import validate_configuration
 from txconsul.configuration import AgentConfiguration, load
 from txconsul.configuration.flags import AgentFlags
 from txconsul.errors import ConfigurationError
+from txconsul.features.doctor.object_check.kinds import Problems, differs, fails
 from txconsul.records.operator.object_problems import ObjectProblem
 from txconsul.remedies.first_start import replace_bootstrap
 

@@ -10,7 +10,7 @@ from txconsul.cli.command_call import Call
 from txconsul.cli.commands.progress import ProgressLines
 from txconsul.cli.commands.snapshot.file import open_archive
 from txconsul.records.operator.object_problems import FAILS, ObjectProblem
-lazy from txconsul.agent.object_check.snapshot_file import load_state, problems_of_state
+lazy from txconsul.features.doctor.object_check.snapshot_file import load_state, problems_of_state
 lazy from txconsul.leader.takeover import stored_role
 
 #: The most names that the text shows for one cause.

@@ -12,8 +12,8 @@ import re
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, NamedTuple
 
+from txconsul.basics.credentials import without_password
 from txconsul.errors import several
-from txconsul.language.credentials import without_password
 from txconsul.language.duration import BadDuration, parse_duration
 from txconsul.language.go.quote import quote
 from txconsul.language.host_port import PORT_MAX

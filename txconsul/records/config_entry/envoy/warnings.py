@@ -12,9 +12,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any
 
+from txconsul.basics.spelling import nearest
 from txconsul.language.duration import BadDuration, parse_duration
 from txconsul.language.go.quote import quote
-from txconsul.language.spelling import nearest
 from txconsul.records.base import Record
 from txconsul.records.catalog.services import EnvoyExtension
 from txconsul.records.config_entry.envoy import arguments as records

@@ -1,4 +1,4 @@
-// The marks that txconsul apply puts on config entries and ACL objects. cli/commands/sets/marks.py describes them.
+// The marks that txconsul apply puts on config entries and ACL objects. cli/commands/apply/marks.py describes them.
 
 const META_KEY = "txconsul-set";
 const MARK = /^([a-z0-9-]{1,64}):([0-9a-f]{8}):[0-9a-f]{8}$/;

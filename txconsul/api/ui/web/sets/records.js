@@ -1,4 +1,4 @@
-// The records in which sets list their objects. cli/commands/sets/record_format.py describes them.
+// The records in which sets list their objects. cli/commands/apply/record_format.py describes them.
 import { bytesOf, send, url } from "../data/api.js";
 import { isFiltered } from "../data/live_query.js";
 import { sha256 } from "./sha256.js";

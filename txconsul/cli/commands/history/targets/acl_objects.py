@@ -22,7 +22,7 @@ from txconsul.records.history import DELETED_LINKS, Content
 from txconsul.records.secure.cluster import DNS_POLICY_ID, REPLICATION_POLICY_ID
 lazy from txconsul.acl.ignored_restrictions import ignored_restrictions
 lazy from txconsul.acl.rules import read_rules
-lazy from txconsul.cli.commands.sets.kinds.login_validation import validate_login
+lazy from txconsul.cli.commands.apply.kinds.login_validation import validate_login
 
 _BUILT_IN = frozenset({ANONYMOUS, *BUILTIN_POLICIES, DNS_POLICY_ID, REPLICATION_POLICY_ID})
 #: The most tokens and roles that a message names.

@@ -6,8 +6,8 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterable
 
 from txconsul.cli.api_client import APIClient
+from txconsul.cli.commands.apply.marks import put_mark, take_mark
 from txconsul.cli.commands.history_requests import Row
-from txconsul.cli.commands.sets.marks import put_mark, take_mark
 from txconsul.cli.objects.datacenter_client import DatacenterClient
 from txconsul.cli.objects.differences import as_json
 from txconsul.records.hidden_fields import hide

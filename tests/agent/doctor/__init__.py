@@ -1,1 +1,0 @@
-"""Tests of L{txconsul.agent.doctor}."""

@@ -1,0 +1,1 @@
+"""Tests of C{txconsul.features.envoy.dataplane}."""

@@ -1,0 +1,1 @@
+"""Tests of L{txconsul.features.envoy.proxies}."""

@@ -1,1 +1,0 @@
-"""What the doctor tries at the entrances of an agent."""

@@ -1,1 +1,0 @@
-"""Measures the links from this agent to servers, while the doctor runs."""

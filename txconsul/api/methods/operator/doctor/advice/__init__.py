@@ -1,1 +1,0 @@
-"""The advice that depends on the kind of cluster."""

@@ -1,1 +1,0 @@
-"""Rules about what should be there, and is not."""

@@ -1,0 +1,1 @@
+"""What Envoy, the built-in proxy and the Python client share: settings, and Envoy's format of messages."""

@@ -1,1 +1,0 @@
-"""The parts of rate limits that are loaded with the first limit."""

@@ -1,0 +1,229 @@
+"""All datacenters with their links, and the rule that each secondary one replicates."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from msgspec.structs import replace
+
+from txconsul.errors import NoLeader
+from txconsul.features.doctor.rules import conditions
+from txconsul.features.doctor.rules.server_summary import best_report
+from txconsul.features.doctor.rules.wording import join_names, only_name, plain_error
+from txconsul.language.duration import SECOND
+from txconsul.language.go.time import pack_time, unpack_time
+from txconsul.records.acl.requests import ACLReplicationStatus
+from txconsul.records.operator.datacenter_links import (
+    COPIES,
+    COPYING_UNKNOWN,
+    LEADERLESS,
+    NOT_COPYING,
+    NOT_TRIED,
+    NOTHING_TO_COPY,
+    RESPONDS,
+    UNREACHABLE,
+    DatacenterLink,
+    DatacenterLinks,
+    ReplicationState,
+)
+from txconsul.records.operator.doctor import ALIVE, CRITICAL, REMOVED, SERVERS, Diagnosis, Examination, Finding
+from txconsul.records.operator.jobs import OK, REPLICATION, JobStatus
+from txconsul.records.operator.probes import DATACENTER, PROBE_FAILED, PROBE_OK, ProbeResult
+from txconsul.records.raft.log import NO_TIME
+from txconsul.remedies import tokens
+
+_NO_RESULT = "there is no result yet"
+
+
+def replication_of_jobs(statuses: Sequence[JobStatus], primary: str) -> ReplicationState:
+    """
+    Return the state of a secondary datacenter's replication from the datacenter C{primary}, such as working or failing.
+
+    @param statuses: the statuses of the background jobs of the secondary datacenter's leader.
+    """
+    jobs = [job for job in statuses if job.name == "replication"]
+    paused = [job for job in statuses if (job.name, job.subject) == ("replication_source", primary) and job.is_failing]
+    failing = paused or [job for job in jobs if job.is_failing]
+    last_success = min([job.last_success for job in jobs], default=0)
+    state = ReplicationState(state=COPIES, last_success=pack_time(last_success * SECOND) if last_success else None)
+    if failing:
+        # Only the errors of ACL replication are quoted, since these are public in Consul too.
+        errors = [plain_error(job.last_error) for job in failing if job.subject.startswith("ACL ")]
+        error = ": ".join([f"it cannot copy {join_names([job.subject for job in failing])}", *errors[:1]])
+        error = "it has paused, because it would lose data; the doctor there has the details" if paused else error
+        since = pack_time(min(job.failing_since for job in failing) * SECOND)
+        return replace(state, state=NOT_COPYING, error=error, since=since)
+    if not jobs or any(job.state != OK for job in jobs):
+        has_failed = any(job.failures for job in jobs)
+        error = "the last attempt has failed, and will be repeated" if has_failed else _NO_RESULT
+        return replace(state, state=COPYING_UNKNOWN, error=error)
+    return state
+
+
+def replication_of_acls(status: ACLReplicationStatus) -> ReplicationState:
+    """
+    Return whether a secondary datacenter replicates from its primary, judged by the status of its ACL replication.
+    Servers of Consul report only this status.
+    """
+    if not status.enabled:
+        return ReplicationState(state=COPYING_UNKNOWN, error="its servers report only the replication of ACLs")
+    success = None if status.last_success == NO_TIME else status.last_success
+    if status.paused or unpack_time(status.last_error) > unpack_time(status.last_success):
+        error = f"it cannot copy ACLs: {plain_error(status.last_error_message)}"
+        return ReplicationState(state=NOT_COPYING, error=error, last_success=success)
+    if success is None:
+        return ReplicationState(state=COPYING_UNKNOWN, error=f"{_NO_RESULT}; it may lack acl.tokens.replication")
+    return ReplicationState(state=COPIES, last_success=success)
+
+
+def other_datacenters(examination: Examination) -> list[DatacenterLink]:
+    """
+    Return a record of each other datacenter's state, including whether the doctor's test request reached that
+    datacenter.
+    """
+    # The records are from the leader's report, or else from the first report that has any.
+    reports = [best_report(examination), *examination.reports]
+    report = next((report for report in reports if report.datacenters), reports[0])
+    probes = {probe.subject: probe for probe in report.probes if probe.name == DATACENTER}
+    return [_with_probe(link, probes.get(link.name, ProbeResult())) for link in report.datacenters]
+
+
+def _with_probe(link: DatacenterLink, probe: ProbeResult) -> DatacenterLink:
+    if probe.state == PROBE_OK:
+        return replace(link, state=RESPONDS, round_trip=probe.duration)
+    if probe.state != PROBE_FAILED:
+        return replace(link, state=NOT_TRIED if link.alive_servers else UNREACHABLE, error=probe.error)
+    lacks_leader = str(NoLeader()) in probe.error or 0 < 2 * link.alive_servers <= link.servers
+    return replace(link, state=LEADERLESS if lacks_leader else UNREACHABLE, error=probe.error)
+
+
+def list_datacenters(diagnosis: Diagnosis) -> DatacenterLinks:
+    """
+    Return the state of each datacenter that a diagnosis covers, beginning with the local datacenter.
+
+    No datacenters are listed if the diagnosis is marked as limited, as when no server could check the caller's ACL
+    token.
+    """
+    examination, summary = diagnosis.examination, diagnosis.summary
+    links = DatacenterLinks(datacenter=diagnosis.datacenter, primary=examination.primary, time=diagnosis.time)
+    if diagnosis.limited:
+        return replace(links, limited=True)
+    is_primary = examination.primary == diagnosis.datacenter
+    alive = sum(server.status == ALIVE for server in summary.servers)
+    replication = replication_of_jobs(best_report(examination).jobs or (), examination.primary)
+    local = DatacenterLink(
+        name=diagnosis.datacenter,
+        local=True,
+        primary=examination.primary,
+        is_primary=is_primary,
+        state=RESPONDS if summary.leader else LEADERLESS if alive else UNREACHABLE,
+        servers=sum(server.role != REMOVED for server in summary.servers),
+        alive_servers=alive,
+        replication=ReplicationState(state=NOTHING_TO_COPY) if is_primary else replication,
+    )
+    return replace(links, datacenters=(local, *other_datacenters(examination)))
+
+
+def _secondaries(examination: Examination, datacenter: str) -> Sequence[DatacenterLink]:
+    """Return the datacenters that should replicate from this datacenter; none unless it is the primary."""
+    links = other_datacenters(examination) if examination.primary == datacenter else []
+    return [link for link in links if link.primary in ("", datacenter)]
+
+
+def check_isolation(examination: Examination) -> Iterator[Finding]:
+    """
+    Yield a finding if a server can reach none of the other datacenters. Yield nothing if there are fewer than two other
+    datacenters.
+    """
+    # Only if at least two other datacenters fail is the fault probably in this datacenter.
+    tried = {
+        report.node: probes
+        for report in examination.reports
+        if len(probes := [probe for probe in report.probes if probe.name == DATACENTER]) > 1
+    }
+    nodes = sorted(node for node, probes in tried.items() if all(probe.state == PROBE_FAILED for probe in probes))
+    if nodes:
+        names = sorted({probe.subject for node in nodes for probe in tried[node]})
+        title = f"No other datacenter can be reached from {join_names(nodes)}"
+        yield Finding(
+            problem="isolated-from-wan",
+            title=title,
+            cause=f"{title}: requests for {join_names(names)} fail there.",
+            action=f"Check the WAN link of {join_names(nodes)}, and the firewalls for the servers' RPC and WAN gossip "
+            "ports. If those are in order, ask agents of the other datacenters: they may all have failed.",
+            severity=CRITICAL,
+            area=SERVERS,
+            subject=only_name(nodes),
+            nodes=tuple(nodes),
+            datacenters=tuple(names),
+            breaks=tuple(map(conditions.responds, names)),
+            needs=tuple(map(conditions.reachable, nodes)),
+        )
+
+
+def check_wan_pool(examination: Examination) -> Iterator[Finding]:
+    """Yield a finding for each running server that is missing from a WAN pool that has other datacenters."""
+    in_wan_pool = {one.node: one for one in examination.reports if any(link.alive_servers for link in one.datacenters)}
+    names = sorted({link.name for one in in_wan_pool.values() for link in one.datacenters if link.alive_servers})
+    for node in sorted({report.node for report in examination.reports} - {*in_wan_pool}):
+        if witnesses := [one.node for one in in_wan_pool.values() if node in one.outside_wan]:
+            title = f"Server {node} is not in the WAN pool"
+            yield Finding(
+                problem="outside-wan-pool",
+                title=title,
+                cause=f"{title}, as seen from {join_names(witnesses)}. So requests for {join_names(names)} fail there.",
+                action=f"Allow TCP and UDP between {node} and all other servers at the port for WAN gossip "
+                f"(ports.serf_wan, 8302 by default). Check that port and advertise_addr_wan in the settings of {node}. "
+                "A transport other than direct may need no UDP. The server then joins within a minute.",
+                severity=CRITICAL,
+                area=SERVERS,
+                subject=node,
+                nodes=(node,),
+                datacenters=tuple(names),
+                breaks=tuple(map(conditions.responds, names)),
+                needs=conditions.connected([node, *witnesses]),
+            )
+
+
+def check_replication(examination: Examination, datacenter: str) -> Iterator[Finding]:
+    """
+    Yield a finding for each secondary datacenter whose replication from the primary datacenter C{datacenter} fails.
+    """
+    for link in _secondaries(examination, datacenter):
+        if link.replication.state == NOT_COPYING:
+            title = f"Datacenter {link.name} does not replicate"
+            steps = tokens.give_replication_token(is_secured=examination.reports[0].is_secured)
+            yield Finding(
+                problem="not-replicating",
+                title=title,
+                cause=f"{title}: {link.replication.error}.",
+                action=f"The doctor of {link.name} has the details. Its servers must reach this datacenter. "
+                + steps.text,
+                commands=steps.commands,
+                severity=CRITICAL,
+                area=REPLICATION,
+                since=link.replication.since,
+                datacenters=(link.name,),
+                needs=(conditions.responds(link.name), conditions.ONE_PRIMARY, conditions.COMMITS),
+            )
+
+
+def checked_secondaries(examination: Examination, datacenter: str) -> Iterator[str]:
+    """
+    Yield a phrase for the doctor's list of what it has checked, naming the secondary datacenters that are known to
+    replicate.
+    """
+    if names := [link.name for link in _secondaries(examination, datacenter) if link.replication.state == COPIES]:
+        yield f"replication to {join_names(names)}"
+
+
+def unchecked_secondaries(examination: Examination, datacenter: str) -> Iterator[str]:
+    """
+    Yield phrases for the doctor's list of what it could not check, naming the secondary datacenters whose state of
+    replication is not known, and the reason.
+    """
+    names_by_reason: dict[str, list[str]] = {}
+    for link in _secondaries(examination, datacenter):
+        if link.replication.state == COPYING_UNKNOWN:
+            names_by_reason.setdefault(link.replication.error, []).append(link.name)
+    yield from [f"replication to {join_names(names)}: {reason}" for reason, names in names_by_reason.items()]

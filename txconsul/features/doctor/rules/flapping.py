@@ -1,0 +1,36 @@
+"""Checks whose status changes again and again."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from txconsul.features.doctor.rules.wording import NAMES_MAX, join_names
+from txconsul.records.operator.doctor import NODES, WARNING, Examination, Finding, FlappingCheck
+from txconsul.state.catalog.check_history import FLAPPING_CHANGES, FLAPPING_SECONDS
+
+FLAPPING = "flapping-check"
+
+
+def check_flapping(examination: Examination) -> Iterator[Finding]:
+    """Yield a single finding that lists the health checks whose status keeps changing, if there are any."""
+    # Use the agent's report that has the most such checks: a server that has just restarted may know fewer.
+    report = max(examination.reports, key=lambda report: report.flapping_count)
+    checks, count = report.flapping, report.flapping_count
+    if not checks:
+        return
+    names = list(dict.fromkeys(check.service or f"node {check.node}" for check in checks))
+    yield Finding(
+        problem=FLAPPING,
+        title=f"{'A check' if count == 1 else f'{count} checks'} of {join_names(names)} "
+        f"{'is' if count == 1 else 'are'} flapping",
+        cause=f"The status has changed at least {FLAPPING_CHANGES} times in {FLAPPING_SECONDS // 60} minutes: "
+        f"{join_names([_describe(check) for check in checks[:NAMES_MAX]], count)}.",
+        action="The page of the service or node shows the last changes, with the output of each failure. Repair their "
+        "cause. If short failures are harmless, raise the check's timeout, or set failures_before_critical.",
+        severity=WARNING,
+        area=NODES,
+    )
+
+
+def _describe(check: FlappingCheck) -> str:
+    return f"{check.check_id} on {check.node} (now {check.status})"

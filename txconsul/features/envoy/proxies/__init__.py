@@ -1,0 +1,1 @@
+"""Collects the data of each proxy, and keeps it current."""
