@@ -25,7 +25,12 @@ NESTED = (
     "api.ui",
     "basics.caching",
     "cli.proxy",
+    "features.calls",
+    "features.doctor",
+    "features.doctor.rules",
+    "features.envoy",
     "features.envoy.resources",
+    "features.external_checks",
     "net.grpc",
     "net.http2",
     "net.http_server",
@@ -40,7 +45,7 @@ NESTED = (
 def package(module: str) -> str:
     """The package below C{txconsul} that a module is in, or C{simulation}; empty for C{txconsul} itself."""
     names = module.removeprefix("txconsul").lstrip(".").split(".")
-    return both if (both := ".".join(names[:2])) in NESTED else names[0]
+    return next((nested for count in (3, 2) if (nested := ".".join(names[:count])) in NESTED), names[0])
 
 
 CONTRIB = ROOT / "contrib"

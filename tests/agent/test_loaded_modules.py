@@ -1,14 +1,13 @@
 """What the programs load at their start. Each module costs time at the start, and memory in every client agent."""
 
 import ast
-import subprocess
-import sys
 from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
 import txconsul
 from tests import slow
+from tests.new_process import output_of
 from txconsul.agent.server.endpoint_modules import MODULES
 from txconsul.api.methods.all_methods import NOT_IMPORTED
 
@@ -17,12 +16,6 @@ def loaded_by(*modules):
     """The names of all modules that a new process has after it has imported these."""
     code = f"import sys, {', '.join(modules)}; print(*sys.modules)"
     return set(output_of(code).split())
-
-
-def output_of(code, *arguments):
-    """Run code in a new process, and return what it prints."""
-    root = Path(txconsul.__file__).parent.parent
-    return subprocess.check_output([sys.executable, "-c", code, *arguments], cwd=root, text=True)
 
 
 class LoadedModulesTests(SynchronousTestCase):
@@ -64,7 +57,8 @@ print(*sys.modules)
             "txconsul.agent.certificates.auto_encrypt",
             "txconsul.agent.certificates.automatic",
             "txconsul.configuration.host.sockaddr",
-            "txconsul.features.external_checks",
+            "txconsul.features.calls.record",
+            "txconsul.features.external_checks.share",
             "txconsul.agent.remote_exec",
             "txconsul.connect.discovery_chain",
             "txconsul.door.server_context",
@@ -95,7 +89,8 @@ assemble(validate_configuration(load(flags, for_start=True), reactor), reactor, 
 print(*sys.modules)
 """
         loaded = output_of(code, str(Path(self.mktemp()).absolute())).split()
-        self.assertIn("txconsul.features.envoy.xds_server", loaded)
+        for name in "xds_server", "call_logs", "proxies.proxy_sources", "proxies.registered_proxies":
+            self.assertIn(f"txconsul.features.envoy.{name}", loaded)
 
     def test_all_methods(self):
         """Importing the modules in C{NOT_IMPORTED} adds no RPC method to C{METHODS}."""

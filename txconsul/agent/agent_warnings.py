@@ -6,7 +6,6 @@ from collections.abc import Iterable
 
 from twisted.logger import Logger
 
-from txconsul.features.doctor.rules.warnings import WARNINGS
 from txconsul.records.operator.client_problems import ACLS_NOT_ENABLED, ACLS_OFF
 
 _log = Logger("txconsul.agent")
@@ -35,10 +34,9 @@ class AgentWarnings:
         """
         Start or update the warning C{code}. C{text} is logged, unless the warning already has this text.
 
-        @param code: one of L{WARNINGS}.
+        @param code: a constant of L{txconsul.records.operator.client_problems}. The doctor must have words for it.
         @param text: empty if the caller has logged the warning.
         """
-        assert code in WARNINGS, code
         if self._texts.get(code) != text:
             self._texts[code] = text
             if text:

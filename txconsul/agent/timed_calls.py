@@ -11,8 +11,8 @@ from twisted.internet.task import deferLater
 from twisted.python.failure import Failure
 
 from txconsul.api.rpc.remote_errors import error_from_message
+from txconsul.basics.wording import plain_error
 from txconsul.errors import CallTimedOut, PermissionDenied, RemoteError, TxconsulError, Unavailable
-from txconsul.features.doctor.rules.wording import plain_error
 from txconsul.net.dial_errors import dial_error
 
 #: Seconds after which the other servers are asked, too.

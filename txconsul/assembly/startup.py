@@ -26,6 +26,7 @@ from txconsul.agent.pools.pools import check_keyrings
 from txconsul.agent.protection.secured_raft_data import refuse_secured_raft_data
 from txconsul.agent.server.last_seen import check_last_seen
 from txconsul.agent.server.stores import Stores, on_disk, volatile
+from txconsul.assembly.features import FEATURES
 from txconsul.assembly.start_remedies import add_remedy, agent_facts
 from txconsul.configuration import AgentConfiguration
 from txconsul.errors import EntryFailed, TxconsulError
@@ -133,7 +134,19 @@ def agent_service(
         preparation: Preparation | None,
     ) -> Agent:
         received, secured = (None, None) if preparation is None else (preparation.received, preparation.secured)
-        agent = Agent(complete, stores, network, environment, failed, read, change_log_level, ended, received, secured)
+        agent = Agent(
+            complete,
+            stores,
+            network,
+            environment,
+            failed,
+            read,
+            change_log_level,
+            ended,
+            received,
+            secured,
+            features=FEATURES,
+        )
         made(agent)
         return agent
 

@@ -1,5 +1,5 @@
 """
-Names of the domain, parsed into lookups.
+Parses the DNS names of the domain into lookups.
 
 Source: Consul's page on DNS lookups: C{[TAG.]NAME.service[.DC]}, C{PORT.port.NAME.service[.DC]},
 C{[TAG.]NAME.service.PORT.port[.DC]}, C{_NAME._TAG[.service][.DC]}, C{NAME.node[.DC]}, C{NAME.query[.DC]},
@@ -16,8 +16,8 @@ from typing import NamedTuple
 
 import msgspec
 
-from txconsul.api.dns.message import Name, lower_name
-
+#: The labels of a name, without the root.
+Name = tuple[bytes, ...]
 Address = IPv4Address | IPv6Address
 
 _KINDS = frozenset({"service", "connect", "virtual", "ingress", "api-gateway", "node", "query", "addr"})
@@ -26,6 +26,11 @@ _ARPA = b"arpa"
 _REVERSED_LABELS: dict[Name, int] = {(b"in-addr", _ARPA): 6, (b"ip6", _ARPA): 34}
 _IPV4_DIGITS, _IPV6_DIGITS = 8, 32
 _DIGITS = re.compile(r"[0-9a-f]+")
+
+
+def lower_name(name: Name) -> Name:
+    """A name in lower case, since names are compared without regard to it."""
+    return tuple(map(bytes.lower, name))
 
 
 class ParsedName(msgspec.Struct, frozen=True, gc=False):

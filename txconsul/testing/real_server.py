@@ -15,6 +15,7 @@ from txconsul.agent.environment import this_process
 from txconsul.agent.lifecycle.agent import Agent
 from txconsul.agent.server.stores import volatile
 from txconsul.agent.unsupported_settings import check
+from txconsul.assembly.features import FEATURES
 from txconsul.configuration import AgentConfiguration, ConfigurationError, agent_flags, load
 from txconsul.net.http_client.client import request
 from txconsul.net.http_client.http1 import Response
@@ -180,7 +181,9 @@ class TestServer:
             self._starts_empty = False
         self._disk.crash()  # the stores of an earlier start must not write any more
         stores = volatile(self._reactor, self._node_id, kv_events=configuration.kv_events.enabled, disk=self._disk)
-        self._agent = agent = Agent(configuration, stores, self._network, environment, on_failure, ended=on_left)
+        self._agent = agent = Agent(
+            configuration, stores, self._network, environment, on_failure, ended=on_left, features=FEATURES
+        )
         dns = self._network.when_listening(_DNS) if configuration.dns_addresses else succeed(0)
         ready_events: list[Deferred[Any]] = [self._network.when_listening(_HTTP), dns, agent.delegate.ready]
         gatherResults(ready_events).addCallbacks(on_ready, on_failure)

@@ -8,7 +8,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests import slow
 from tests.api.dns.asking import question
 from txconsul.api.dns.message import AAAA, CNAME, SRV, A, decode, format_name
-from txconsul.features.envoy.resources.builders.endpoints import host_and_port
+from txconsul.connect.gateway_instances import host_and_port
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.codec import json
 from txconsul.testing import MemoryCluster

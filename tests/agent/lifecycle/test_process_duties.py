@@ -4,6 +4,7 @@ import os
 import shutil
 import signal
 import sys
+from itertools import chain
 from unittest import skipUnless
 from unittest.mock import Mock, patch
 
@@ -20,6 +21,7 @@ from txconsul.agent.monitoring import long_turns
 from txconsul.assembly import startup
 from txconsul.basics import sized_cache
 from txconsul.errors import TxconsulError
+from txconsul.features.envoy import feature as envoy_feature
 from txconsul.testing import MemoryCluster
 from txconsul.testing.memory_agent import BEGAN_UTC
 
@@ -39,6 +41,7 @@ class StartTests(OneAgentTestCase):
     def test_earlyImports(self):
         """An agent with gRPC and HTTPS ports imports the modules for xDS and HTTP/2 at its start."""
         self.patch(serving, "import_module", (imported := set()).add)
+        self.patch(envoy_feature, "import_module", imported.add)
         (certificate := self.folder / "cert.pem").write_bytes(certificate_pem(SERVER[0]))
         (key := self.folder / "key.pem").write_bytes(key_pem(SERVER[1]))
         files = {"cert_file": str(certificate), "key_file": str(key)}
@@ -209,9 +212,9 @@ class ReloadTests(OneAgentTestCase):
         the file no longer holds a certificate.
         """
         self.begin(external_checks={"enabled": True})
-        running = [*self.host.agent._external_checks]
+        running = [*chain(*self.host.agent._parts.with_servers)]
         self.reload()
-        self.assertEqual([*self.host.agent._external_checks], running)
+        self.assertEqual([*chain(*self.host.agent._parts.with_servers)], running)
         (path := self.folder / "ca.pem").write_bytes(certificate_pem(CA[0]))
         self.reload(external_checks={"enabled": True, "ca_file": str(path)})
         path.write_text("no certificate")

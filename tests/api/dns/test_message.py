@@ -24,7 +24,6 @@ from txconsul.api.dns.message import (
     BadName,
     Malformed,
     Message,
-    Name,
     Question,
     ResourceRecord,
     decode,
@@ -35,6 +34,7 @@ from txconsul.api.dns.message import (
     trim_cut_response,
     txt_data,
 )
+from txconsul.language.dns_names import Name
 
 labels = st.binary(min_size=1, max_size=20)
 names: st.SearchStrategy[Name] = st.lists(labels, max_size=6).map(tuple)

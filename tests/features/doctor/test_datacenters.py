@@ -11,10 +11,11 @@ from tests import slow
 from tests.agent.cluster.secured import LoggingTestCase
 from tests.agent.server_members import pool_of, server_member
 from tests.features.doctor.faults import UNKNOWN, FaultTestCase
+from txconsul.api.methods.operator.datacenter_links import replication_of_jobs
 from txconsul.errors import RemoteError
 from txconsul.features.doctor.reports import examiner, link_meter, other_datacenters
 from txconsul.features.doctor.reports.other_datacenters import OtherDatacenters
-from txconsul.features.doctor.rules.datacenters import replication_of_acls, replication_of_jobs
+from txconsul.features.doctor.rules.datacenters import replication_of_acls
 from txconsul.language.go.time import pack_time
 from txconsul.records.acl.requests import ACLReplicationStatus
 from txconsul.records.operator.jobs import FAILING, OK, RETRYING, JobStatus

@@ -8,9 +8,10 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.api.methods.serving import Served
 from txconsul.acl.authorizer import PolicyAuthorizer
 from txconsul.acl.rules import read_rules
+from txconsul.agent.tokens.dns_token import hides_all_from_dns
 from txconsul.door.authorizer import ALLOW_ALL, TokenAuthorizer
 from txconsul.errors import UNKNOWN_ACCESSOR
-from txconsul.features.doctor.reports.entrance_probes import EntranceProbes, hides_all_from_dns
+from txconsul.features.doctor.reports.entrance_probes import EntranceProbes
 
 
 def reader(*resources, accessor="a"):

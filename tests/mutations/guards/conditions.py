@@ -19,7 +19,7 @@ _DEMAND = re.compile(r"(?!_check_in$)_?(require|check|verify|refuse)(_\w+)?")  #
 _QUESTION = re.compile(r"may(_\w+)?|same_secret")
 _EXITS = (ast.Raise, ast.Return, ast.Continue, ast.Break)
 #: The code that connects the parts of an agent. If one of its statements is missing, each part still passes its tests.
-_CONNECTING = "txconsul/agent/lifecycle/"
+_CONNECTING = re.compile(r"txconsul/(agent/lifecycle/|assembly/|features/\w+/feature\.py)")
 _LOGGING = re.compile(r"(self\.)?_?log\.")
 
 
@@ -100,7 +100,7 @@ class Probed(ast.NodeTransformer):
         return not self._only_permissions or any(_PERMISSION.search(self._text(node)) for node in nodes)
 
     def _connects(self, node: ast.Assign | ast.Expr) -> bool:
-        return bool(self._scopes) and self._path.startswith(_CONNECTING) and _changes_another_object(node)
+        return bool(self._scopes) and bool(_CONNECTING.match(self._path)) and _changes_another_object(node)
 
     def _add(self, node: ast.stmt | ast.expr, text: str, changes: dict[bool, str]) -> str:
         """Add the mutants of one probe, and return its place."""

@@ -44,7 +44,7 @@ DECIDING = (
     "agent/certificates/mutual_tls.py",
 )
 #: Code with other jobs, of which only the checks of permissions are mutated.
-CHECKING_PERMISSIONS = ("agent", "api")
+CHECKING_PERMISSIONS = ("agent", "api", "assembly", "features")
 
 
 def files(root: Path, paths: Iterable[Path]) -> list[str]:

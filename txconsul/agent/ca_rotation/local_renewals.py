@@ -2,17 +2,14 @@
 
 from __future__ import annotations
 
+import typing
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import islice
-from typing import TYPE_CHECKING
 
 from txconsul.agent.ca_rotation.renewal_queries import RenewalAnswer
 from txconsul.agent.cache.leaves.leaf_certificates import LeafCertificates
 from txconsul.agent.local.local_state import LocalState
 from txconsul.agent.mesh.subscription_streams import SubscriptionStreams
-
-if TYPE_CHECKING:
-    from txconsul.features.envoy.proxies.registered_proxies import ConnectedEnvoy, RegisteredProxies
 
 #: Seconds in which new roots or a new certificate get from the agent to the proxies that are connected.
 DELIVERY_SECONDS = 3.0
@@ -20,11 +17,38 @@ DELIVERY_SECONDS = 3.0
 PROBLEMS_MAX = 3
 
 
+class ConnectedEnvoy(typing.Protocol):
+    """
+    The stream of one Envoy.
+
+    @ivar id: of its proxy's registration.
+    @ivar node: for a proxy without an agent, the name of its node in lower case; otherwise empty.
+    """
+
+    id: str
+    node: str
+
+    def outdated_since(self) -> float:
+        """Return the time of the oldest change that Envoy was not sent; infinite if it has no configuration."""
+
+
+class ServedProxies(typing.Protocol):
+    """The proxies that get their data from this agent."""
+
+    @property
+    def envoys(self) -> Iterable[ConnectedEnvoy]:
+        """The open streams, also those of proxies without an agent."""
+
+    def was_connected(self, id: str) -> bool:
+        """Return whether an Envoy or a built-in proxy has run for a registration since this agent's start."""
+
+
 class LocalRenewals:
     """
     Makes this agent's answer to the leader's query.
 
     @ivar leaves: the certificates of services, and also the agent's own if that is from the mesh's CA.
+    @ivar proxies: the feature for Envoy sets it, before the first proxy can get any data.
     """
 
     def __init__(
@@ -32,20 +56,17 @@ class LocalRenewals:
         local: LocalState,
         leaves: LeafCertificates,
         subscriptions: SubscriptionStreams,
-        proxies: Callable[[], RegisteredProxies | None],
         seconds: Callable[[], float],
     ) -> None:
-        """@param proxies: returns None while the agent has not loaded that code, because no proxy can have used it."""
         self.leaves = [leaves]
+        self.proxies: ServedProxies | None = None
         self._local = local
         self._subscriptions = subscriptions
-        self._proxies = proxies
         self._seconds = seconds
 
     def envoys(self) -> Iterable[ConnectedEnvoy]:
         """Return the streams of the connected Envoys."""
-        proxies = self._proxies()
-        return () if proxies is None else proxies.envoys
+        return () if self.proxies is None else self.proxies.envoys
 
     def answer(self, digest: str) -> RenewalAnswer:
         """Say what lacks the roots with this C{roots_digest}, or a certificate under the active one."""
@@ -80,7 +101,7 @@ class LocalRenewals:
 
         Such a proxy keeps its certificate and its roots, although the agent renews them with the registration's token.
         """
-        proxies, subscribed = self._proxies(), self._subscriptions.served_leaves()
+        proxies, subscribed = self.proxies, self._subscriptions.served_leaves()
         connected = {stream.id for stream in self.envoys() if not stream.node} | {one.proxy_id for one in subscribed}
         # A built-in proxy that is configured by flags names only its service.
         unnamed = {one.name for one in subscribed if not one.proxy_id}

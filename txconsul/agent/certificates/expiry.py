@@ -16,7 +16,7 @@ from cryptography.x509 import Certificate
 from twisted.internet.interfaces import IReactorTime
 from twisted.logger import LogLevel
 
-from txconsul.features.doctor.rules import expires_soon
+from txconsul.connect.ca.expiry import is_due
 from txconsul.metrics.jobs import NoJob
 from txconsul.metrics.metrics import Gauge
 from txconsul.system.scheduling.timers import PeriodicService
@@ -68,7 +68,7 @@ class CertificateExpiry(PeriodicService):
 
     def _level(self, lifetime: float, left: float) -> LogLevel | None:
         if lifetime < _SHORT_LIFETIME:
-            return LogLevel.warn if expires_soon(0, lifetime, lifetime - left) else None
+            return LogLevel.warn if is_due(0, lifetime, lifetime - left) else None
         levels = zip((LogLevel.error, LogLevel.warn, LogLevel.info), self._days, strict=True)
         return next((level for level, days in levels if left < days * _DAY), None)
 

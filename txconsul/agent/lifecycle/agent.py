@@ -7,7 +7,7 @@ Everything that touches the machine is an argument: the data directory, the netw
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import cached_property, partial
 from random import Random
 from typing import TYPE_CHECKING, Any
@@ -26,6 +26,7 @@ from txconsul.agent.joining.retry_join_setup import configured_joins
 from txconsul.agent.lifecycle import reloading
 from txconsul.agent.lifecycle.graceful_leave import GracefulLeave
 from txconsul.agent.lifecycle.installation import InstallationCheck
+from txconsul.agent.lifecycle.parts.all_parts import AgentParts
 from txconsul.agent.lifecycle.parts.basic import BasicParts
 from txconsul.agent.lifecycle.parts.cluster import ClusterParts
 from txconsul.agent.lifecycle.parts.local import LocalParts
@@ -46,8 +47,8 @@ from txconsul.agent.watches.watch_definitions import ConfiguredWatch, configured
 from txconsul.agent.watches.watcher import Watcher, Watchers
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.errors import ConfigurationError
-from txconsul.features.external_checks.feature import ExternalCheckParts
 from txconsul.interfaces import INetwork
+from txconsul.interfaces.features import IFeature
 from txconsul.metrics.jobs import Job
 from txconsul.storage.disk_thread import Worker
 from txconsul.system.process.own_process import PidFile
@@ -113,6 +114,8 @@ class Agent(ReportingMultiService):
         ended: Callable[[], object] = lambda: None,
         received: ReceivedConfiguration | None = None,
         secured: SecuredAgent | None = None,
+        *,
+        features: Iterable[IFeature],
     ) -> None:
         """
         Build all parts of the agent from its configuration, and connect them. They start with L{startService}.
@@ -128,6 +131,7 @@ class Agent(ReportingMultiService):
         @param received: with C{auto_config}, the configuration that the servers have sent. C{configuration} already
             includes its settings.
         @param secured: in a secured cluster, the agent's credentials.
+        @param features: what the agent has beside its core.
         """
         super().__init__()
         clock = network.clock
@@ -165,6 +169,9 @@ class Agent(ReportingMultiService):
         server_leave = requests.delegate.departing
         self.leaving = GracefulLeave(configuration, cluster.pools, clock, ended, server_leave, local.catalog.leave)
         self._serving = serving = ServingParts(basic, cluster, requests, local, self.reloading, self.leaving)
+        self._parts = AgentParts(basic, cluster, requests, local, serving, with_servers=[], reloadable=[])
+        for feature in features:
+            feature.join(self._parts)
 
         self.local, self.tokens, self.budget = basic.local, basic.tokens, basic.budget
         self.stored = basic.stored
@@ -182,7 +189,6 @@ class Agent(ReportingMultiService):
             # Reach other datacenters through mesh gateways. The second argument starts external programs.
             cluster.federate_by_gateways(self.server.store, local.check_environment.start)
         self._make_watchers()
-        self._external_checks = ExternalCheckParts(basic, requests.door)
         if configuration.auto_reload_config:
             from txconsul.agent.lifecycle.auto_reload_config import ChangedFiles, files_of
 
@@ -324,7 +330,7 @@ class Agent(ReportingMultiService):
             self.tls.prepare,
             self._check_identities,  # the TLS settings of health checks
             self._prepare_watches,
-            self._external_checks.prepare,
+            *self._parts.reloadable,
             at_once(lambda configuration: self.cache.limit(fetch_limits(configuration))),
             at_once(self._basic.cache_budget.change),
             at_once(self.routing.change),
@@ -475,13 +481,14 @@ class Agent(ReportingMultiService):
 
     def _start_parts_that_need_servers(self, _: object) -> None:
         """
-        Start the parts that need a server: watches, the sync with the catalog, and the checks of nodes without an
-        agent. An agent that has begun to leave does not start them, since the sync would register its node again.
+        Start the parts that need a server: watches, the sync with the catalog, and those of features.
+        An agent that has begun to leave does not start them, since the sync would register its node again.
         """
         if self.running and not self.leaving.has_started:
             self._watchers.setServiceParent(self)
             self._local_parts.catalog.setServiceParent(self)
-            self._external_checks.setServiceParent(self)
+            for service in self._parts.with_servers:
+                service.setServiceParent(self)
 
     def leave_at(self, signal_number: int) -> Deferred[None] | None:
         """See L{GracefulLeave.leave_at<txconsul.agent.lifecycle.graceful_leave.GracefulLeave.leave_at>}."""
@@ -531,7 +538,8 @@ class Agent(ReportingMultiService):
         await self.delegate.hand_over()
         await self.listeners.close()
         self._watchers.stopService()
-        await self._external_checks.stopService()
+        for service in self._parts.with_servers:
+            await service.stopService()
         # Each of the next six calls makes one kind of blocking query or stream end.
         self.leaves.stopService()
         self.cache.close()

@@ -8,6 +8,8 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from twisted.internet.defer import Deferred
+from twisted.internet.interfaces import IAddress
+from twisted.internet.protocol import Factory, Protocol
 from twisted.internet.ssl import CertificateOptions
 from twisted.internet.task import deferLater
 from twisted.logger import Logger, LogLevel
@@ -58,7 +60,7 @@ from txconsul.system.scheduling.load_meter import Load
 if TYPE_CHECKING:
     from txconsul.agent.certificates.server_certificate import ServerCertificateRenewal
     from txconsul.door.server_context import ServerContext
-    from txconsul.features.envoy.xds_server import XDSServer
+    from txconsul.net.grpc.server import GRPCServer
 
 #: Seconds for pending responses when the agent stops.
 STOP_SECONDS = 5.0
@@ -85,7 +87,7 @@ class Listeners:
         ports_network: INetwork,
         dns_door: IDoor,
         dns_hides_all: Callable[[], bool | None],
-        make_xds_server: Callable[[DNSServer], XDSServer],
+        make_grpc_server: Callable[[DNSServer], GRPCServer],
         server: ServerContext | None,
         tls: InternalTLS,
         grpc_tls: GRPCTLSPort,
@@ -99,7 +101,7 @@ class Listeners:
         @param ports_network: has the ports; C{network} reaches DNS recursors.
         @param dns_door: handles the queries of the DNS server.
         @param dns_hides_all: see L{DNSServer}.
-        @param make_xds_server: makes the server of the gRPC ports, with all their services.
+        @param make_grpc_server: makes the server of the gRPC ports, with all their services.
         @param server: has the certificate authority; None in a client agent.
         @param tls: has the certificate that the servers issued for this client.
         @param grpc_tls: the port for Envoys with TLS.
@@ -114,7 +116,7 @@ class Listeners:
         self._dns_hides_all = dns_hides_all
         self._tls = tls
         self._server = server
-        self._make_xds_server = make_xds_server
+        self._make_grpc_server = make_grpc_server
         self._grpc_tls = grpc_tls
         self._metrics = metrics
         self._load = load
@@ -132,7 +134,7 @@ class Listeners:
         self._countings: list[RequestCounting] = []
         self._https: HTTPSOptions | None = None
         self._https_renewal: ServerCertificateRenewal | None = None
-        self._envoys: XDSServer | None = None
+        self._envoys: GRPCServer | None = None
         self._envoys_tls: RenewableOptions | None = None
         self.dns: DNSServer | None = None
         log.changed = self._choose_application
@@ -190,14 +192,14 @@ class Listeners:
             self._load,
         )
         if has_grpc:
-            self._envoys = self._make_xds_server(self.dns)
-            grpc_factory = self._grpc_tls.client_limit.apply_to(self._envoys)
+            self._envoys = self._make_grpc_server(self.dns)
+            grpc_factory = self._grpc_tls.client_limit.apply_to(_GRPCFactory(self._envoys))
             for address in wildcard_last(config.grpc_addresses):
                 await self._ports.listen("Envoy (gRPC)", address, grpc_factory)
             if serves_envoys(config):
                 await self._serve_envoys_with_tls(self._envoys)
             elif config.acl.enabled and config.acl.default_policy == "deny" and not config.tls.grpc.verify_incoming:
-                self._grpc_tls.fallback = self._envoys.grpc  # as in Consul; otherwise peers could do everything
+                self._grpc_tls.fallback = self._envoys  # as in Consul; otherwise peers could do everything
         if config.dns_addresses:
             udp_addresses = datagram_addresses(config.dns_addresses, config.client_addresses, config.ports.dns)
             for address in wildcard_last(udp_addresses):
@@ -205,14 +207,14 @@ class Listeners:
             for address in wildcard_last(config.dns_addresses):
                 await self._ports.listen("DNS", address, self.dns.streams)
 
-    async def _serve_envoys_with_tls(self, envoys: XDSServer) -> None:
+    async def _serve_envoys_with_tls(self, envoys: GRPCServer) -> None:
         """
         Open C{ports.grpc_tls} for Envoys. If that fails, the agent continues, since the port is enabled by default.
         Only a failure with a configured endpoint string stops the agent.
         """
         options = RenewableOptions(self._grpc_options(self._configuration))
         try:
-            await self._grpc_tls.serve_envoys(options, envoys.grpc)
+            await self._grpc_tls.serve_envoys(options, envoys)
         except CannotStart as error:
             if any(address.description for address in self._configuration.grpc_tls_addresses):
                 raise
@@ -294,8 +296,6 @@ class Listeners:
             parts.append(reloaded_parts.connections(self._http))
         if self.dns is not None:
             parts.append(reloadable_dns(self.dns, self._configuration))
-        if self._envoys is not None:
-            parts.append(reloaded_parts.xds_updates(self._envoys.rate))
         return parts
 
     def certificates(self) -> list[Part]:
@@ -335,6 +335,19 @@ class Listeners:
         """Close the HTTP connections at once, so that L{finish} does not wait for them."""
         for connection in [*self._http.connections] if self._http is not None else ():
             connection.abort()
+
+
+class _GRPCFactory(Factory):
+    """The protocol factory of C{ports.grpc}."""
+
+    noisy = False
+
+    def __init__(self, grpc: GRPCServer) -> None:
+        self._grpc = grpc
+
+    def buildProtocol(self, addr: IAddress | None) -> Protocol:
+        assert addr is not None
+        return self._grpc.protocol(addr)
 
 
 def _time_limits(settings: HTTP, metrics: Metrics) -> TimeLimits | None:

@@ -11,7 +11,6 @@ from txconsul.configuration.agent_configuration import AgentConfiguration
 if TYPE_CHECKING:
     from twisted.internet.ssl import CertificateOptions
 
-    from txconsul.features.envoy.proxies.update_rate import UpdateRate
     from txconsul.net.connection_limit import ClientLimit
     from txconsul.net.http_server.server import HTTPFactory
     from txconsul.net.tls.contexts import RenewableOptions
@@ -50,14 +49,5 @@ def grpc_connections(limit: ClientLimit) -> Part:
 
     def change(configuration: AgentConfiguration) -> None:
         limit.maximum = configuration.limits.grpc_max_conns_per_client
-
-    return at_once(change)
-
-
-def xds_updates(rate: UpdateRate) -> Part:
-    """Reloads C{xds.update_max_per_second}."""
-
-    def change(configuration: AgentConfiguration) -> None:
-        rate.per_second = configuration.xds_updates_per_second
 
     return at_once(change)

@@ -20,9 +20,8 @@ from txconsul.agent.joining.retry_join import JoinSettings, RetryJoin
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.pools.tags import wan_name_of
 from txconsul.configuration.agent_configuration import AgentConfiguration
+from txconsul.connect.gateway_instances import exposes_servers, host_and_port
 from txconsul.errors import Unavailable
-from txconsul.features.envoy.resources.builders.endpoints import host_and_port
-from txconsul.features.envoy.resources.kinds.wan_federation import exposes_servers
 from txconsul.gossip.addresses import BadAddress, parse
 from txconsul.gossip.pool import GossipPool
 from txconsul.interfaces import INetwork

@@ -27,17 +27,15 @@ from txconsul.api.dns.message import (
     SRV,
     TXT,
     A,
-    Name,
     Question,
     ResourceRecord,
     format_name,
-    lower_name,
 )
 from txconsul.api.dns.settings import DNSSettings, ServiceTTLs, valid_ttl
 from txconsul.api.dns.truncation import Room
 from txconsul.api.dns.weights import Weigher
 from txconsul.errors import InvalidRequest, NoPathToDatacenter, NotFound, TxconsulError, drop_frames
-from txconsul.language.dns_names import ParsedName, Zone, address_of, parse, parse_parent
+from txconsul.language.dns_names import Name, ParsedName, Zone, address_of, lower_name, parse, parse_parent
 from txconsul.language.duration import SECOND, BadDuration, parse_duration
 from txconsul.records.catalog.nodes import CheckServiceNode, Node
 from txconsul.records.mesh.virtual_ip import virtual_forms

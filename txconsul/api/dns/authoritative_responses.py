@@ -35,11 +35,9 @@ from txconsul.api.dns.message import (
     SRV,
     BadName,
     Message,
-    Name,
     Question,
     ResourceRecord,
     format_name,
-    lower_name,
     make_name,
 )
 from txconsul.api.dns.queries import Form
@@ -48,11 +46,13 @@ from txconsul.api.dns.truncation import TCP_ANSWERS_MAX, Room, encode_for_tcp, e
 from txconsul.api.dns.weights import Weigher, WeightedHosts
 from txconsul.errors import TxconsulError
 from txconsul.language.dns_names import (
+    Name,
     ParsedName,
     address_of,
     is_arpa,
     is_reverse,
     is_reversed_network,
+    lower_name,
     parse,
     reversed_address,
 )

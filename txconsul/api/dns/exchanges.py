@@ -16,19 +16,10 @@ from twisted.internet.protocol import DatagramProtocol, Factory
 from twisted.protocols.basic import Int16StringReceiver
 from twisted.python.failure import Failure
 
-from txconsul.api.dns.message import (
-    NOERROR,
-    NXDOMAIN,
-    Malformed,
-    Message,
-    Question,
-    decode,
-    encode,
-    lower_name,
-    trim_cut_response,
-)
+from txconsul.api.dns.message import NOERROR, NXDOMAIN, Malformed, Message, Question, decode, encode, trim_cut_response
 from txconsul.errors import drop_frames
 from txconsul.interfaces import INetwork
+from txconsul.language.dns_names import lower_name
 
 #: While so many UDP sockets are open, queries share them, so that files are left for the rest of the agent.
 OWN_SOCKETS_MAX = 64

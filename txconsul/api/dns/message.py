@@ -18,8 +18,8 @@ from typing import NamedTuple
 import msgspec
 
 from txconsul.errors import PeerMisbehaved
+from txconsul.language.dns_names import Name
 
-Name = tuple[bytes, ...]
 Part = bytes | Name
 
 ROOT: Name = ()
@@ -207,11 +207,6 @@ def make_name(string: str) -> Name:
 def format_name(name: Name) -> str:
     """A name as a dotted string, with a trailing dot."""
     return ".".join([label.decode("utf-8", "backslashreplace") for label in name]) + "."
-
-
-def lower_name(name: Name) -> Name:
-    """A name in lower case, since names are compared without regard to it."""
-    return tuple(map(bytes.lower, name))
 
 
 def txt_data(string: bytes) -> bytes:

@@ -17,21 +17,10 @@ from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.internet.task import deferLater
 
 from txconsul.api.dns.exchanges import TIMED_OUT, Exchange, Exchanges, Nameserver, Received
-from txconsul.api.dns.message import (
-    AAAA,
-    CNAME,
-    NOERROR,
-    NXDOMAIN,
-    A,
-    Message,
-    Name,
-    Question,
-    ResourceRecord,
-    encode,
-    lower_name,
-)
+from txconsul.api.dns.message import AAAA, CNAME, NOERROR, NXDOMAIN, A, Message, Question, ResourceRecord, encode
 from txconsul.api.dns.settings import DNSSettings
 from txconsul.interfaces import INetwork
+from txconsul.language.dns_names import Name, lower_name
 from txconsul.metrics.entrances import Entrance
 from txconsul.records.operator.entrances import FAULT, LIMIT, RECURSORS
 from txconsul.system.throttled_log import ThrottledLog

@@ -23,16 +23,14 @@ from txconsul.api.dns.message import (
     TXT,
     A,
     BadName,
-    Name,
     Question,
     ResourceRecord,
-    lower_name,
     make_name,
     txt_data,
 )
 from txconsul.api.dns.settings import DNSSettings
 from txconsul.api.methods.catalog.translate_addresses import reachable_address, reachable_instance
-from txconsul.language.dns_names import ParsedName
+from txconsul.language.dns_names import Name, ParsedName, lower_name
 from txconsul.language.host_port import PORT_MAX
 from txconsul.records.catalog.nodes import CheckServiceNode, Node
 from txconsul.records.catalog.services import NodeService, Weights

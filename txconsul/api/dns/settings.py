@@ -8,8 +8,8 @@ from collections.abc import Mapping
 
 import msgspec
 
-from txconsul.api.dns.message import Name, make_name
-from txconsul.language.dns_names import Zone
+from txconsul.api.dns.message import make_name
+from txconsul.language.dns_names import Name, Zone
 
 
 class DNSSettings(msgspec.Struct, frozen=True, kw_only=True):

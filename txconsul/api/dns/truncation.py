@@ -13,7 +13,8 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from txconsul.api.dns.message import CNAME, OPT, OPT_BYTES, SRV, Message, Name, ResourceRecord, encode, lower_name
+from txconsul.api.dns.message import CNAME, OPT, OPT_BYTES, SRV, Message, ResourceRecord, encode
+from txconsul.language.dns_names import Name, lower_name
 
 #: The size limit of UDP without EDNS.
 SMALL_UDP_BYTES = 512

@@ -15,11 +15,11 @@ from twisted.python.failure import Failure
 
 from txconsul.api.dns import resource_records as rr
 from txconsul.api.dns.catalog_lookups import Instances
-from txconsul.api.dns.message import Name, Question, lower_name
+from txconsul.api.dns.message import Question
 from txconsul.api.dns.settings import DNSSettings
 from txconsul.basics.steps import Steps, finish
 from txconsul.door.read_responses import View
-from txconsul.language.dns_names import ParsedName
+from txconsul.language.dns_names import Name, ParsedName, lower_name
 from txconsul.system.scheduling.time_slices import TimeSlicer
 
 #: Instances that are weighed in one step.

@@ -15,7 +15,6 @@ from txconsul.door import method_registry
 NOT_IMPORTED = {
     "txconsul.api.methods.acl.binding_rule_evaluation",
     "txconsul.api.methods.mesh.unused_fields",
-    "txconsul.features.doctor.promotion_rules",
     "txconsul.api.methods.replicated_writes",
 }
 

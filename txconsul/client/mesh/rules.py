@@ -19,8 +19,8 @@ from txconsul.connect.ca.spiffe import DEFAULT, ServiceID
 from txconsul.connect.rbac.jwt_requirements import providers_of
 from txconsul.connect.rbac.permission_matchers import other_requests
 from txconsul.connect.rbac.policies import passes_on, rbac_rules
+from txconsul.connect.rbac.restricted_paths import HAS_DOT_SEGMENT
 from txconsul.errors import InvalidRequest
-from txconsul.features.envoy.resources.builders.path_normalization import HAS_DOT_SEGMENT
 from txconsul.language.regexp.syntax import BadRegexp
 from txconsul.records.codec.json import from_json
 from txconsul.records.mesh.intentions import Intention

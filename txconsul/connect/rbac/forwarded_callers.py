@@ -10,22 +10,9 @@ from __future__ import annotations
 import re
 
 from txconsul.connect.ca.spiffe import escape_name
-from txconsul.connect.proxies.envoy_protobuf import Message, declare
-from txconsul.features.envoy.resources.builders.filters import envoy_filter
-
-declare(
-    """
-HeaderMutation = envoy.extensions.filters.http.header_mutation.v3.HeaderMutation: 1 mutations Mutations
-Mutations: 1 request_mutations HeaderMutationRule*
-HeaderMutationRule: 1 remove
-"""
-)
+from txconsul.connect.proxies.envoy_protobuf import Message
 
 HEADER = "x-forwarded-client-cert"
-#: Runs after the intentions, for services that are not to see the header.
-REMOVE_HEADER = envoy_filter(
-    "http.header_mutation", "HeaderMutation", mutations={"request_mutations": [{"remove": HEADER}]}
-)
 #: A part of a SPIFFE ID, without the characters that separate the values in the header.
 ANY_NAME = '[^/;,"]+'
 #: The values before and after the URI in the first element. Peers choose the subject, so it is matched as a whole.

@@ -17,6 +17,10 @@ from txconsul.records.config_entry.rate_limits import InstanceLevelRouteRateLimi
 
 SLASH = "(?:/|%2[fF])"
 _RUN_OF_SLASHES = re.compile(f"({SLASH}+)")
+_SEPARATOR = "/|%2f|%5c"
+_DOT_SEGMENT = rf"(?is).*(?:{_SEPARATOR})(?:\.|%2e){{2}}(?:(?:{_SEPARATOR}|;|%3b).*)?"
+#: Envoy's permission that matches a path with a C{..} that Envoy has not resolved, such as C{..%2F} or C{..;}.
+HAS_DOT_SEGMENT = {"url_path": {"path": {"safe_regex": {"regex": _DOT_SEGMENT}}}}
 
 
 class AnySlashes(dict[str, object]):

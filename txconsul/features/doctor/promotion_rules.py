@@ -6,7 +6,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from txconsul.features.doctor.rules.wording import counted, format_age, join_names, plain_error
+from txconsul.basics.wording import join_names, plain_error
+from txconsul.features.doctor.rules.wording import counted, format_age
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time
 from txconsul.records.operator.jobs import JobStatus

@@ -14,13 +14,12 @@ from typing import Any
 from weakref import WeakValueDictionary
 
 from twisted.internet.defer import Deferred
-from twisted.internet.interfaces import IAddress, IDelayedCall, IReactorTime
-from twisted.internet.protocol import Factory, Protocol
+from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.logger import LogLevel
 
 from txconsul.door.authorizer import TokenUnresolved
 from txconsul.errors import BadRequest, PermissionDenied, TooManyRequests, TxconsulError
-from txconsul.features.envoy import call_logs as envoy_logs
+from txconsul.features.envoy import call_logs
 from txconsul.features.envoy.proxies.proxy_registration import LocalRegistration, RegistrationSource
 from txconsul.features.envoy.proxies.registered_proxies import RegisteredProxies
 from txconsul.features.envoy.proxies.update_rate import FIRST_GATHER_SECONDS, UpdateRate
@@ -28,8 +27,7 @@ from txconsul.features.envoy.resources.delta import Deltas, read_request
 from txconsul.features.envoy.resources.output import ProxyResources
 from txconsul.features.envoy.xds_stream import StreamContext, XDSStream
 from txconsul.metrics.metrics import Metrics
-from txconsul.net.grpc.metrics import GRPCMetrics
-from txconsul.net.grpc.server import DEFAULT_KEEPALIVE, Converse, GRPCServer, Keepalive, ServerCall
+from txconsul.net.grpc.server import GRPCServer, ServerCall
 from txconsul.records.operator.entrances import PROXIES
 from txconsul.system.scheduling.timers import cancel
 from txconsul.system.throttled_log import ThrottledLog
@@ -52,26 +50,23 @@ _REASON_END_CHARACTERS = 500
 _PEM = re.compile(r"-----BEGIN[^-]*-----[^-]*")
 
 
-class XDSServer(Factory):
+class XDSServer:
     """
-    The protocol factory of the port.
+    Adds the streams of Envoys to a gRPC server.
 
     @ivar rate: limits the updates of all proxies.
-    @ivar grpc: the server, for ports with TLS.
     """
-
-    noisy = False
 
     def __init__(
         self,
+        grpc: GRPCServer,
         registered: RegisteredProxies,
         clock: IReactorTime,
         metrics: Metrics,
         *,
         from_catalog: Callable[[str, str, Callable[[], object]], RegistrationSource | None],
-        logs: envoy_logs.EnvoyLogs,
+        logs: call_logs.EnvoyLogs,
         updates_per_second: float = inf,
-        keepalive: Keepalive = DEFAULT_KEEPALIVE,
     ) -> None:
         """@param from_catalog: takes the name of a node and a proxy's id. It returns None for proxies of this agent."""
         self._from_catalog = from_catalog
@@ -88,18 +83,9 @@ class XDSServer(Factory):
             metrics.entrances[PROXIES],
             logs,
         )
-        streams: dict[str, Converse] = {_STREAM: self._accept_stream, envoy_logs.STREAM: logs.accept}
-        self.grpc = GRPCServer(clock, {}, ThrottledLog(clock), streams, keepalive, GRPCMetrics(metrics, "external"))
+        grpc.conversations = {**grpc.conversations, _STREAM: self._accept_stream, call_logs.STREAM: logs.accept}
         self._log = ThrottledLog(clock, "txconsul.agent")
         self._metrics = _XDSMetrics(metrics, clock.seconds)
-
-    def buildProtocol(self, addr: IAddress | None) -> Protocol:
-        assert addr is not None
-        return self.grpc.protocol(addr)
-
-    def close(self) -> None:
-        """Close all connections. The proxies keep their configuration, and reconnect."""
-        self.grpc.close()
 
     def _accept_stream(self, stream: ServerCall) -> _Envoy:
         return _Envoy(stream, self._context, self._metrics, self._log)

@@ -6,17 +6,31 @@ from functools import partial
 
 from msgspec.structs import replace
 from twisted.application.service import Service
+from zope.interface import implementer
 
+from txconsul.agent.lifecycle.parts.all_parts import AgentParts
 from txconsul.agent.lifecycle.parts.basic import BasicParts
 from txconsul.agent.reloadable import Change
 from txconsul.agent.tokens.default_token import WatchableCaller
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.configuration.sections.external_checks import ExternalChecksSection
+from txconsul.interfaces.features import IFeature
 from txconsul.system.scheduling.timers import ReportingMultiService
 
 
+@implementer(IFeature)
+class ExternalChecks:
+    """The checks of nodes without an agent."""
+
+    def join(self, agent: AgentParts) -> None:
+        """Run the agent's share of the checks while it has servers."""
+        parts = ExternalCheckParts(agent.basic, agent.requests.door)
+        agent.with_servers.append(parts)
+        agent.reloadable.append(parts.prepare)
+
+
 class ExternalCheckParts(ReportingMultiService):
-    """Has the agent's share of these checks, or no service. It has no parent yet: it needs the servers."""
+    """Has the agent's share of these checks, or no service."""
 
     def __init__(self, basic: BasicParts, door: WatchableCaller) -> None:
         super().__init__()

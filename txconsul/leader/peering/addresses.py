@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from txconsul.connect.gateway_instances import host_and_port
 from txconsul.errors import InvalidRequest
-from txconsul.features.envoy.resources.builders.endpoints import host_and_port
 from txconsul.language.host_port import join_address
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.services import SERVERS_SERVICE

@@ -1,15 +1,14 @@
 """A user's invalid value is reported as such, and never as a fault of the program."""
 
 import json
-from pathlib import Path
 from weakref import WeakValueDictionary
 
 from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 
-import txconsul.features.envoy.resources
 from tests.connect.chains import compiled
 from tests.features.envoy.resources.snapshots import configuration, deep_listener_json, instance, known, reach
+from tests.sources import PACKAGE
 from txconsul.connect.proxies.envoy_protobuf import URLS
 from txconsul.connect.proxies.errors import BadSetting
 from txconsul.features.envoy.resources.builders.filters import http_connection_manager
@@ -102,10 +101,11 @@ class ErrorTests(SynchronousTestCase):
 
     def test_oneError(self):
         """
-        No module of C{txconsul.features.envoy.resources} raises C{ValueError}, C{KeyError}, C{IndexError} or C{LookupError}
+        No module that builds Envoy's resources raises C{ValueError}, C{KeyError}, C{IndexError} or C{LookupError}
         explicitly.
         """
-        for path in Path(txconsul.features.envoy.resources.__file__).parent.rglob("*.py"):
+        folders = "features/envoy/resources", "connect/proxies", "connect/rbac"
+        for path in [path for folder in folders for path in (PACKAGE / folder).rglob("*.py")]:
             self.assertNotRegex(path.read_text(), r"raise (Value|Key|Index|Lookup)Error", path.name)
 
     def test_reservedRouteNames(self):

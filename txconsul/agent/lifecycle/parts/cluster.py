@@ -18,7 +18,6 @@ from txconsul.agent.pools.tags import wan_name_of
 from txconsul.agent.pools.wan_encryption import WANEncryption
 from txconsul.agent.pools.wan_servers import WANServers
 from txconsul.agent.routing.routing import Routing
-from txconsul.features.doctor.reports.primary_comparison import PrimaryComparison
 from txconsul.interfaces import ISinglePortNetwork
 from txconsul.providers.network_services import NetworkServices
 from txconsul.rpc.dialer import Dialer, Peer
@@ -90,9 +89,6 @@ class ClusterParts:
         self.tls.listen(self.dialer.on_settings_changed)
         self.routing = self._make_routing()
         self.routing.setServiceParent(basic.parent)
-        self.primaries = PrimaryComparison(pools, self.routing, basic.clock)
-        if pools.wan is not None:
-            self.primaries.setServiceParent(basic.parent)
 
     def _make_pools(self) -> Pools:
         basic, links = self._basic, self.links

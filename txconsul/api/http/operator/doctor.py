@@ -6,8 +6,8 @@ from txconsul.api.http.actions import API, IGNORED, RouteCall
 from txconsul.api.http.request_target import RequestTarget
 from txconsul.api.http.route_definition import Route, calls, datacenter, reads, render_value
 from txconsul.api.methods.operator import cluster
+from txconsul.api.methods.operator.datacenter_links import list_datacenters
 from txconsul.errors import BadRequest
-from txconsul.features.doctor.rules.datacenters import list_datacenters
 from txconsul.net.http_server.request import Request
 from txconsul.net.http_server.response import HTTPResponse
 from txconsul.records.operator.doctor import COUNTED_SECONDS_MAX, Diagnosis, DiagnosisRequest, RequestCountsRequest

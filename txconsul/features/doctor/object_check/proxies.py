@@ -111,6 +111,7 @@ class ProxyBuilder:
     """
 
     def __init__(self, context: CheckContext) -> None:
+        """Begin without queries."""
         self._sources = _Sources(context)
         part, unused = cast("Any", self._sources), cast("Any", None)
         sources = ProxySources(

@@ -99,25 +99,6 @@ class EntranceProbes:
             raise
 
 
-def hides_all_from_dns(context: DoorContext, tokens: AgentTokens) -> bool | None:
-    """
-    Return whether this agent's DNS can find no service at all, because it has no token and the anonymous token may read
-    no service instance.
-
-    Return None while the anonymous token's permissions are not known.
-    """
-    if context.token_resolver is None or tokens.dns:
-        return False
-    try:
-        decision = context.token_resolver.authorizer("").decision
-    except TokenUnresolved as unresolved:
-        unresolved.known.addErrback(lambda _: None)
-        return None
-    except TxconsulError:
-        return None
-    return decision is not None and not (decision.may_some("read", "service") and decision.may_some("read", "node"))
-
-
 async def _try_recursors(dns: DNSServer) -> Sequence[EntranceFailure]:
     error = "" if dns.recursor is None else await dns.recursor.probe()
     return [EntranceFailure(entrance=RECURSORS, cause=FAULT, error=error)] if error else ()

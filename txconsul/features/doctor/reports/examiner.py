@@ -24,6 +24,7 @@ from txconsul.agent.timed_calls import (
 )
 from txconsul.agent.tokens.agent_tokens import AgentTokens
 from txconsul.api.methods.operator.cluster import diagnose_datacenter, dismiss_server
+from txconsul.api.methods.operator.datacenter_links import replication_of_jobs
 from txconsul.door.authorizer import ALLOW_ALL, Authorizer
 from txconsul.door.door_context import DoorContext
 from txconsul.door.forwarding.to_other_datacenter import name_local_token
@@ -49,7 +50,6 @@ from txconsul.features.doctor.reports.server_reports import REPORT_SECONDS, Serv
 from txconsul.features.doctor.reports.start_times import StartTimes
 from txconsul.features.doctor.reports.token_check import permissions_of
 from txconsul.features.doctor.rules.agents import CLOCK_MAX
-from txconsul.features.doctor.rules.datacenters import replication_of_jobs
 from txconsul.features.doctor.rules.diagnosis import (
     UNCHECKED_TOKEN,
     diagnose,

@@ -11,35 +11,32 @@ from twisted.internet.defer import Deferred, DeferredList
 from twisted.internet.task import deferLater
 from twisted.python.failure import Failure
 
+from txconsul.agent.read_probe import PROBE_SECONDS, RESULT_SECONDS, RETRY_SECONDS, ReadProbe
 from txconsul.agent.routing.routing import Routing
 from txconsul.agent.timed_calls import error_message, raise_own_class, within
-from txconsul.api.methods.catalog.reads import node_services
 from txconsul.api.methods.kv import keys
 from txconsul.api.methods.operator import status
+from txconsul.basics.wording import join_names
 from txconsul.door.door_context import DoorContext, NextHop
-from txconsul.door.method_registry import as_server, call_method
+from txconsul.door.method_registry import as_server
 from txconsul.errors import (
     UNKNOWN_ACCESSOR,
-    CallLost,
-    LeadershipLost,
     NoLeader,
     PermissionDenied,
     RetryLater,
-    ServerUnreachable,
     TooManyRequests,
     Unavailable,
 )
 from txconsul.features.doctor.reports.commit_probe import CommitProbe
 from txconsul.features.doctor.rules.agents import SLOW_SYNC
 from txconsul.features.doctor.rules.primaries import NO_COMMON_PRIMARY, compare_primaries
-from txconsul.features.doctor.rules.wording import join_names
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time
 from txconsul.metrics.jobs import public_text
 from txconsul.metrics.metrics import Gauge
 from txconsul.net.shared_results import SharedResults
 from txconsul.records.acl.oidc import OIDC
-from txconsul.records.catalog.requests import DCSpecificRequest, NodeSpecificRequest
+from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.kv.keys import KeyRequest
 from txconsul.records.operator.doctor import PrimaryChoice
 from txconsul.records.operator.probes import (
@@ -59,7 +56,7 @@ from txconsul.records.operator.probes import (
     ProbeResult,
     UnfinishedWork,
 )
-from txconsul.records.query import ITSELF, Context, QueryOptions
+from txconsul.records.query import Context
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.server_members import ServerParts
 
@@ -68,26 +65,18 @@ if TYPE_CHECKING:
     from txconsul.raft.runner.consensus import Consensus
     from txconsul.records.acl.objects import ACLAuthMethod
 
-#: A probe without a result after so many seconds has failed. A server's report must not take much longer.
-PROBE_SECONDS = 2.5
 #: A write to the disk hangs after so many seconds.
 HANGING_SECONDS = 2.0
-#: Seconds for which a result is used again.
-RESULT_SECONDS = 1.5
-#: The same for a signature that has succeeded. It may be the work of another service, such as Vault.
+#: Seconds for which a signature that has succeeded is used again. It may be the work of another service, such as Vault.
 SIGNATURE_SECONDS = 10.0
 #: The longest time in seconds that a scrape of Prometheus waits for the probes.
 SCRAPE_SECONDS = 0.5
 #: An older result is no longer a metric, and a failure after it begins a new series.
 _SERIES_SECONDS = 330.0
-#: Seconds before the second attempt, if the leader has just changed, or a server has stopped.
-_RETRY_SECONDS = 0.4
 #: Seconds for a server to name its leader.
 _LEADER_SECONDS = 1.0
 #: Seconds between two looks at this server's log.
 _LOOK_SECONDS = 0.02
-#: A consistent read of a node that does not exist. It needs no permission, and Consul's servers have it.
-_READ = NodeSpecificRequest(node="txconsul probe", options=QueryOptions(require_consistent=True))
 #: A token that does not exist, so that no server has it in a cache.
 _NO_SUCH_TOKEN = Context(token="txconsul-probe", source="probe")
 
@@ -140,7 +129,7 @@ class Probes:
         self._rounds: SharedResults[tuple[ProbeResult, ...]] = SharedResults(
             self._clock, lambda _: RESULT_SECONDS, 2 * PROBE_SECONDS
         )
-        self._reads: SharedResults[bool] = SharedResults(self._clock, lambda _: RESULT_SECONDS, 2 * PROBE_SECONDS)
+        self._reads = ReadProbe(context, consensus, routing)
         self._latest: Mapping[tuple[str, str], _Latest] = {}
 
     def run(self, skipped: frozenset[str] = frozenset()) -> Deferred[tuple[ProbeResult, ...]]:
@@ -152,21 +141,9 @@ class Probes:
         """
         return self._rounds.get(skipped, lambda: Deferred.fromCoroutine(self._run(skipped)))
 
-    def can_read(self) -> Deferred[bool]:
-        """
-        Try a consistent read, and return whether it worked. A read that a rate limit refuses counts as working, because
-        it has reached a server.
-        """
-
-        async def read() -> bool:
-            [result] = await self._probe(READ, self._read)
-            return result.state != PROBE_FAILED
-
-        return self._reads.get(None, lambda: Deferred.fromCoroutine(read()))
-
     async def reaches(self, datacenter: str) -> bool:
         """Return whether a consistent read in another datacenter works within L{_LEADER_SECONDS}."""
-        [result] = await self._probe(DATACENTER, partial(self._read, datacenter), datacenter, _LEADER_SECONDS)
+        [result] = await self._probe(DATACENTER, partial(self._reads.read, datacenter), datacenter, _LEADER_SECONDS)
         return result.state == PROBE_OK
 
     def refresh_gauges(self) -> Deferred[object]:
@@ -223,7 +200,7 @@ class Probes:
         server = as_server(self._context)
         if self._consensus is not None:
             yield self._probe_write(self._consensus)
-        yield self._probe(READ, self._read)
+        yield self._probe(READ, self._reads.read)
         yield self._probe(SAME_LEADER, self._compare_leaders)
         if server is None:
             return
@@ -252,25 +229,13 @@ class Probes:
         """
         result, started = ProbeResult(name=name, subject=subject, state=PROBE_OK), self._clock.seconds()
         try:
-            from_traffic = await within(seconds, self._clock, Deferred.fromCoroutine(self._twice(attempt)))
+            from_traffic = await within(seconds, self._clock, Deferred.fromCoroutine(self._reads.twice(attempt)))
             result = replace(result, from_traffic=bool(from_traffic))
         except (_CannotProbe, TooManyRequests, RetryLater) as error:
             result = replace(result, state=PROBE_UNKNOWN, error=public_text(error))
         except Exception as error:  # a user's request would fail with it, too
             result = replace(result, state=PROBE_FAILED, error=public_text(error_message(Failure(error))))
         return [replace(result, duration=int((self._clock.seconds() - started) * SECOND))]
-
-    async def _twice(self, attempt: Callable[[], Awaitable[bool | None]]) -> bool | None:
-        """
-        Make an attempt, and repeat it once if the leader has changed or one server was lost. Neither is a failure.
-        """
-        try:
-            return await attempt()
-        except NoLeader, LeadershipLost, ServerUnreachable, CallLost:
-            if self._consensus is not None and not self._consensus.leader_id:
-                raise
-        await deferLater(self._clock, _RETRY_SECONDS)
-        return await attempt()
 
     def _with_start(self, result: ProbeResult) -> ProbeResult:
         """Return a probe's result, for a failure with the time at which the probe began to fail."""
@@ -310,7 +275,7 @@ class Probes:
 
     async def _probe_datacenter(self, name: str) -> list[ProbeResult]:
         """Read in another datacenter. A secondary that responds may still be unable to check tokens."""
-        reading = Deferred.fromCoroutine(self._probe(DATACENTER, partial(self._read, name), name))
+        reading = Deferred.fromCoroutine(self._probe(DATACENTER, partial(self._reads.read, name), name))
         if self._context.token_resolver is None or name == self._context.primary:
             return await reading
         tokens = await self._probe(TOKENS, partial(self._send_unknown_token, name), name)
@@ -328,21 +293,6 @@ class Probes:
         asking = self._routing.forwarder.ask(leader, status.commit.name, DCSpecificRequest())
         entry: CommittedEntry = await asking.addErrback(raise_own_class)
         return entry
-
-    async def _read(self, datacenter: str = "") -> None:
-        """
-        Read as a user does. The door would hold the request while there is no leader, and repeat one that a rate limit
-        refuses. So the door gets only the requests that this server can serve.
-        """
-        own_status = self._context.status
-        request = replace(_READ, datacenter=datacenter or own_status.datacenter)
-        if datacenter or not own_status.is_server:
-            next_hop = NextHop.DATACENTER if datacenter else NextHop.SERVER
-            await self._routing.forwarder.send(next_hop, node_services.name, request, Context())
-        elif own_status.leader_known:
-            await call_method(self._context.ask, node_services, request, ITSELF)
-        else:
-            raise NoLeader()
 
     async def _send_unknown_token(self, datacenter: str) -> None:
         """
@@ -366,7 +316,7 @@ class Probes:
         """
         groups = await self._servers_by_leader()
         if len(groups) > 1:
-            await deferLater(self._clock, _RETRY_SECONDS)
+            await deferLater(self._clock, RETRY_SECONDS)
             groups = await self._servers_by_leader()
         if not groups:
             raise _CannotProbe(f"no response within {_LEADER_SECONDS:g} s")

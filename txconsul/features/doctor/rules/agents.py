@@ -4,16 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from txconsul.basics.wording import join_names, plain_error
 from txconsul.errors import is_acl_not_found
 from txconsul.features.doctor.rules import conditions
-from txconsul.features.doctor.rules.wording import (
-    NODES_MAX,
-    format_age,
-    format_size,
-    join_names,
-    only_name,
-    plain_error,
-)
+from txconsul.features.doctor.rules.wording import NODES_MAX, format_age, format_size, only_name
 from txconsul.language.duration import SECOND
 from txconsul.records.operator.doctor import (
     AGENT,

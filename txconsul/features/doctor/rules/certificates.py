@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
+from txconsul.basics.wording import join_names
+from txconsul.connect.ca.expiry import RENEW_SECONDS, is_due
 from txconsul.features.doctor.rules import conditions
 from txconsul.features.doctor.rules.agents import CLOCK_MAX
-from txconsul.features.doctor.rules.wording import DAY, format_age, join_names, only_name
+from txconsul.features.doctor.rules.wording import DAY, format_age, only_name
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time, unpack_time
 from txconsul.records.operator.doctor import (
@@ -26,8 +28,6 @@ from txconsul.records.operator.doctor import (
 from txconsul.remedies.certificates import replace_agents_authority, replace_listener_authority
 from txconsul.remedies.mesh import SET_CONFIG, replace_expiring_root
 
-#: A certificate should be replaced this long before its end, or in the last part of its life if that is shorter.
-RENEW_SECONDS, RENEW_SHARE = 28 * DAY, 0.4
 #: The same for an authority. Its successor must reach all who trust it, and may have to come from another team.
 AUTHORITY_RENEW_SECONDS = 90 * DAY
 #: So shortly before its end, that is critical.
@@ -69,7 +69,7 @@ def expires_soon(not_before: float, not_after: float, now: float, purpose: str =
     @param purpose: the doctor's name for the kind of certificate. Certificate authorities have a margin of their own.
     """
     seconds = AUTHORITY_RENEW_SECONDS if purpose in _AUTHORITIES else RENEW_SECONDS
-    return not_after - now < min(seconds, RENEW_SHARE * (not_after - not_before))
+    return is_due(not_before, not_after, now, seconds)
 
 
 def agreed_time(examination: Examination) -> int:

@@ -10,13 +10,14 @@ from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
+from txconsul.basics.wording import join_names
 from txconsul.features.doctor.rules import conditions
 from txconsul.features.doctor.rules.certificates import check_certificates
 from txconsul.features.doctor.rules.early_certificates import OF_AGENTS, early_certificate, is_early
 from txconsul.features.doctor.rules.network import witnesses_of_clients
 from txconsul.features.doctor.rules.server_summary import is_secured
 from txconsul.features.doctor.rules.warnings import WARNINGS, warning_finding
-from txconsul.features.doctor.rules.wording import format_size, join_names
+from txconsul.features.doctor.rules.wording import format_size
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time
 from txconsul.metrics.jobs import KINDS

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from txconsul.api.methods.operator.datacenter_links import best_report
+from txconsul.basics.wording import join_names, plain_error
 from txconsul.features.doctor.rules.clients import checked_members, unchecked_members
 from txconsul.features.doctor.rules.measured_links import checked_links, unchecked_links
 from txconsul.features.doctor.rules.network import witnesses_of_clients
-from txconsul.features.doctor.rules.server_summary import best_report
-from txconsul.features.doctor.rules.wording import counted, join_names, plain_error
+from txconsul.features.doctor.rules.wording import counted
 from txconsul.records.operator.doctor import PEERING_JOB, Examination, JobSummary, Summary
 from txconsul.records.operator.jobs import BACKUPS, RETRYING, WAITING
 

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
+from txconsul.basics.wording import join_names
 from txconsul.features.doctor.rules import conditions
 from txconsul.features.doctor.rules.agents import CLOCK_HARMFUL
-from txconsul.features.doctor.rules.wording import format_age, join_names, only_name
+from txconsul.features.doctor.rules.wording import format_age, only_name
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import unpack_time
 from txconsul.records.operator.client_problems import EARLY_CERTIFICATE

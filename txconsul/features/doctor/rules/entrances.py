@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from txconsul.basics.wording import join_names
 from txconsul.features.doctor.rules import conditions
 from txconsul.features.doctor.rules.clients import merge_groups
-from txconsul.features.doctor.rules.wording import join_names
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time
 from txconsul.records.operator.client_problems import ProblemGroup

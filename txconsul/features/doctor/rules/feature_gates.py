@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from txconsul.features.doctor.rules.server_summary import best_report
+from txconsul.api.methods.operator.datacenter_links import best_report
 from txconsul.records.operator.doctor import SERVERS, WARNING, Examination, Finding
 
 

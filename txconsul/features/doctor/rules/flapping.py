@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from txconsul.features.doctor.rules.wording import NAMES_MAX, join_names
+from txconsul.basics.wording import NAMES_MAX, join_names
 from txconsul.records.operator.doctor import NODES, WARNING, Examination, Finding, FlappingCheck
 from txconsul.state.catalog.check_history import FLAPPING_CHANGES, FLAPPING_SECONDS
 

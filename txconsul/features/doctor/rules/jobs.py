@@ -6,10 +6,12 @@ from collections.abc import Container, Iterator, Sequence
 
 from msgspec.structs import asdict, replace
 
+from txconsul.api.methods.operator.datacenter_links import best_report
+from txconsul.basics.wording import join_names, plain_error
 from txconsul.errors import DatacenterUnreachable, NoLeader, NoPathToDatacenter
 from txconsul.features.doctor.rules import conditions
-from txconsul.features.doctor.rules.server_summary import best_report, responding_datacenters
-from txconsul.features.doctor.rules.wording import format_age, join_names, only_name, plain_error
+from txconsul.features.doctor.rules.server_summary import responding_datacenters
+from txconsul.features.doctor.rules.wording import format_age, only_name
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time
 from txconsul.metrics.jobs import KINDS

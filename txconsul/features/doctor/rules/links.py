@@ -6,10 +6,11 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
+from txconsul.basics.wording import join_names
 from txconsul.errors import is_tls_error
 from txconsul.features.doctor.rules import conditions
 from txconsul.features.doctor.rules.measured_links import behind_bad_links
-from txconsul.features.doctor.rules.wording import is_timeout, join_names
+from txconsul.features.doctor.rules.wording import is_timeout
 from txconsul.language.go.time import unpack_time
 from txconsul.records.operator.doctor import (
     CERTIFICATES,

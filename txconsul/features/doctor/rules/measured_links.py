@@ -7,8 +7,9 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from txconsul.basics.wording import join_names
 from txconsul.features.doctor.rules import conditions
-from txconsul.features.doctor.rules.wording import is_timeout, join_names, only_name
+from txconsul.features.doctor.rules.wording import is_timeout, only_name
 from txconsul.language.duration import SECOND
 from txconsul.records.operator.doctor import CRITICAL, SERVERS, WARNING, Examination, Finding, NodeLink
 from txconsul.records.operator.link_measurements import ARRIVES, DROPPED, UNDECIDED, LinkMeasurement

@@ -6,10 +6,10 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
+from txconsul.api.methods.operator.datacenter_links import best_report, other_datacenters
+from txconsul.basics.wording import join_names
 from txconsul.features.doctor.rules import conditions
-from txconsul.features.doctor.rules.datacenters import other_datacenters
-from txconsul.features.doctor.rules.server_summary import best_report, is_secured
-from txconsul.features.doctor.rules.wording import join_names
+from txconsul.features.doctor.rules.server_summary import is_secured
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time
 from txconsul.records.operator.client_problems import AWAITED_AGENT, MISSING_AGENT, ProblemGroup

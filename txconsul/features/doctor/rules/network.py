@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from txconsul.api.methods.operator.datacenter_links import best_report
+from txconsul.basics.wording import NAMES_MAX, join_names
 from txconsul.features.doctor.rules import conditions
-from txconsul.features.doctor.rules.server_summary import best_report, is_secured, responding_datacenters
-from txconsul.features.doctor.rules.wording import NAMES_MAX, join_names, only_name
+from txconsul.features.doctor.rules.server_summary import is_secured, responding_datacenters
+from txconsul.features.doctor.rules.wording import only_name
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time, unpack_time
 from txconsul.records.operator.doctor import (

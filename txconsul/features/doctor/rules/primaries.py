@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from txconsul.basics.wording import join_names
 from txconsul.features.doctor.rules import conditions
-from txconsul.features.doctor.rules.wording import join_names
 from txconsul.records.operator.doctor import CRITICAL, SERVERS, WARNING, Examination, Finding, PrimaryChoice
 from txconsul.remedies.datacenters import choose_one_primary, name_the_primary
 

@@ -6,9 +6,11 @@ from collections.abc import Iterator, Sequence
 
 from msgspec.structs import asdict, replace
 
+from txconsul.api.methods.operator.datacenter_links import best_report
+from txconsul.basics.wording import join_names
 from txconsul.features.doctor.rules import conditions
-from txconsul.features.doctor.rules.server_summary import best_report, voters_of
-from txconsul.features.doctor.rules.wording import is_timeout, join_names, only_name
+from txconsul.features.doctor.rules.server_summary import voters_of
+from txconsul.features.doctor.rules.wording import is_timeout, only_name
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time, unpack_time
 from txconsul.records.operator.doctor import (

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from txconsul.basics.wording import join_names
 from txconsul.features.doctor.rules import conditions
 from txconsul.features.doctor.rules.server_summary import is_secured
-from txconsul.features.doctor.rules.wording import join_names
 from txconsul.records.operator.doctor import CRITICAL, SERVERS, AgentReport, Examination, Finding
 from txconsul.remedies import membership
 

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
+from txconsul.api.methods.operator.datacenter_links import best_report
 from txconsul.language.go.time import unpack_time
 from txconsul.records.operator.doctor import (
     ALIVE,
@@ -33,23 +34,6 @@ TRAILING_MAX = 250
 def responding_datacenters(report: AgentReport) -> set[str]:
     """Return the other datacenters in which an agent's probe has just made a consistent read."""
     return {probe.subject for probe in report.probes if (probe.name, probe.state) == (DATACENTER, PROBE_OK)}
-
-
-def best_report(examination: Examination) -> AgentReport:
-    """
-    Return the report of the server that knows the Raft group best: the leader's, or else a follower's. If no server has
-    reported, return an empty report.
-    """
-    return max(
-        [report for report in examination.reports if report.address],
-        key=lambda report: (
-            report.leader == report.address,
-            bool(report.leader),
-            report.last_index,
-            len(report.voters),
-        ),
-        default=AgentReport(),
-    )
 
 
 def is_secured(examination: Examination) -> bool:

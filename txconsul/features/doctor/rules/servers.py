@@ -5,20 +5,16 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Any
 
+from txconsul.api.methods.operator.datacenter_links import best_report
+from txconsul.basics.wording import join_names
 from txconsul.errors import is_tls_error
 from txconsul.features.doctor.rules import conditions
 from txconsul.features.doctor.rules.links import explained_silence
 from txconsul.features.doctor.rules.measured_links import behind_bad_links
 from txconsul.features.doctor.rules.separate_clusters import check_separate_clusters
-from txconsul.features.doctor.rules.server_summary import (
-    best_report,
-    failure_tolerance,
-    is_secured,
-    lags,
-    voters_of,
-)
+from txconsul.features.doctor.rules.server_summary import failure_tolerance, is_secured, lags, voters_of
 from txconsul.features.doctor.rules.warnings import WARNINGS
-from txconsul.features.doctor.rules.wording import join_names, only_name
+from txconsul.features.doctor.rules.wording import only_name
 from txconsul.language.go.time import unpack_time
 from txconsul.records.operator.client_problems import OUTSIDE_GROUP
 from txconsul.records.operator.doctor import (

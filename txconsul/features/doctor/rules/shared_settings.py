@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from txconsul.basics.wording import join_names
 from txconsul.features.doctor.rules.network import witnesses_of_clients
-from txconsul.features.doctor.rules.wording import NODES_MAX, join_names
+from txconsul.features.doctor.rules.wording import NODES_MAX
 from txconsul.records.operator.client_problems import DIFFERENT_SETTINGS, ROLLING_CHANGE
 from txconsul.records.operator.doctor import AGENT, CRITICAL, WARNING, Examination, Finding
 from txconsul.records.operator.shared_settings import SHARED_SETTINGS

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from txconsul.api.methods.operator.datacenter_links import best_report
 from txconsul.errors import UNKNOWN_ACCESSOR, TokenUnchecked
 from txconsul.features.doctor.rules import conditions
-from txconsul.features.doctor.rules.server_summary import best_report
 from txconsul.records.operator.client_problems import MISSING_PERMISSION, REFUSED_TOKEN
 from txconsul.records.operator.doctor import CRITICAL, SERVERS, Examination, Finding
 from txconsul.records.operator.entrances import FAILING_REQUESTS

@@ -7,8 +7,8 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from txconsul.basics.wording import join_names
 from txconsul.features.doctor.rules import conditions
-from txconsul.features.doctor.rules.wording import join_names
 from txconsul.records.operator import client_problems as codes
 from txconsul.records.operator.doctor import AGENT, CRITICAL, WARNING, AgentReport, Finding
 from txconsul.remedies import data_directory, data_files, membership

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from txconsul.api.methods.operator.datacenter_links import best_report
+from txconsul.basics.wording import join_names
 from txconsul.features.doctor.rules import conditions
-from txconsul.features.doctor.rules.server_summary import best_report, is_secured
-from txconsul.features.doctor.rules.wording import join_names, only_name
+from txconsul.features.doctor.rules.server_summary import is_secured
+from txconsul.features.doctor.rules.wording import only_name
 from txconsul.language.go.quote import quote
 from txconsul.records.operator.doctor import (
     ALIVE,

@@ -35,7 +35,7 @@ NO_TIMELINE = "The servers have no timeline: they run Consul"
 
 
 class TimelineCollector:
-    """See L{txconsul.door.agent_context.TimelineSource}."""
+    """Asks the servers for their timelines; see L{txconsul.door.agent_context.TimelineSource}."""
 
     def __init__(
         self,
@@ -45,7 +45,11 @@ class TimelineCollector:
         context: DoorContext,
         wall_ns: Callable[[], int],
     ) -> None:
-        """@param recorder: None in a client agent."""
+        """
+        Prepare to collect.
+
+        @param recorder: None in a client agent.
+        """
         self._recorder = recorder
         self._pools = pools
         self._routing = routing
@@ -54,10 +58,12 @@ class TimelineCollector:
         self._wall_ns = wall_ns
 
     def own(self, authorizer: Authorizer, limit: int) -> Deferred[ServerTimeline]:
+        """Return what this server has recorded, as far as a token may read it."""
         assert self._recorder is not None
         return self._context.slices.run(self._recorder.read(authorizer, limit))
 
     async def collect(self, request: TimelineRequest) -> Timeline:
+        """Return the timeline of a datacenter, from all its servers that respond."""
         request = replace(request, datacenter=request.datacenter or self._datacenter)
         servers, this_server = servers_in(self._pools.lan.core.members, self._datacenter), as_server(self._context)
         if this_server is None:

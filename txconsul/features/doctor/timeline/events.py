@@ -8,9 +8,9 @@ from typing import NamedTuple
 
 from txconsul.api.methods.acl import filters
 from txconsul.basics.steps import Steps
+from txconsul.basics.wording import join_names
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.long_reads import in_steps
-from txconsul.features.doctor.rules.wording import join_names
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time
 from txconsul.records.health import PASSING, SERF_HEALTH
@@ -34,7 +34,11 @@ _MEMBER_WORDS = {MEMBER_JOINED: ("joined", GOOD), MEMBER_FAILED: ("failed", WARN
 
 
 class MemberTransition(NamedTuple):
-    """@ivar time: in ns since 1970."""
+    """
+    A change of a member.
+
+    @ivar time: in ns since 1970.
+    """
 
     time: int
     kind: str

@@ -49,6 +49,7 @@ class FindingHistory:
     """
 
     def __init__(self) -> None:
+        """Begin without findings."""
         self.lasting: dict[str, _Period] = {}
         self.ended: deque[_Period] = deque(maxlen=ENDED_MAX)
         self._examined_at = 0

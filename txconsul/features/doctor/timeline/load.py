@@ -15,6 +15,7 @@ class LoadHistory:
     """The load of this server. @ivar points: the oldest first."""
 
     def __init__(self, metrics: Metrics) -> None:
+        """Begin without points."""
         self._metrics = metrics
         self._calls, self._errors = metrics.counter("rpc.request"), metrics.counter("requests.failed")
         self._commits = metrics.sample("raft.commitTime")

@@ -65,7 +65,11 @@ class TimelineRecorder(Service, Observer):
         signs: Callable[[], Collection[Hashable]],
         examine: Callable[[], Awaitable[Diagnosis]],
     ) -> None:
-        """@param signs: returns the signs of trouble that this server sees without asking others."""
+        """
+        Begin without events.
+
+        @param signs: returns the signs of trouble that this server sees without asking others.
+        """
         self._server = server
         self._wall_ns = server.leader.wall
         self._consensus = consensus
@@ -113,7 +117,7 @@ class TimelineRecorder(Service, Observer):
         self._restores.append(self._event(timeline.RESTORE, "A snapshot was restored", WARNING))
 
     def on_event(self, pool: GossipPool, event: Event) -> None:
-        """See L{txconsul.agent.pools.pools.Pools.listen}."""
+        """Record a change of a member; see L{txconsul.agent.pools.pools.Pools.listen}."""
         if pool is not self._pool or not isinstance(event, MemberEvent) or event.kind not in _MEMBER_KINDS:
             return
         now, member = self._wall_ns(), event.member

@@ -10,7 +10,6 @@ A native service needs the data of a built-in proxy. It counts as one that has t
 
 from __future__ import annotations
 
-import typing
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
@@ -20,6 +19,7 @@ from twisted.internet.defer import CancelledError, Deferred
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
+from txconsul.agent.ca_rotation.local_renewals import ConnectedEnvoy
 from txconsul.agent.local.catalog_diff import registration_token
 from txconsul.agent.local.local_state import LocalState
 from txconsul.agent.tokens.agent_tokens import AgentTokens
@@ -39,21 +39,6 @@ from txconsul.features.envoy.resources.kinds.sidecar import Sidecar
 from txconsul.metrics.entrances import Entrance
 from txconsul.metrics.jobs import NoJob
 from txconsul.records.operator.entrances import NO_ROUTE
-
-
-class ConnectedEnvoy(typing.Protocol):
-    """
-    The stream of one Envoy.
-
-    @ivar id: of its proxy's registration.
-    @ivar node: for a proxy without an agent, the name of its node in lower case; otherwise empty.
-    """
-
-    id: str
-    node: str
-
-    def outdated_since(self) -> float:
-        """Return the time of the oldest change that Envoy was not sent; infinite if it has no configuration."""
 
 
 class RegisteredProxies(Service):

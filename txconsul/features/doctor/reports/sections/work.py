@@ -10,10 +10,10 @@ from msgspec.structs import replace
 
 from txconsul.agent.agent_warnings import AgentWarnings
 from txconsul.agent.stored.items import StoredItems
+from txconsul.api.methods.operator.datacenter_links import replication_of_jobs
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.door.authorizer import Authorizer
 from txconsul.features.doctor.reports.reporter import ROWS_MAX, ReportRequest, ReportSection, Sign, present_signs
-from txconsul.features.doctor.rules.datacenters import replication_of_jobs
 from txconsul.language.duration import SECOND
 from txconsul.records.operator.client_problems import REMOVED_AGENT
 from txconsul.records.operator.datacenter_links import NOTHING_TO_COPY, ReplicationState

@@ -10,6 +10,7 @@ from txconsul.api.methods.catalog import reads
 from txconsul.api.methods.mesh import config_entries
 from txconsul.basics.steps import Steps
 from txconsul.configuration.definitions.sidecar import SUFFIX
+from txconsul.connect.gateway_instances import exposes_servers
 from txconsul.connect.proxies.proxy_config import upstream_settings
 from txconsul.features.envoy.proxies.gateway_queries import remote_mesh_gateways
 from txconsul.features.envoy.proxies.kinds.mesh_gateway_peering import collect_peering
@@ -18,7 +19,7 @@ from txconsul.features.envoy.proxies.service_queries import config_entry, servic
 from txconsul.features.envoy.resources.config_snapshot import Proxy
 from txconsul.features.envoy.resources.kinds.gateway_clusters import ServiceSubsets
 from txconsul.features.envoy.resources.kinds.mesh_gateway import MeshGateway
-from txconsul.features.envoy.resources.kinds.wan_federation import ExposedServers, exposes_servers
+from txconsul.features.envoy.resources.kinds.wan_federation import ExposedServers
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.config_entry.requests import ConfigEntryQuery
 from txconsul.records.config_entry.resolver import ServiceResolverConfigEntry, ServiceResolverSubset

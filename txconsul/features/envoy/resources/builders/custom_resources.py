@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from txconsul.connect.proxies.envoy_protobuf import CLUSTER, LISTENER, Message
 from txconsul.connect.proxies.errors import BadSetting
-from txconsul.connect.rbac.forwarded_callers import REMOVE_HEADER
+from txconsul.features.envoy.resources.builders.filters import REMOVE_HEADER
 from txconsul.features.envoy.resources.builders.inbound import Inbound, inbound_filter_chain
 from txconsul.features.envoy.resources.builders.secrets import UpstreamTLS, upstream_tls
 from txconsul.features.envoy.resources.called_clusters import clusters_named_in

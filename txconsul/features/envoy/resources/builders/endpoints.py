@@ -13,6 +13,7 @@ from collections.abc import Sequence
 from operator import add
 
 from txconsul.basics.steps import Steps
+from txconsul.connect.gateway_instances import host_and_port
 from txconsul.connect.proxies.admin_address import AdminAddress
 from txconsul.connect.proxies.envoy_protobuf import ENDPOINT, Message, declare, duration, prebuilt
 from txconsul.connect.proxies.errors import BadSetting
@@ -149,20 +150,6 @@ def fixed_endpoint(cluster: str, target: Message, *fallbacks: Message) -> Messag
 def load_assignment(cluster: str, *groups: list[Message]) -> Message:
     """Return Envoy's C{ClusterLoadAssignment}, with a priority for each group."""
     return {"cluster_name": cluster, **priority_fields(groups)}
-
-
-def host_and_port(instance: CheckServiceNode, *, use_wan: bool) -> tuple[str, int]:
-    """The address of an instance, or else that of its node, and the port there."""
-    node, service = instance.node, instance.service
-    assert node is not None
-    assert service is not None
-    if not use_wan:
-        return service.address or node.address, service.port
-    node_host = (node.tagged_addresses or {}).get("wan") or node.address
-    tagged = (service.tagged_addresses or {}).get("wan")
-    if tagged is None or not (tagged.address or tagged.port):
-        return service.address or node_host, service.port
-    return tagged.address or node_host, tagged.port or service.port
 
 
 def _endpoint(instance: CheckServiceNode, host: str, port: int, group: Instances) -> Message:

@@ -10,7 +10,8 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from txconsul.connect.proxies.envoy_protobuf import Message, duration, typed
+from txconsul.connect.proxies.envoy_protobuf import Message, declare, duration, typed
+from txconsul.connect.rbac.forwarded_callers import HEADER
 from txconsul.features.envoy.resources.access_logs import filter_access_logs
 from txconsul.features.envoy.resources.builders.config_source import config_source
 from txconsul.features.envoy.resources.builders.path_normalization import (
@@ -154,3 +155,16 @@ def normalization_fields(rules: RequestNormalizationMeshConfig) -> Message:
         "path_with_escaped_slashes_action": rules.path_with_escaped_slashes_action or None,
         "common_http_protocol_options": {"headers_with_underscores_action": underscores} if is_restricted else None,
     }
+
+
+declare(
+    """
+HeaderMutation = envoy.extensions.filters.http.header_mutation.v3.HeaderMutation: 1 mutations Mutations
+Mutations: 1 request_mutations HeaderMutationRule*
+HeaderMutationRule: 1 remove
+"""
+)
+#: Runs after the intentions, for services that are not to see who has called through a mesh gateway.
+REMOVE_HEADER = envoy_filter(
+    "http.header_mutation", "HeaderMutation", mutations={"request_mutations": [{"remove": HEADER}]}
+)

@@ -14,11 +14,11 @@ from msgspec.structs import replace
 from txconsul.connect.ca.root_records import active_closing_mark
 from txconsul.connect.envoy_validation import changed_header_problem
 from txconsul.connect.proxies.envoy_protobuf import Message, encode, prebuilt
-from txconsul.connect.rbac.forwarded_callers import REMOVE_HEADER
 from txconsul.connect.rbac.policies import denial_reason, denying_other_domains, rbac_rules, without_requirements
 from txconsul.features.envoy.resources.builders.allowed_certificates import allowed_ids, allows_any
 from txconsul.features.envoy.resources.builders.ambiguous_certificates import ambiguity_filters
 from txconsul.features.envoy.resources.builders.filters import (
+    REMOVE_HEADER,
     envoy_filter,
     http_connection_manager,
     normalization_fields,

@@ -10,15 +10,11 @@ Source: Envoy's documentation of path normalization, and of configuring it as an
 from __future__ import annotations
 
 from txconsul.connect.proxies.envoy_protobuf import Message, declare, typed
+from txconsul.connect.rbac.restricted_paths import HAS_DOT_SEGMENT
 from txconsul.features.envoy.resources.output import Output
 from txconsul.records.config_entry.mesh import RequestNormalizationMeshConfig
 
 declare("HttpRBAC: 6 rules_stat_prefix")
-
-_SEPARATOR = "/|%2f|%5c"
-_DOT_SEGMENT = rf"(?is).*(?:{_SEPARATOR})(?:\.|%2e){{2}}(?:(?:{_SEPARATOR}|;|%3b).*)?"
-#: Envoy's permission that matches such a request.
-HAS_DOT_SEGMENT = {"url_path": {"path": {"safe_regex": {"regex": _DOT_SEGMENT}}}}
 
 
 def mesh_normalization(out: Output) -> RequestNormalizationMeshConfig:

@@ -14,7 +14,7 @@ from enum import IntEnum
 from typing import NamedTuple
 
 from txconsul.basics.steps import Steps
-from txconsul.features.envoy.resources.builders.endpoints import host_and_port
+from txconsul.connect.gateway_instances import host_and_port
 from txconsul.features.envoy.resources.builders.upstreams import ResolvedUpstream
 from txconsul.features.envoy.resources.kinds.original_destination import canonical_ip
 from txconsul.features.envoy.resources.output import Output

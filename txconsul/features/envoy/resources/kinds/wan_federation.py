@@ -12,6 +12,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from txconsul.basics.steps import Steps
+from txconsul.connect.gateway_instances import exposes_servers
 from txconsul.connect.proxies.proxy_config import GatewaySettings
 from txconsul.features.envoy.resources.builders.clusters import Cluster
 from txconsul.features.envoy.resources.builders.endpoints import Instances
@@ -19,7 +20,6 @@ from txconsul.features.envoy.resources.builders.listeners import usable_server_n
 from txconsul.features.envoy.resources.kinds.gateway_clusters import add_gateway_cluster
 from txconsul.features.envoy.resources.output import Output
 from txconsul.records.catalog.nodes import CheckServiceNode
-from txconsul.records.catalog.services import NodeService
 
 
 class ExposedServers(NamedTuple):
@@ -44,11 +44,6 @@ class ServerRoute(NamedTuple):
     def stat_prefix(self, listener: str, here: str) -> str:
         """The name of its statistics, at a listener in a datacenter."""
         return f"mesh_gateway_{'local_server' if self.datacenter == here else 'remote'}.{listener}.{self.datacenter}"
-
-
-def exposes_servers(gateway: NodeService | None) -> bool:
-    """Whether a mesh gateway carries the traffic between the servers of datacenters."""
-    return gateway is not None and (gateway.meta or {}).get("consul-wan-federation") == "1"
 
 
 def add_server_clusters(
