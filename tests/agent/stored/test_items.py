@@ -230,7 +230,7 @@ class ItemTests(LoggingTestCase):
         self.put("b", b"kept")
         self.pass_hours(100)
         self.start()
-        self.stored.on_checked.append(lambda: self.stored.keep_confirmed("test", "b"))
+        self.stored.on_checked.listen(lambda: self.stored.keep_confirmed("test", "b"))
         self.pass_hours(70)
         self.stored.set_owners("test", "a", ["web"])
         self.settle()

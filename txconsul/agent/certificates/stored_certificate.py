@@ -53,8 +53,8 @@ class StoredCertificate:
         self._requested_with = self._settings()
         #: What was saved last, unless it was deleted.
         self._saved: SignedResponse | None = None
-        stored.on_late_contact.append(self._save_again)
-        stored.on_checked.append(lambda: stored.keep_confirmed(_KIND, ""))
+        stored.on_late_contact.listen(self._save_again)
+        stored.on_checked.listen(lambda: stored.keep_confirmed(_KIND, ""))
 
     def _settings(self) -> _RequestSettings:
         subject, authorities = self._subject, "".join(sorted(self._tls.introduction().authorities))

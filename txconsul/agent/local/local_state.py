@@ -198,7 +198,6 @@ class LocalState:
     @ivar node_in_sync: the catalog has the node's own addresses and metadata.
     @ivar on_service_added: called after the registration of a service; C{on_service_removed}: after its removal.
     @ivar on_tags_synced: called when the catalog has got the new tags of a service.
-    @ivar service_changed: called with the ID of each service that is added, replaced or removed.
     @ivar initial_statuses: of the checks that may keep the catalog's status until their first result, by id.
     """
 
@@ -207,19 +206,23 @@ class LocalState:
         self.discard_output = discard_output
         self._rng = rng
         self._watchers: dict[str, set[Callable[[], object]]] = {}
+        self._listeners: list[Callable[[str], object]] = []
         self._deferred_ids: dict[str, None] | None = None
         self.services: LocalEntries[LocalService] = LocalEntries(lambda entry: "")
         self.checks: LocalEntries[LocalCheck] = LocalEntries(lambda entry: entry.check.service_id)
         self.node_in_sync = False
         self.on_service_added: Callable[[str], object] = lambda id: None
         self.on_tags_synced: Callable[[str], object] = lambda id: None
-        self.service_changed: Callable[[str], object] = lambda id: None
         self.on_service_removed: Callable[[NodeService], object] = lambda service: None
         self._sends_at_once = False
         #: A heap of each check's C{deferred_until} with its ID. Some no longer apply.
         self._output_times: list[tuple[float, str]] = []
         self.initial_statuses: dict[str, str] = {}
         self._on_status_kept: Callable[[str], object] = lambda id: None
+
+    def listen(self, listener: Callable[[str], object]) -> None:
+        """Call a function with the ID of each service that is added, replaced or removed."""
+        self._listeners.append(listener)
 
     # ---- reading ----
 
@@ -274,7 +277,8 @@ class LocalState:
         if before is not None and before.withdrawn:
             entry.withdrawn, entry.in_sync = True, False
         self.on_service_added(service.id)
-        self.service_changed(service.id)
+        for listener in self._listeners:
+            listener(service.id)
         self._notify(service.id)
 
     def tags_synced(self, entry: LocalService) -> None:
@@ -288,7 +292,8 @@ class LocalState:
         entry = self.services.get(id)
         if entry is not None and not entry.deleted:
             entry.deleted, entry.in_sync = True, False
-            self.service_changed(id)
+            for listener in self._listeners:
+                listener(id)
             self._notify(id)
             self.on_service_removed(entry.service)
 

@@ -68,7 +68,6 @@ class Telemetry(Service):
     Ends an interval at each multiple of ten seconds of the wall clock, and sends it to all streams and sinks.
 
     @ivar metrics: the instruments.
-    @ivar listeners: called just before each interval ends, with that time in seconds since 1970.
     """
 
     def __init__(
@@ -88,7 +87,7 @@ class Telemetry(Service):
         self._sinks = sinks
         self.jobs = [sink.job for sink in sinks]
         self.metrics = metrics
-        self.listeners: list[Callable[[int], object]] = []
+        self._listeners: list[Callable[[int], object]] = []
         self._clock = clock
         self._now_utc = now_utc
         self._collector_callbacks = [] if collector_callbacks is None else collector_callbacks
@@ -98,6 +97,10 @@ class Telemetry(Service):
         self._collecting_since: float | None = None
         #: Total duration of the garbage collections, in nanoseconds.
         self.collected_ns = 0
+
+    def listen(self, listener: Callable[[int], object]) -> None:
+        """Call a function just before each interval ends, with that time in seconds since 1970."""
+        self._listeners.append(listener)
 
     def startService(self) -> None:
         """Start the intervals."""
@@ -131,7 +134,7 @@ class Telemetry(Service):
             reported = tuple(self.metrics.statsd_metrics())
             for sink in self._sinks:
                 sink.send(reported)
-        for listener in self.listeners:
+        for listener in self._listeners:
             listener(next_start)
         finished_interval = self.metrics.roll(next_start)
         if self._followers:

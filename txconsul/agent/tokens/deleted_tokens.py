@@ -48,7 +48,7 @@ class DeletedTokens(Service):
         self._ask = ask
         self._datacenter = datacenter
         self._verifying: Deferred[None] | None = None
-        stored.on_checked.append(self._start_verifying)
+        stored.on_checked.listen(self._start_verifying)
 
     def stopService(self) -> None:
         super().stopService()

@@ -24,6 +24,7 @@ from txconsul.agent.stored.items import StoredItems, secret_hash
 from txconsul.agent.stored.owners import TOKENS_MAX, ItemOwners
 from txconsul.agent.stored.unconfirmed import TRY_SECONDS, UnconfirmedItems
 from txconsul.agent.tokens.former_tokens import TOKEN_KIND, FormerTokens
+from txconsul.basics.event_source import EventSource
 from txconsul.basics.steps import Steps
 
 #: The least seconds between two rounds of L{StoredTokens.to_verify}. They follow the checks of the cluster, which come
@@ -52,7 +53,7 @@ class TokenPermissions(msgspec.Struct, frozen=True):
 class StoredTokens:
     """
     @ivar cached: returns the permissions of a token that the resolver has, unless they may just be changing.
-    @ivar on_refused: they delete what else is stored for a token.
+    @ivar on_refused: its listeners delete what else is stored for a token.
     @ivar on_used: called when stored permissions apply, since no server has resolved a token.
     @ivar on_checked: see L{StoredItems}.
     """
@@ -66,7 +67,7 @@ class StoredTokens:
         clock: IReactorTime,
     ) -> None:
         self.cached: Callable[[str], TokenPermissions | None] = lambda secret: None
-        self.on_refused: list[Callable[[str], Deferred[None]]] = []
+        self.on_refused: EventSource[[str], Deferred[None]] = EventSource()
         self.on_used: Callable[[], object] = lambda: None
         self.on_checked = stored.on_checked
         self.clock = clock
@@ -84,8 +85,9 @@ class StoredTokens:
         self._verified_at = -inf
         stored.on_dropped(TOKEN_KIND, lambda item: self._dropped.add(item.key))
         owners.listen(self._store_cached)
-        stored.on_services_removed.append(owners.call_listeners)  # their tokens may be former ones now
-        stored.on_checked += [former_tokens.delete_unneeded, self._confirm_current]
+        stored.on_services_removed.listen(owners.call_listeners)  # their tokens may be former ones now
+        stored.on_checked.listen(former_tokens.delete_unneeded)
+        stored.on_checked.listen(self._confirm_current)
 
     @property
     def seconds_to_try(self) -> float:
@@ -151,7 +153,7 @@ class StoredTokens:
         """Delete a token that a server has refused. Apply that only after the Deferred has fired."""
         deleted = [
             self._stored.delete(TOKEN_KIND, secret_hash(secret)),
-            *[delete(secret) for delete in self.on_refused],
+            *self.on_refused.notify(secret),
         ]
         return DeferredList(deleted, consumeErrors=True).addCallback(lambda _: None)
 

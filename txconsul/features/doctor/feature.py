@@ -122,7 +122,7 @@ class _DoctorParts:
 
         restored = RestoredObjects(server.context, server.ca_plugins, basic.environment.now_utc)
         restored.setServiceParent(server)
-        server.on_restore.append(restored.snapshot_restored)
+        server.on_restore.listen(restored.snapshot_restored)
         syncs, wall_ns = server.consensus.recent_syncs, basic.environment.wall_ns
         return [
             RaftSection(server.context, cluster.pools, syncs, self._primaries.choices, wall_ns),
@@ -171,9 +171,9 @@ class _DoctorParts:
                 server.context, server.consensus, cluster.pools.lan, examiner.signs, examiner.examine_alone
             )
             recorder.setServiceParent(server)
-            server.on_restore.append(recorder.snapshot_restored)
+            server.on_restore.listen(recorder.snapshot_restored)
             cluster.pools.listen(recorder.on_event)
-            basic.telemetry.listeners.append(recorder.on_interval)
+            basic.telemetry.listen(recorder.on_interval)
         context = self._requests.context
         return TimelineCollector(recorder, cluster.pools, cluster.routing, context, basic.environment.wall_ns)
 

@@ -56,9 +56,10 @@ class StoredLeaves:
         self._unconfirmed = unconfirmed
         self._tokens = tokens
         if tokens is not None:
-            tokens.on_refused.append(self._delete_token)
-        stored.on_checked += [owners.forget_removed, self._confirm_current]
-        stored.on_late_contact.append(owners.call_listeners)
+            tokens.on_refused.listen(self._delete_token)
+        stored.on_checked.listen(owners.forget_removed)
+        stored.on_checked.listen(self._confirm_current)
+        stored.on_late_contact.listen(owners.call_listeners)
         stored.on_first_cluster = owners.call_listeners  # those that the servers' root has signed are stored again
 
     @property

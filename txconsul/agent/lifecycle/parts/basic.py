@@ -119,7 +119,7 @@ class BasicParts:
         )
         addresses = (*configuration.http_addresses, *configuration.https_addresses, *configuration.grpc_addresses)
         self._socket_files = SocketFiles([one.path for one in addresses if one.path], stores.files, self.warnings)
-        self.telemetry.listeners.append(lambda _: self.compare_files())
+        self.telemetry.listen(lambda _: self.compare_files())
         metrics.gauges(lambda: runtime_gauges(self.telemetry, environment.memory_blocks))
         metrics.gauges(self.job_registry.gauges)
         if configuration.telemetry.enable_host_metrics:

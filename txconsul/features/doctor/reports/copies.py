@@ -49,7 +49,7 @@ class CopyAnnouncer:
         """Subscribe to the name conflicts of a gossip pool."""
         self._pool = pool
         self._announced_at = -inf
-        pool.on_conflict.append(self._on_conflict)
+        pool.on_conflict.listen(self._on_conflict)
 
     def _on_conflict(self, conflict: NameConflict) -> None:
         now = self._pool.clock.seconds()
@@ -76,7 +76,7 @@ class CopyFinder:
         #: By node ID: the first living member that had it.
         self._names: dict[str, str] = {}
         self._results: SharedResults[list[str]] = SharedResults(pool.clock, lambda _: RESULT_SECONDS, 2 * PING_SECONDS)
-        pool.on_conflict.append(lambda seen: self._add_claim(seen.other.name, (seen.other.address, seen.other.name)))
+        pool.on_conflict.listen(lambda seen: self._add_claim(seen.other.name, (seen.other.address, seen.other.name)))
 
     def on_member(self, member: Member, is_present: bool) -> None:
         """

@@ -72,10 +72,10 @@ class RegisteredProxies(Service):
         self._last_tokens: dict[str, tuple[str, bool]] = {}
         self._streams: dict[str, list[Queries]] = {}
         self._running: dict[str, _ProxyQueries] = {}
+        local.listen(self._review)
 
     def startService(self) -> None:
         super().startService()
-        self._local.service_changed = self._review
         self._review_all()
 
     def stopService(self) -> None:
@@ -136,7 +136,6 @@ class RegisteredProxies(Service):
 
     def _review(self, id: str) -> None:
         """Start, update or end the queries of a service."""
-        self._proxy_tokens.service_changed(id)
         is_kept = self._is_kept(id)
         if not is_kept:
             self._last_tokens.pop(id, None)
