@@ -1,7 +1,8 @@
 """
 Consul, built anew in Python on Twisted. This is where its parts are; docs/internals/tour.md has more.
 
-  - The plugin for C{twist} is C{tap}, and the program is C{cli}. Both start an agent, which C{agent.lifecycle} builds.
+  - The plugin for C{twist} is C{tap}, and the program is C{cli}. Both start an agent, which C{assembly} puts together
+    from its core in C{agent} and the C{features}, such as the doctor and Envoy.
   - Gossip: C{swim} detects failures, C{serf} adds tags and events, and C{gossip} runs both over UDP and TCP.
   - Raft: C{raft} is the algorithm. C{raft.runner} runs it, with C{storage} for the disk and C{rpc.raft} for TCP. Its
     log changes the C{state}. C{leader} has the jobs that only the leader does.

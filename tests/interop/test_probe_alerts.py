@@ -2,7 +2,7 @@
 
 from tests.agent.cluster.probed import ProbeTestCase, refuse
 from tests.interop.alert_rules import assert_rule_tests_pass, firing
-from txconsul.features.doctor.reports import probes
+from txconsul.agent import read_probe
 from txconsul.providers.builtin_ca import BuiltinCA
 from txconsul.testing import MemoryCluster
 
@@ -16,9 +16,9 @@ class AlertTests(ProbeTestCase):
         """A test for promtool. The first scrape starts the probes that take long."""
         series = []
         for agent in agents or self.cluster.agents.values():
-            self.cluster.advance(probes.RESULT_SECONDS)
+            self.cluster.advance(read_probe.RESULT_SECONDS)
             self.get(agent, "agent/metrics?format=prometheus")
-            self.cluster.advance(probes.PROBE_SECONDS)
+            self.cluster.advance(read_probe.PROBE_SECONDS)
             started = self.cluster.clock.now
             lines = self.get(agent, "agent/metrics?format=prometheus").text.splitlines()
             self.assertLess(self.cluster.clock.now - started, 1)

@@ -1,1 +1,1 @@
-"""The services of C{ports.grpc} and C{ports.grpc_tls} beside xDS, for Consul Dataplane and Consul on Kubernetes."""
+"""The services of C{ports.grpc} and C{ports.grpc_tls} that are not about Envoy, as Consul on Kubernetes uses them."""

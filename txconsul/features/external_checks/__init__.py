@@ -1,1 +1,1 @@
-"""Runs the checks of nodes without an agent. It is loaded only with C{external_checks.enabled}."""
+"""Runs the checks of nodes without an agent. Without C{external_checks.enabled}, only C{feature} is loaded."""

@@ -14,7 +14,7 @@ from txconsul.cli.commands.apply.record_format import RECORDS
 from txconsul.cli.objects.datacenter_client import ClusterClient
 
 
-class SetMemory:
+class LastRuns:
     """
     The records that a run has read.
 

@@ -10,7 +10,7 @@ from txconsul.cli.commands.apply.comparison import SetComparison, compare
 from txconsul.cli.commands.apply.directory import SetDirectory
 from txconsul.cli.commands.apply.findings import Findings, ProblemKind, kind_of
 from txconsul.cli.commands.apply.kinds.table import SET_KINDS
-from txconsul.cli.commands.apply.last_runs import SetMemory
+from txconsul.cli.commands.apply.last_runs import LastRuns
 from txconsul.cli.commands.apply.objects import ObjectID, Objects, SetChange, SetKind, SetObject, SetScope, Unreadable
 from txconsul.cli.commands.apply.options import RunOptions
 from txconsul.cli.commands.apply.record_update import RecordUpdate, check_permissions, plan_updates
@@ -56,27 +56,27 @@ def prepare(
 
     @raise RunStopped: a record cannot be read.
     """
-    memory = SetMemory(cluster, options)
+    last_runs = LastRuns(cluster, options)
     owners = tuple(filter(None, (options.owner, options.adopt_from)))
     stored, unlisted = read_stored(cluster, SetScope(owners, files.key_prefix, files.objects), progress)
-    stored = memory.with_claims(stored, files, findings)
+    stored = last_runs.with_claims(stored, files, findings)
     listed = [SetChange(one, None) for one in files.objects.values() if one.kind not in unlisted]
     for one in files.objects.values():
         if reason := unlisted.get(one.kind):
             problem = ProblemKind.PERMISSION if reason == DENIED else ProblemKind.INVALID
             findings.refuse(problem, f"{one.file}: {one.kind.PLURAL} cannot be read: {reason}")
-    for kind, record in memory.own.items():
+    for kind, record in last_runs.own.items():
         if options.prune and kind in unlisted and record.versions:
             findings.warnings.append(f"the set has {kind.PLURAL} that cannot be pruned: {unlisted[kind]}")
     # Lists leave out what the token may not read. Such an object must not count as missing.
     readable = _permitted(cluster, listed, lambda one: one.target.kind.permissions(one.target, "read"), findings)
     wanted = {one.target.id: one.target for one in readable}
-    comparison = compare(wanted, stored, memory.has_existed, options, findings)
+    comparison = compare(wanted, stored, last_runs.has_existed, options, findings)
     if not options.allow_mass_delete and any(change.is_deletion for change in comparison.changes):
         for folder in files.empty_folders:
             findings.refuse(ProblemKind.DELETION, f"{folder}: {_EMPTY_FOLDER}")
     _check_changes(cluster, comparison.changes, findings, progress)
-    updates = plan_updates(memory, files, stored, comparison, unlisted, findings)
+    updates = plan_updates(last_runs, files, stored, comparison, unlisted, findings)
     if cluster.has_acls and not options.is_dry:
         _permitted(cluster, comparison.changes, _permissions_to_write, findings)
         check_permissions(cluster, updates, findings)

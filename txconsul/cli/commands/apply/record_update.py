@@ -13,7 +13,7 @@ from txconsul.cli.commands.apply.comparison import SetComparison
 from txconsul.cli.commands.apply.directory import SetDirectory
 from txconsul.cli.commands.apply.findings import Findings, ProblemKind, RunStopped
 from txconsul.cli.commands.apply.kinds.keys import KEYS
-from txconsul.cli.commands.apply.last_runs import SetMemory, lacks_record
+from txconsul.cli.commands.apply.last_runs import LastRuns, lacks_record
 from txconsul.cli.commands.apply.objects import Objects, SetChange, SetKind
 from txconsul.cli.commands.apply.record import LastRun
 from txconsul.cli.commands.apply.record_format import OBJECTS_MAX, RecordedVersion, digest_of, receipt_key
@@ -84,7 +84,7 @@ class RecordUpdate:
 
 
 def plan_updates(
-    memory: SetMemory,
+    last_runs: LastRuns,
     files: SetDirectory,
     stored: Objects,
     comparison: SetComparison,
@@ -94,7 +94,7 @@ def plan_updates(
     """Return the updates of the records that are out of date, or whose objects change, in their order."""
     updates = []
     forgotten = {one.id for one in comparison.forgotten}
-    for kind, record in memory.own.items():
+    for kind, record in last_runs.own.items():
         if kind in unlisted:
             continue
         changes = [change for change in comparison.changes if change.target.kind is kind]
@@ -106,7 +106,7 @@ def plan_updates(
             key_prefix = files.key_prefix
             may_be_hidden = key_path(key_prefix) in record.datacenter.filtered
             _check_key_prefix(record, key_prefix, recorded.keys() - seen.keys() - named, findings)
-            if (former := memory.former.get(kind)) and (moved := named & former.versions.keys()):
+            if (former := last_runs.former.get(kind)) and (moved := named & former.versions.keys()):
                 # This comes first, or that set's -prune could delete a key of this one.
                 rest = {digest: version for digest, version in former.versions.items() if digest not in moved}
                 updates.append(RecordUpdate(kind, former, rest, []))

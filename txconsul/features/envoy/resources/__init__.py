@@ -1,4 +1,1 @@
-"""
-Computes Envoy's configuration as a proxy of the mesh: pure functions from the proxy's state to Envoy's resources (layer
-1).
-"""
+"""Computes Envoy's configuration as a proxy of the mesh: pure functions from the proxy's state to its resources."""
