@@ -2,8 +2,8 @@
 Finds the values in config entries that Envoy would reject.
 
 Such entries are refused before they reach Raft. They may be stored all the same, by Consul or an earlier release, so
-L{txconsul.features.envoy.resources} uses the same functions to leave these values out. Each function returns the first problem,
-starting with the name of the field, or an empty string.
+L{txconsul.features.envoy.resources} uses the same functions to leave these values out. Each function returns the first
+problem, starting with the name of the field, or an empty string.
 
 Source: the validation rules in Envoy's API reference, and its documentation of custom headers.
 """

@@ -1,9 +1,9 @@
 """
 The JSON web tokens that intentions require, as conditions of Envoy's role based access control.
 
-The filter of L{txconsul.features.envoy.resources.builders.jwt_providers} refuses nothing. It stores the claims of each valid token
-as metadata, under the name of the provider that has verified it. So without that provider, no request meets a
-condition.
+The filter of L{txconsul.features.envoy.resources.builders.jwt_providers} refuses nothing. It stores the claims of each
+valid token as metadata, under the name of the provider that has verified it. So without that provider, no request meets
+a condition.
 
 Source: Consul's documentation of C{service-intentions} entries; Envoy's API reference.
 """

@@ -1,5 +1,6 @@
 """
-The data of L{tests.features.envoy.resources.test_entry_fields}: a small mesh, and entries in which each field can have an effect.
+The data of L{tests.features.envoy.resources.test_entry_fields}: a small mesh, and entries in which each field can have
+an effect.
 """
 
 import json

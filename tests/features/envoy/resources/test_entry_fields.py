@@ -1,10 +1,11 @@
 """
 Every field of every config entry takes effect, is refused, or is named in the log.
 
-A cluster in memory runs a proxy of each kind. Each field of the examples in L{tests.features.envoy.resources.example_entries} is
-removed or given another value. It passes if that changes Envoy's resources or one of the other results, if the log
-names it, or if it is refused as a feature of Consul Enterprise. A refusal for another reason proves nothing: a field
-can be validated and still be ignored. The tests of each feature show that the effect is the right one.
+A cluster in memory runs a proxy of each kind. Each field of the examples in
+L{tests.features.envoy.resources.example_entries} is removed or given another value. It passes if that changes Envoy's
+resources or one of the other results, if the log names it, or if it is refused as a feature of Consul Enterprise. A
+refusal for another reason proves nothing: a field can be validated and still be ignored. The tests of each feature show
+that the effect is the right one.
 """
 
 import json

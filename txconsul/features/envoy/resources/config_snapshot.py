@@ -1,5 +1,6 @@
 """
-The state from which a proxy's configuration is computed. Each kind adds its own, in L{txconsul.features.envoy.resources.kinds}.
+The state from which a proxy's configuration is computed. Each kind adds its own, in
+L{txconsul.features.envoy.resources.kinds}.
 """
 
 from __future__ import annotations

@@ -20,9 +20,9 @@ The removal of a listener does not wait for clusters either. But a gateway's TCP
 with another service it is a new listener. Envoy keeps the port open only if one response has both the removal and the
 new listener. So both wait for the clusters, until the caller ends that with L{Deltas.is_replacement_overdue}.
 
-The rules for HTTP are resources of their own (see L{txconsul.features.envoy.resources.builders.intention_filters}), which wait for
-nothing. Without them a filter chain denies all requests, so rejected rules are removed. No other rules are ever
-removed: Envoy unsubscribes from them when their last filter chain has drained.
+The rules for HTTP are resources of their own (see L{txconsul.features.envoy.resources.builders.intention_filters}),
+which wait for nothing. Without them a filter chain denies all requests, so rejected rules are removed. No other rules
+are ever removed: Envoy unsubscribes from them when their last filter chain has drained.
 
 A rejected listener is first sent without optional access logs, since their file or format may be the cause. JWT
 providers and headers that Envoy rejects are replaced: see L{txconsul.features.envoy.resources.rejected_values}.
