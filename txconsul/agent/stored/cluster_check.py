@@ -102,22 +102,26 @@ class ClusterCheck(Service):
         pause = min(CHECK_SECONDS, self._stored.limits.max_age / 10)
         if not self._server_ids():
             self._stored.drop_expired()
-        elif (roots := await self._read_roots()) is None:
+        elif (marks := await self._read_marks()) is None:
             self._stored.drop_expired()
             pause = min(pause, RETRY_SECONDS)
         else:
             met_at, self._met_at = self._clock.seconds() if self._met_at is None else self._met_at, None
-            self._stored.note_cluster(ClusterMarks(roots, tuple(sorted(self._server_ids()))), met_at)
+            self._stored.note_cluster(marks, met_at)
         if self.running and len(self._stored):
             now = self._clock.seconds()
             self._due_at = min(self._due_at, now + pause) if self._due_at > now else now + pause
             self._alarm.set(self._due_at)
 
-    async def _read_roots(self) -> tuple[str, ...] | None:
-        """Return the IDs of the roots, which are none without a mesh; None if no server has them yet."""
+    async def _read_marks(self) -> ClusterMarks | None:
+        """Return the marks of the present servers' cluster; None if it has a mesh, but no server has the roots yet."""
         request = DCSpecificRequest(datacenter=self._datacenter, options=QueryOptions(allow_stale=True))
         try:
-            roots = (await call_method(self._ask, ca.roots, request, Context())).value.roots
+            mesh = (await call_method(self._ask, ca.roots, request, Context())).value
         except TxconsulError as error:
-            return () if ca.ConnectDisabled.text in str(error) else None
-        return tuple(sorted([root.id for root in roots])) if roots else None
+            return ClusterMarks(servers=self._servers()) if ca.ConnectDisabled.text in str(error) else None
+        roots = tuple(sorted([root.id for root in mesh.roots or ()]))
+        return ClusterMarks(roots, self._servers(), mesh.trust_domain) if roots else None
+
+    def _servers(self) -> tuple[str, ...]:
+        return tuple(sorted(self._server_ids()))

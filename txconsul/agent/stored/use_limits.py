@@ -94,7 +94,7 @@ class UseLimits:
         """Record the present cluster. Its servers that are down stay known, since they may be the first to return."""
         if self.cluster is not None and self.cluster.is_same_cluster(cluster):
             servers = (*cluster.servers, *[id for id in self.cluster.servers if id not in cluster.servers])
-            cluster = ClusterMarks(cluster.roots, tuple(sorted(servers[:SERVERS_MAX])))
+            cluster = ClusterMarks(cluster.roots, tuple(sorted(servers[:SERVERS_MAX])), cluster.trust_domain)
         self.cluster = cluster
 
     def note_removal(self, service: NodeService) -> None:
