@@ -41,6 +41,7 @@ class LastingEnvoy:
 
     @ivar incoming: the name of the secret that verifies its callers.
     @ivar roots: the certificates in that secret; C{chain}: its own.
+    @ivar has: the resources of its latest stream.
     """
 
     def __init__(self, cluster, agent, id, token, listeners=None):
@@ -55,7 +56,7 @@ class LastingEnvoy:
         if self._call is not None and not self._call.ended.called:
             return
         calling = Calling(self._id, self._listeners)
-        hear = calling.received
+        hear, self.has = calling.received, calling.envoy.has
         calling.received = lambda message: (hear(message), self._keep(calling.envoy.has[SECRET]))[0]
         self._call = call = SingleCall(PATH, "agent", calling.begin, [("x-consul-token", self.token)])
         call.ended.addErrback(lambda _: None)

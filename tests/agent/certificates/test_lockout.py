@@ -15,7 +15,7 @@ from tests.cli.invoking import FakeAgent, answer, invoke
 from txconsul.agent.pools.tags import BUILD
 from txconsul.cli.commands.mesh import ca_rotation
 from txconsul.connect.ca.signing import new_key
-from txconsul.connect.proxies.envoy_protobuf import SECRET
+from txconsul.connect.proxies.envoy_protobuf import LISTENER, SECRET
 from txconsul.features.envoy.xds_stream import XDSStream
 from txconsul.records.mesh.closing_mark import closing_mark
 from txconsul.serf.queries import SerfQueries
@@ -67,6 +67,16 @@ class OneDatacenterTests(LockoutTestCase):
         self.ca("replace-key")
         self.cluster.advance(5)
         self.assertEqual((envoy.incoming, len(envoy.roots)), (name, 2))
+
+    def test_outgoingConnectionsClosed(self):
+        """A drop changes the listener of an upstream, so that Envoy drains calls to instances with old certificates."""
+        self.register(self.client, "web", Proxy={"Upstreams": [{"DestinationName": "db", "LocalBindPort": 9000}]})
+        envoy = LastingEnvoy(self.cluster, self.client, "web-sidecar-proxy", ROOT)
+        self.ca("replace-key")
+        self.cluster.advance(40)
+        before = envoy.has[LISTENER]["db:127.0.0.1:9000"]
+        self.ca("distrust")
+        self.assertNotEqual(envoy.has[LISTENER]["db:127.0.0.1:9000"], before)
 
     def test_twoKeys(self):
         """One C{distrust} drops the roots of two replacements."""

@@ -11,6 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from simulation.agents_tls import openssl_time
 from tests import slow
+from tests.agent.certificates.lockout import LOCK_OUT, run_ca
 from txconsul.agent.local.config_entry_merging import ServiceEntries
 from txconsul.agent.mesh.subscription_values import SubscriptionReader
 from txconsul.cli.proxy.local_agent import ProxyAgent
@@ -98,6 +99,21 @@ class ProxyTests(SynchronousTestCase):
         customer.transport.write(data)
         self.cluster.advance(seconds)
         return customer
+
+    @slow
+    def test_droppedRoots(self) -> None:
+        """A drop of old roots ends a call to an instance that has left the catalog and does not close it."""
+        db, _ = self.both()
+        customer = self.visit(b"hello")
+        self.cluster.result(db.stopService())
+        self.assertEqual((run_ca(self, self.cluster, self.agent, *LOCK_OUT).status, customer.lost), (0, True))
+
+    def test_callAfterDrop(self) -> None:
+        """A connection from after a drop of old roots works."""
+        run_ca(self, self.cluster, self.agent, *LOCK_OUT)
+        self.both()
+        customer = self.visit(b"hello")
+        self.assertEqual((customer.heard, customer.lost), (b"HELLO", False))
 
     def test_reaches(self) -> None:
         """All data is transmitted in both directions; if one side ends, so does the other."""

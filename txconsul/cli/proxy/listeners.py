@@ -21,6 +21,7 @@ from txconsul.cli.proxy.local_agent import ProxyAgent
 from txconsul.cli.proxy.metrics import Traffic
 from txconsul.cli.proxy.relay import AcceptedRelay, AcceptedTLSRelay, RelayProtocol
 from txconsul.cli.proxy.settings import Public, UpstreamPort
+from txconsul.cli.proxy.upstream_connections import UpstreamConnections
 from txconsul.client.mesh.admission import CallerAdmission
 from txconsul.client.mesh.credentials import MeshCredentials
 from txconsul.client.mesh.dialing import dial_for_proxy
@@ -112,8 +113,15 @@ class OutboundForwarder:
     """Forwards the program's connections to a healthy instance of an upstream, by its resolver and splitter."""
 
     def __init__(
-        self, agent: ProxyAgent, admission: CallerAdmission, traffic: Traffic, upstream: UpstreamPort, rng: Random
+        self,
+        agent: ProxyAgent,
+        admission: CallerAdmission,
+        connections: UpstreamConnections,
+        traffic: Traffic,
+        upstream: UpstreamPort,
+        rng: Random,
     ) -> None:
+        self._connections = connections
         self._agent = agent
         self._traffic = traffic
         self._admission = admission
@@ -169,9 +177,11 @@ class OutboundForwarder:
         for instance in islice(instances, ATTEMPTS):
             try:
                 await dial_for_proxy(self._agent.network, credentials, instance, relay, self._upstream.seconds)
-                return relay
             except CannotDial as error:
                 failures.append(str(error))
+            else:
+                self._connections.add(relay, credentials.closing_mark)
+                return relay
         raise Unavailable("; ".join(failures) or "no healthy instances found")
 
     def _credentials(self, view: PlaneView) -> MeshCredentials:

@@ -18,6 +18,7 @@ from txconsul.cli.proxy.listeners import InboundForwarder, OutboundForwarder
 from txconsul.cli.proxy.local_agent import ProxyAgent
 from txconsul.cli.proxy.metrics import Traffic
 from txconsul.cli.proxy.settings import BuiltinProxySettings, Public, UpstreamPort, read_service
+from txconsul.cli.proxy.upstream_connections import UpstreamConnections
 from txconsul.client.mesh.admission import CallerAdmission
 from txconsul.client.mesh.connection_requirements import Requirements
 from txconsul.client.mesh.credentials import MeshIdentity
@@ -46,11 +47,13 @@ class _Arrived:
     What the agent has sent for a service so far. A listener stays open if that goes missing later.
 
     @ivar restrictions: see L{Requirements.restrictions}; None until the entries with defaults have arrived.
+    @ivar closing_mark: that of the latest roots.
     """
 
     def __init__(self, admission: CallerAdmission) -> None:
         self._admission = admission
         self.has_certificate = self.can_admit = False
+        self.closing_mark = 0
         self.restrictions: dict[str, object] | None = None
 
     def update(self) -> None:
@@ -58,7 +61,7 @@ class _Arrived:
         inbound = self._admission.inbound
         view = inbound.subscriber.view()
         with suppress(Unavailable):
-            inbound.identity.credentials(view, needs_defaults=False)
+            self.closing_mark = inbound.identity.credentials(view, needs_defaults=False).closing_mark
             self.has_certificate = True
         with suppress(Unavailable):
             self.restrictions = Requirements({}, *view.values(*inbound.identity.defaults)).restrictions()
@@ -95,6 +98,7 @@ class BuiltinProxy(MultiService):
         self._admission: CallerAdmission | None = None
         self._arrived: _Arrived | None = None
         self._ports: dict[_Port, tuple[IListeningPort, _Forwarder]] = {}
+        self._connections = UpstreamConnections()
         #: The listeners that could not be opened at the latest attempt.
         self._failing: set[_Port] = set()
         self._files = files
@@ -149,6 +153,7 @@ class BuiltinProxy(MultiService):
     def _on_update(self) -> None:
         assert self._arrived is not None
         self._arrived.update()
+        self._connections.close_before(self._arrived.closing_mark)
         if self._registration is not None:
             self._registration_changed(self._registration)
         else:
@@ -241,7 +246,12 @@ class BuiltinProxy(MultiService):
         metrics, service = self._metrics, settings.service
         needed: dict[_Port, _Forwarder] = {
             (admission, upstream): OutboundForwarder(
-                self._agent, admission, _upstream_traffic(metrics, service, upstream), upstream, self._rng
+                self._agent,
+                admission,
+                self._connections,
+                _upstream_traffic(metrics, service, upstream),
+                upstream,
+                self._rng,
             )
             for upstream in settings.upstreams
         }

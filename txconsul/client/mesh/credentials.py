@@ -34,7 +34,7 @@ class MeshCredentials:
 
     @ivar leaf: the certificate and its key as PEM, like C{roots}.
     @ivar expires_at: the end of the certificate, in seconds since 1970.
-    @ivar closing_mark: incoming connections whose handshake began with a lower one must be closed.
+    @ivar closing_mark: connections whose handshake began with a lower one must be closed.
     """
 
     def __init__(

@@ -75,7 +75,7 @@ LbEndpoint: 1 endpoint Endpoint, 2 health_status HealthStatus, 4 load_balancing_
 Endpoint: 1 address Address, 4 additional_addresses AdditionalAddress*
 
 Listener = envoy.config.listener.v3.Listener: 1 name, 2 address Address, 3 filter_chains FilterChain*,
-    9 listener_filters ListenerFilter*, 16 traffic_direction TrafficDirection,
+    6 metadata Metadata, 9 listener_filters ListenerFilter*, 16 traffic_direction TrafficDirection,
     20 connection_balance_config ConnectionBalanceConfig, 25 default_filter_chain FilterChain,
     33 additional_addresses AdditionalAddress*
 ConnectionBalanceConfig: 1 exact_balance ExactBalance

@@ -1,5 +1,5 @@
 """
-The I{closing mark}: a number that rises whenever old roots are dropped. Proxies then close their incoming connections.
+The I{closing mark}: a number that rises whenever old roots are dropped. Proxies then close their connections.
 
 It is at the end of the active root's name, because Consul's servers and agents store that field and pass it on.
 """

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from txconsul.basics.steps import Steps
+from txconsul.connect.ca.root_records import active_closing_mark
 from txconsul.connect.proxies.admin_address import AdminAddress, admin_address
 from txconsul.connect.proxies.proxy_config import ProxySettings, proxy_settings, unused_timeouts
 from txconsul.features.envoy.resources.access_logs import usable_access_logs
@@ -90,6 +91,7 @@ def make_proxy(
         envoy_api=envoy_api,
         dual_stack=dual_stack,
         has_sourced_metadata=bool(envoy_version) and satisfies(envoy_version, _WITH_SOURCED_METADATA),
+        closing_mark=active_closing_mark(roots.roots),
     )
     return Proxy(
         service=service,

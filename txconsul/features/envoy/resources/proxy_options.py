@@ -23,6 +23,7 @@ class ProxyOptions(Record, frozen=True):
     @ivar dual_stack: whether its agent is bound to an IPv6 address. Then the defaults are those of both families.
     @ivar has_sourced_metadata: whether Envoy is known to have C{sourced_metadata} in its rules. Such an Envoy logs a
         warning for each use of the older field C{metadata}.
+    @ivar closing_mark: that of the active root. It rises when old roots are dropped.
     @ivar tracing: the user's C{Tracing} for HTTP listeners. C{ConfigSnapshot.configure} sets it, and C{extensions}.
     """
 
@@ -37,5 +38,6 @@ class ProxyOptions(Record, frozen=True):
     envoy_api: EnvoyAPI = NOT_INSTALLED
     dual_stack: bool = False
     has_sourced_metadata: bool = False
+    closing_mark: int = 0
     tracing: Message | None = None
     extensions: Extensions | None = None

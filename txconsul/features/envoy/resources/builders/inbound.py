@@ -11,7 +11,6 @@ from collections.abc import Mapping, Sequence
 
 from msgspec.structs import replace
 
-from txconsul.connect.ca.root_records import active_closing_mark
 from txconsul.connect.envoy_validation import changed_header_problem
 from txconsul.connect.proxies.envoy_protobuf import Message, encode, prebuilt
 from txconsul.connect.rbac.policies import denial_reason, denying_other_domains, rbac_rules, without_requirements
@@ -112,7 +111,7 @@ def add_inbound_roots(
     """
     if protocol not in HTTP_LIKE:
         peers = [one for one in peers if allows_any(intentions, one.name, default_allow=out.options.default_allow)]
-    return add_roots(out, roots, peers, active_closing_mark(roots.roots))
+    return add_roots(out, roots, peers, out.options.closing_mark)
 
 
 def inbound_filter_chain(

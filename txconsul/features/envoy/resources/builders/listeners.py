@@ -62,6 +62,10 @@ def add_listener(
             "access_log": listener_access_logs(out.options.access_logs) + ([call_log.access_log()] if call_log else []),
             "connection_balance_config": {"exact_balance": {}} if exact_balance else None,
         }
+        # Any change outside the filter chains drains them all, and so ends calls to an instance with a stolen
+        # certificate. A listener with intentions has the mark in the name of its roots.
+        if out.options.closing_mark and not authorizes:
+            message["metadata"] = {"filter_metadata": {"txconsul": {"closing_mark": str(out.options.closing_mark)}}}
         out.add(LISTENER, message, authorizes=authorizes)
 
 
