@@ -126,6 +126,18 @@ class CommandTests(ObservingCase):
         names = [([one["SourceName"] for one in each["Unused"]], each["Uncertain"]) for each in found]
         self.assertEqual(names, [(["idle"], 1), ([], 1)])
 
+    def test_unusedAfterSilentDestination(self):
+        """An allow for all destinations is not unused if a silent one has lived within that time."""
+        self.begin()
+        self.intend("cron", "*")
+        self.wait(60)
+        self.register("batch")
+        self.cluster.advance(10)
+        self.ask("PUT", "/v1/agent/service/deregister/batch")
+        self.wait(30)
+        found = [self.command("intention", "observed", f"-unused={time}").out for time in ("50s", "20s")]
+        self.assertEqual([b"cron" in table for table in found], [False, True])
+
     def test_manyGaps(self):
         """Many instances without the setting are one line, and the command that follows it switches them on."""
         self.start()
@@ -219,4 +231,8 @@ class UnusedTests(SynchronousTestCase):
         intentions = [("web", "db"), ("web", "*")]
         self.assertEqual(self.unused(intentions), intentions)
         self.assertEqual(self.unused(intentions, destinations=[{}, {"Name": "api", "Gaps": ["x"]}]), intentions[:1])
-        self.assertEqual(self.unused(intentions, is_hidden=True), intentions[:1])
+        self.assertEqual(self.unused(intentions, hiding={"dc1"}), intentions[:1])
+
+    def test_hiddenElsewhere(self):
+        """An allow is not unused if the token may read its destination in only one of the datacenters."""
+        self.assertEqual(self.unused([("web", "db")], hiding={"dc2"}), [])

@@ -8,7 +8,7 @@ from txconsul.client import Client
 from txconsul.features.calls import listing, record
 from txconsul.features.calls.destination import LOST_SECONDS, STORE_SECONDS
 from txconsul.features.calls.record import KEPT_SECONDS, CallRecord
-from txconsul.records.mesh.call_constants import NOT_SET, PATH, REPORT_PATH
+from txconsul.records.mesh.call_constants import NO_INSTANCE, NOT_SET, PATH, REPORT_PATH
 from txconsul.records.mesh.calls import CallReport, SeenCall, WatchedInstance
 from txconsul.records.query import Context
 
@@ -98,6 +98,42 @@ class FaultTests(_RecordCase):
         self.cluster.advance(3)
         self.assertBegunAnew()
 
+    def test_briefSilentInstance(self):
+        """The life of an instance that never reports is unwatched time, also between two minutely reviews."""
+        self.begin()
+        self.wait(180)
+        for _ in range(2):
+            self.register("db", "brief")
+            self.cluster.advance(10)
+            self.ask("PUT", "/v1/agent/service/deregister/brief")
+            self.cluster.advance(10)
+        self.assertAlmostEqual(self.assertKept(), 20, delta=3)
+
+    def test_slowStart(self):
+        """The time before an instance is healthy and reports is not unwatched."""
+        self.begin()
+        self.wait(180)
+        service = {"Name": "db", "ID": "new", "Connect": {"Native": True}, "Port": 81, "Check": {"TTL": "1h"}}
+        self.ask("PUT", "/v1/agent/service/register", service)
+        self.wait(20)
+        self.ask("PUT", "/v1/agent/check/pass/service:new")
+        self.programs["new"] = "db", "client1"
+        self.call("new", "web")
+        self.assertEqual(self.assertKept(), 0)
+
+    def test_silentDestinationLeaves(self):
+        """A destination that has never reported is known only since its last instance left, also to a new leader."""
+        self.begin()
+        self.register("batch")
+        self.cluster.advance(10)
+        left = self.page()["Now"]
+        self.ask("PUT", "/v1/agent/service/deregister/batch")
+        self.wait(70)
+        self.restart("server1")
+        batch, _ = self.page()["Destinations"]
+        self.assertTrue(left <= batch["Since"] < self.page()["Now"])
+        self.assertEqual((batch["Gaps"], self.destination("batch")["Gaps"]), ([], [NO_INSTANCE]))
+
     def test_failedAgent(self):
         """An instance is a gap when its agent has failed."""
         self.begin()
@@ -173,6 +209,8 @@ class FaultTests(_RecordCase):
         with patch.object(CallRecord, "take", side_effect=AssertionError):
             self.report("db", "shop")
             self.wait(90)
+            for at in "client1", new.name:
+                self.assertIn(b"can't find method", self.ask("GET", PATH, at=at, status=500).body)
         self.assertEqual(self.errors, [])
         transfer(new)
         self.wait(30)

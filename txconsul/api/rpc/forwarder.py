@@ -26,6 +26,7 @@ from twisted.python.failure import Failure
 from txconsul import errors
 from txconsul.api.methods import peering
 from txconsul.api.methods.all_methods import METHODS
+from txconsul.api.methods.mesh.calls import observed_calls
 from txconsul.api.methods.mesh.config_entries import exported_services
 from txconsul.api.methods.operator import snapshot, status
 from txconsul.api.methods.operator.cluster import transfer_leader
@@ -44,6 +45,7 @@ from txconsul.metrics.metrics import Metrics
 from txconsul.records.base import Record
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.codec.gomsgpack import BadMessage
+from txconsul.records.mesh.call_constants import FIRST_RELEASE
 from txconsul.records.operator.snapshot_requests import Notices, SnapshotRequest
 from txconsul.records.query import Context, Relayed
 from txconsul.rpc.dialer import Peer
@@ -190,6 +192,8 @@ class Forwarder:
             waiting.wait()
             response = waiting.response
         else:
+            if method == observed_calls.name and server.release < FIRST_RELEASE:
+                server = self._newer_server(server, where, method)
             response = self._send_to(server, method, request, context)
             if where is _DATACENTER:
                 response.addErrback(failover.try_other_remotes, server, method, request, context, router.seconds())
@@ -201,6 +205,14 @@ class Forwarder:
             elif where is _SERVER:  # a blocking query goes on at another local server if this one has no path
                 response.addErrback(failover.try_alternative, {server.name}, method, request, context, router.seconds())
         return response
+
+    def _newer_server(self, older: RoutableServer, where: NextHop, method: str) -> RoutableServer:
+        """Return a server that knows observed calls. Without one, raise the error that C{older} would send and log."""
+        others = self._router.servers_of(older.datacenter) if where in (_SERVER, _DATACENTER) else []
+        for server in others:
+            if server.release >= FIRST_RELEASE and not self._router.is_suspected(server):
+                return server
+        raise error_from_message(HOP + str(errors.UnknownMethod(method)))
 
     def _check_age(self, response: object, server: RoutableServer) -> object:
         if type(response) is ReadResponse and response.last_contact > OLD_SECONDS and response.known_leader:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import cast
 
 from msgspec.structs import replace
 
@@ -14,13 +13,10 @@ from txconsul.door.door_context import DoorContext
 from txconsul.door.method_registry import call_method
 from txconsul.errors import NoLeader
 from txconsul.records.catalog.requests import DCSpecificRequest
+from txconsul.records.mesh.call_constants import FIRST_RELEASE
 from txconsul.records.mesh.calls import CallReceipt, CallReport
 from txconsul.records.query import Context
 from txconsul.rpc.router import RoutableServer, Router
-from txconsul.serf.server_members import ServerParts
-
-#: The first release whose servers know these reports. Older ones would log an error for each.
-_FIRST_RELEASE = (0, 17, 0)
 
 
 async def deliver(
@@ -47,4 +43,4 @@ async def deliver(
 
 
 def _knows_reports(server: RoutableServer) -> bool:
-    return cast(ServerParts, server).release >= _FIRST_RELEASE
+    return server.release >= FIRST_RELEASE

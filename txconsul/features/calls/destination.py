@@ -6,6 +6,7 @@ All times are seconds since 1970, by the leader's clock.
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from dataclasses import dataclass
 from math import inf
 from typing import NamedTuple
@@ -61,6 +62,7 @@ class StoredCalls(msgspec.Struct):
     since: int = 0
     unwatched: int = 0
     rows: list[tuple[str, str, str, bool, int, int]] = []
+    empty_since: int = 0
 
 
 class RowCount:
@@ -90,7 +92,8 @@ class InstanceReports:
     @ivar listed_at: when it was last seen in the catalog.
     @ivar silence: its unwatched seconds, less the watched ones after them.
     @ivar failed_at: since when its agent has failed; 0 if it has not.
-    @ivar is_awaited: it was healthy, and may still tell a new leader that it has missed nothing.
+    @ivar is_awaited: it was healthy and silent at the last review, so its later time counts unless a report covers it.
+    @ivar is_avoided: it has never reported, and was unhealthy or gone at the last review.
     @ivar has_watched: a report has had no problem.
     """
 
@@ -102,6 +105,7 @@ class InstanceReports:
     silence: float = 0.0
     failed_at: float = 0.0
     is_awaited: bool = False
+    is_avoided: bool = False
     has_watched: bool = False
 
 
@@ -111,6 +115,7 @@ class DestinationRecord:
 
     @ivar since: from then on its callers are known; 0 if they are not.
     @ivar unwatched: the sum of the short times since then in which an instance did not report.
+    @ivar empty_since: without a beginning: since when it has had no instance, and so no call; otherwise 0.
     @ivar instances: by their keys in the catalog.
     @ivar full_until: until then it is a gap, since it has had no room for a caller.
     @ivar is_urgent: its entry must be written before a report is confirmed.
@@ -120,7 +125,7 @@ class DestinationRecord:
 
     def __init__(self, all_rows: RowCount, now: float) -> None:
         """@param all_rows: counts those of all destinations."""
-        self.since, self.unwatched = 0, 0.0
+        self.since, self.unwatched, self.empty_since = 0, 0.0, 0
         self.rows: dict[CallerKey, CallerRow] = {}
         self.instances: dict[tuple[str, str], InstanceReports] = {}
         self.full_until = 0.0
@@ -144,7 +149,7 @@ class DestinationRecord:
         for row in self.rows.values():
             row.stored = row.last
         rows = [(*caller, row.count, row.last) for caller, row in self.rows.items()]
-        return StoredCalls(self.since, int(self.unwatched), rows)
+        return StoredCalls(self.since, int(self.unwatched), rows, self.empty_since)
 
     # ---- callers ----
 
@@ -170,7 +175,6 @@ class DestinationRecord:
             self.store_at = now
         for key in [key for key, instance in self.instances.items() if now - instance.listed_at > LOST_SECONDS]:
             if not (instance := self.instances.pop(key)).has_watched:
-                self._stop_awaiting(instance, instance.listed_at)
                 self._never_watched += instance.silence
         if self._never_watched > LOST_SECONDS:
             self.begin_anew()
@@ -188,8 +192,17 @@ class DestinationRecord:
 
     def begin_anew(self) -> None:
         """Note that an earlier call may be missing."""
-        self.is_urgent |= bool(self.since)
-        self.since, self.unwatched, self._never_watched = 0, 0.0, 0.0
+        self.is_urgent |= bool(self.since or self.empty_since)
+        self.since, self.unwatched, self._never_watched, self.empty_since = 0, 0.0, 0.0, 0
+
+    def note_catalog(self, keys: Collection[tuple[str, str]], now: float) -> None:
+        """Note which instances the catalog has, and count the last time of the silent ones that have left it."""
+        for key in self.instances.keys() - keys:
+            if not (instance := self.instances[key]).has_watched:
+                self.miss(instance, now, is_healthy=False, has_failed=False)
+        empty_since = 0 if keys or self.since else self.empty_since or int(now)
+        self.is_urgent |= empty_since != self.empty_since
+        self.empty_since = empty_since
 
     def hear(self, instance: InstanceReports, watched: WatchedInstance, now: float) -> None:
         """Note what an agent says of an instance."""
@@ -204,6 +217,13 @@ class DestinationRecord:
         self._lose(instance, began)
         instance.silence = max(instance.silence - (now - max(began, instance.counted_until)), 0.0)
         instance.counted_until, instance.failed_at, instance.is_awaited, instance.has_watched = now, 0.0, False, True
+        instance.is_avoided = False
+
+    def await_report(self, instance: InstanceReports, now: float) -> None:
+        """Note that a healthy instance may still tell a new leader that it has missed nothing."""
+        if instance.is_avoided:
+            instance.counted_until = now
+        instance.is_awaited, instance.is_avoided = True, False
 
     def miss(self, instance: InstanceReports, now: float, *, is_healthy: bool, has_failed: bool) -> None:
         """
@@ -211,21 +231,16 @@ class DestinationRecord:
 
         @param has_failed: whether its agent has. That time counts only if the agent turns out to have restarted.
         """
-        if is_healthy:
+        if is_healthy or instance.is_awaited:
             self._lose(instance, now)
-        else:
-            self._stop_awaiting(instance, now)
         if has_failed:
             instance.failed_at = instance.failed_at or instance.counted_until
-        instance.counted_until, instance.is_awaited = now, False
-
-    def _stop_awaiting(self, instance: InstanceReports, now: float) -> None:
-        if instance.is_awaited:
-            self._lose(instance, now)
+        instance.counted_until, instance.is_awaited = now, is_healthy
+        instance.is_avoided = not (is_healthy or has_failed or instance.has_watched)
 
     def _lose(self, instance: InstanceReports, until: float) -> None:
         """Count the time of an instance as unwatched, up to some moment."""
-        if (seconds := until - instance.counted_until) >= 1:
+        if (seconds := until - instance.counted_until) >= 1 and not instance.is_avoided:
             instance.silence, instance.counted_until = instance.silence + seconds, until
             self._add_unwatched(seconds, until)
             if instance.silence > LOST_SECONDS:

@@ -12,7 +12,7 @@ from txconsul.features.calls.destination import KEEP_SECONDS, CallerKey, CallerR
 from txconsul.features.calls.verdicts import ALLOWS_ALL, DestinationRules, IndexedEntry, effect_of
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time
-from txconsul.records.mesh.call_constants import DENIED, DEPENDS
+from txconsul.records.mesh.call_constants import DENIED, DEPENDS, NO_INSTANCE
 from txconsul.records.mesh.calls import (
     CallRehearsal,
     ObservedCall,
@@ -43,6 +43,11 @@ class DestinationReview:
     gaps: dict[str, list[tuple[str, str]]] = field(default_factory=dict)
     default_denies: set[bool | None] = field(default_factory=set)
 
+    @property
+    def since(self) -> int:
+        """From then on its callers are known; 0 if they are not."""
+        return (self.record.since or self.record.empty_since) if self.record else 0
+
 
 def list_calls(
     store: Store,
@@ -69,7 +74,9 @@ def list_calls(
         found = yield from review(name)
         yield from page.add_calls(name, found, may_read)
         is_hidden |= not may_read
-        if may_read and (name in named or found.instances or (found.record and found.record.since)):
+        if name in named and found.record and found.record.empty_since:
+            found.gaps[NO_INSTANCE] = []
+        if may_read and (name in named or found.instances or found.since):
             destinations.append(_destination(name, found, now, authorizer))
     else:
         last = ""
@@ -149,7 +156,7 @@ def _destination(name: str, review: DestinationReview, now: float, authorizer: A
     return ObservedDestination(
         name=name,
         instances=review.instances,
-        since=_time(max(record.since, now - KEEP_SECONDS)) if record and record.since else None,
+        since=_time(max(review.since, now - KEEP_SECONDS)) if review.since else None,
         unwatched_seconds=int(record.unwatched) if record else 0,
         gaps=tuple(_gap(reason, instances, authorizer) for reason, instances in gaps.items()),
         gap_counts={reason: len(instances) or review.instances for reason, instances in gaps.items()} or None,

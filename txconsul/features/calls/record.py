@@ -23,6 +23,7 @@ from txconsul.door.authorizer import Authorizer
 from txconsul.door.server_context import ServerContext, Term
 from txconsul.errors import TxconsulError
 from txconsul.features.calls.catalog import callers_of, peers_by_domain, serves, setting_problem
+from txconsul.features.calls.changes import ChangedDestinations
 from txconsul.features.calls.destination import (
     KEEP_SECONDS,
     LOST_SECONDS,
@@ -50,12 +51,14 @@ KEPT_SECONDS = 300
 SILENT_SECONDS = 2.5 * REPORT_SECONDS
 #: The entry of a destination without instances and callers is deleted after so many seconds.
 UNUSED_SECONDS = 86400
+#: The pause after the review of changed destinations, in seconds, and what each of their instances adds to it.
+_PAUSE_SECONDS, _PAUSE_PER_INSTANCE = 0.5, 0.0005
 _PROBLEM_CHARACTERS_MAX, _WRITES_AT_ONCE = 200, 8
 _FAILED = "the agent has failed"
 
 
 class CallRecord(Service):
-    """While this server leads: takes reports, answers queries, and reviews each destination once a minute."""
+    """While this server leads: takes reports, answers queries, and reviews the destinations."""
 
     jobs = NoJob("`intention observed` says how far the record reaches")
     _log = Logger("txconsul.leader")
@@ -64,6 +67,7 @@ class CallRecord(Service):
         self._server = server
         self._leadership: tuple[float, int] | None = None
         self._reviewing: Deferred[None] | None = None
+        self._following: Deferred[None] | None = None
         self._forget()
 
     def _forget(self) -> None:
@@ -90,11 +94,13 @@ class CallRecord(Service):
             self._kept_until = int(entry.value) if entry and entry.value.isdecimal() else 0
         self._is_outdated = is_restored
         self._reviewing = in_background(self._keep_reviewing(is_restored), self._log, "Cannot keep the record of calls")
+        self._following = in_background(self._review_changes(), self._log, "Cannot keep the record of calls")
 
     def stopService(self) -> None:
         """Stop the reviews. The memory is released unless this is only a restore."""
         super().stopService()
         cancel(self._reviewing)
+        cancel(self._following)
         if not self._server.status.is_leader:
             self._forget()
 
@@ -121,7 +127,7 @@ class CallRecord(Service):
         if (record := self._destinations.get(name)) is None and (stored := self._stored(name)) is not None:
             record = self._create(name)
             record.load(stored, self._took_over)
-            record.since, record.unwatched = stored.since, stored.unwatched
+            record.since, record.unwatched, record.empty_since = stored.since, stored.unwatched, stored.empty_since
             if self._is_outdated or self._took_over - self._watched_until(record) > STORE_SECONDS:
                 record.begin_anew()
         return record
@@ -255,7 +261,10 @@ class CallRecord(Service):
         record = self._find(name)
         review = DestinationReview(record)
         is_watched, is_blind = False, False
-        for key in store.tables.mesh_keys(name):
+        keys = store.tables.mesh_keys(name)
+        if record is not None:
+            record.note_catalog(keys, now)
+        for key in keys:
             yield
             if (service := store.catalog.service(*key)) is None:
                 continue
@@ -272,7 +281,7 @@ class CallRecord(Service):
                 is_healthy = not any(check.status == "critical" for check in store.catalog.instance(key).checks or ())
                 is_blind |= is_healthy
                 if is_healthy and self._may_report_late(instance, now):
-                    instance.is_awaited = True
+                    record.await_report(instance, now)
                 else:
                     record.miss(instance, now, is_healthy=is_healthy, has_failed=problem == _FAILED)
         if record is not None:
@@ -313,6 +322,29 @@ class CallRecord(Service):
                 await self._store_all(server.term)
             await deferLater(server.clock, REPORT_SECONDS)
 
+    async def _review_changes(self) -> None:
+        """Review each destination soon after it has changed, since an instance may live for less than a minute."""
+        server, changed = self._server, ChangedDestinations()
+        server.store.caches.append(changed)
+        try:
+            while True:
+                await changed.wait()
+                await deferLater(server.clock, 0)  # the store has not finished the write yet
+                instances = await server.slices.run(self._review_changed(changed.take()))
+                await deferLater(server.clock, _PAUSE_SECONDS + instances * _PAUSE_PER_INSTANCE)
+        finally:
+            server.store.caches.remove(changed)
+
+    def _review_changed(self, names: set[str]) -> Steps[int]:
+        """Review some destinations, which also get a record if they never report. Return the number of instances."""
+        instances = 0
+        for name in sorted(names):
+            yield
+            if self._find(name) is None:
+                self._create(name)
+            instances += (yield from self.review(name)).instances
+        return instances
+
     def _merge_restored(self) -> Steps[None]:
         """Add the snapshot's callers to the records in memory, which must then be written again."""
         for name, record in [*self._destinations.items()]:
@@ -326,7 +358,7 @@ class CallRecord(Service):
             review, now = (yield from self.review(name)), self.now()
             if (record := review.record) is not None:
                 record.forget_old(now)
-                if review.instances or record.rows:
+                if review.instances or record.rows or now - record.empty_since < KEEP_SECONDS:
                     record.used_at = now
         oldest = self.now() - SILENT_SECONDS
         self._nodes = {node: time for node, time in self._nodes.items() if time >= oldest}

@@ -11,7 +11,7 @@ from typing import Any
 from txconsul.cli.api_client import APIClient, ApiError, StatusError
 from txconsul.cli.command_call import Call
 from txconsul.errors import is_unknown_method
-from txconsul.records.mesh.call_constants import NOT_SET, PATH, SETTING
+from txconsul.records.mesh.call_constants import NO_INSTANCE, NOT_SET, PATH, SETTING
 
 #: Gaps with the same reason are one line if they concern more destinations than this.
 SEPARATE_GAPS_MAX = 3
@@ -28,6 +28,7 @@ class ReadCalls:
 
     @ivar errors: why a datacenter has not answered, by its name.
     @ivar now: the time of each one that has, in seconds since 1970.
+    @ivar hiding: those in which the token may not read all destinations.
     """
 
     def __init__(self, datacenters: list[str]) -> None:
@@ -37,7 +38,7 @@ class ReadCalls:
         self.destinations: list[Item] = []
         self.errors: dict[str, ApiError] = {}
         self.now: dict[str, float] = {}
-        self.is_hidden = False
+        self.hiding = set[str]()
 
     def read(self, client: APIClient, params: Mapping[str, str], body: Item | None = None) -> None:
         """Add all pages of all datacenters. @param body: a rehearsal."""
@@ -58,7 +59,8 @@ class ReadCalls:
         self.now[datacenter] = _seconds(page["Now"])
         self.calls += [{**one, "Datacenter": datacenter} for one in page["Calls"] or ()]
         self.destinations += [{**one, "Datacenter": datacenter} for one in page["Destinations"] or ()]
-        self.is_hidden |= page["Hidden"]
+        if page["Hidden"]:
+            self.hiding.add(datacenter)
 
     def age(self, item: Item, time: str) -> float:
         """Return the seconds since one of an item's times, by the clock of its leader."""
@@ -87,7 +89,7 @@ class ReadCalls:
         lines = [
             f"Calls in {name or 'this datacenter'} are not known: {_why(one)}" for name, one in self.errors.items()
         ]
-        lines += [_HIDDEN] if self.is_hidden else []
+        lines += [_HIDDEN] if self.hiding else []
         by_reason: dict[str, list[tuple[str, str, int]]] = {}
         for name, reason, text, count in self._gaps_of_destinations():
             by_reason.setdefault(reason, []).append((name, text, count))
@@ -104,7 +106,7 @@ class ReadCalls:
         """Yield the destination, the reason, the whole text and the number of instances."""
         served = {one["Name"] for one in self.destinations if one["Instances"] or "Since" in one}
         for name in sorted({one["Name"] for one in self.destinations} - served):
-            yield name, (reason := "there is no instance in the mesh, and no complete record"), reason, 0
+            yield name, NO_INSTANCE, NO_INSTANCE, 0
         for one in self.destinations:
             for reason, count in one.get("GapCounts", {}).items():
                 text = next((gap for gap in one["Gaps"] if gap.endswith(reason)), reason)

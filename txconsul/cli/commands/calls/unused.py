@@ -41,8 +41,8 @@ def unused_allows(found: ReadCalls, intentions: Sequence[Item], seconds: float, 
             doubted |= {one["Name"], _ANY}
         elif "Since" in one:
             complete |= {one["Name"], _ANY}
-    if found.is_hidden:
-        doubted.add(_ANY)
+    for datacenter in found.hiding:  # a policy can apply in some datacenters only
+        doubted |= complete - {one["Name"] for one in found.destinations if one["Datacenter"] == datacenter}
     known = set() if found.errors else complete - doubted
     candidates = [
         key for key, one in by_key.items() if _allows(one) and key not in used and destination.lower() in ("", key[2])
