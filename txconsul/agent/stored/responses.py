@@ -114,7 +114,7 @@ class StoredResponses:
         self._tried_at = -inf
         for kind in (MESH, DNS):
             items.on_dropped(kind, self._on_item_dropped)
-        items.on_services_removed.listen(self._on_services_removed)
+        items.listen_for_removals(self._on_services_removed)
         items.when_loaded().addCallback(lambda _: self._on_loaded(uses_dns))
 
     def _on_loaded(self, uses_dns: bool) -> None:

@@ -85,7 +85,7 @@ class StoredTokens:
         self._verified_at = -inf
         stored.on_dropped(TOKEN_KIND, lambda item: self._dropped.add(item.key))
         owners.listen(self._store_cached)
-        stored.on_services_removed.listen(owners.call_listeners)  # their tokens may be former ones now
+        stored.listen_for_removals(owners.call_listeners)  # their tokens may be former ones now
         stored.on_checked.listen(former_tokens.delete_unneeded)
         stored.on_checked.listen(self._confirm_current)
 
