@@ -20,6 +20,7 @@ class GuardedAppTests(SynchronousTestCase):
     def setUp(self):
         self.patch(guarded_app, "REVIEW_SECONDS", 0)
         self.inbound = Mock(has_outdated_intentions=lambda: False, subscriber=Mock(change_of=AsyncMock()))
+        self.inbound.calls.open = {}
         self.set_default(allow=True)
         self.connection = Mock(peer=ConnectedService(ServiceID("trust.consul", "dc1", "shop"), 1, b""), closing_mark=0)
         self.app, self.send = AsyncMock(), AsyncMock()

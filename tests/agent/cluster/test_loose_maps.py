@@ -205,7 +205,7 @@ UPSTREAM = {
 }
 PROXIES = {
     "sidecar": {**PROXY, **BOOTSTRAP},
-    "custom": {**CUSTOM, "envoy_suppress_envoy_headers": True},
+    "custom": {**CUSTOM, "envoy_suppress_envoy_headers": True, "txconsul_observe_calls": True},
     "gateway": GATEWAY,
 }
 PATCH = {

@@ -58,10 +58,11 @@ class RoutingTests(SynchronousTestCase):
     def test_everyRowAnswers(self) -> None:
         """Every method of every route returns a valid status."""
         asking = Asking()
+        need_whole_server = (b"snapshot", b"txconsul/verify-state", b"txconsul/mesh/calls", b"connect/ca/rotation")
         for route in ROUTES:
             for method in route.methods:
                 for rest in ("", "x", "%ff"):
-                    if route.path in (b"/v1/snapshot", b"/v1/txconsul/verify-state"):
+                    if route.path.removeprefix(b"/v1/") in need_whole_server:
                         continue  # tested elsewhere
                     verb = "GET" if method == "*" else method
                     answer = asking.raw(verb, route.path.decode() + (rest if route.path.endswith(b"/") else ""))

@@ -59,11 +59,11 @@ def distrust(call: Call) -> int:
     """
     Usage: txconsul connect ca distrust [options]
 
-      Waits until all agents have renewed their certificates, and then drops the CA's
-      old roots in all datacenters. Proxies close their open connections.
+      Waits until all agents have renewed their certificates, and then drops the
+      CA's old roots in all datacenters. Proxies close their open connections.
 
-      The exit status is 1 if nothing was dropped, and 2 if old certificates may still
-      work at those that the command names.
+      The exit status is 1 if nothing was dropped, and 2 if old certificates may
+      still work at those that the command names.
     """
     return _Lockout(call, call.client()).run()
 
