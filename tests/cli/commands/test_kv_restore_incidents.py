@@ -245,13 +245,15 @@ class ClockTests(IncidentTestCase):
         Carry out some steps, restore, and return the key's value or the refusal.
 
         @param steps: a number sets the error of the leader's clock, C{AT} is the requested time, C{RESTART} restarts
-            the server, and any other word is written to the key.
+            the server, C{SNAPSHOT} saves and restores one, and any other word is written to the key.
         """
         for step in steps.split():
             if step == "AT":
                 at = self.now()
             elif step == "RESTART":
                 self.restart(self.server, 600)
+            elif step == "SNAPSHOT":
+                self.write("snapshot", self.ask("GET", "snapshot").body)
             elif step.lstrip("-").isdigit():
                 self.server.wall_offset = int(step)
             else:
@@ -290,6 +292,10 @@ class ClockTests(IncidentTestCase):
     def test_restarts(self):
         """Restarts around the requested time do no harm."""
         self.assertEqual(self.restore_after("old RESTART good AT RESTART bad RESTART worse"), "good")
+
+    def test_restoredAndRestarted(self):
+        """A restart does no harm if it makes the history again from the log that follows a restored snapshot."""
+        self.assertEqual(self.restore_after("old SNAPSHOT good AT bad RESTART worse"), "good")
 
     def test_correctedAndRestarted(self):
         """A restart does not bring up a clock that was corrected before the last right write."""
