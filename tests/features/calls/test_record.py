@@ -123,15 +123,16 @@ class FaultTests(_RecordCase):
 
     def test_silentDestinationLeaves(self):
         """A destination that has never reported is known only since its last instance left, also to a new leader."""
-        self.begin()
+        self.start()
         self.register("batch")
         self.cluster.advance(10)
-        left = self.page()["Now"]
+        before = self.page()["Now"]
         self.ask("PUT", "/v1/agent/service/deregister/batch")
-        self.wait(70)
+        self.cluster.advance(3)
+        after = self.page()["Now"]
         self.restart("server1")
-        batch, _ = self.page()["Destinations"]
-        self.assertTrue(left <= batch["Since"] < self.page()["Now"])
+        (batch,) = self.page()["Destinations"]
+        self.assertTrue(before <= batch["Since"] <= after)
         self.assertEqual((batch["Gaps"], self.destination("batch")["Gaps"]), ([], [NO_INSTANCE]))
 
     def test_failedAgent(self):

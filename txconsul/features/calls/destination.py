@@ -192,8 +192,8 @@ class DestinationRecord:
 
     def begin_anew(self) -> None:
         """Note that an earlier call may be missing."""
-        self.is_urgent |= bool(self.since or self.empty_since)
-        self.since, self.unwatched, self._never_watched, self.empty_since = 0, 0.0, 0.0, 0
+        self.is_urgent |= bool(self.since)
+        self.since, self.unwatched, self._never_watched = 0, 0.0, 0.0
 
     def note_catalog(self, keys: Collection[tuple[str, str]], now: float) -> None:
         """Note which instances the catalog has, and count the last time of the silent ones that have left it."""
