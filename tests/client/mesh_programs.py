@@ -5,6 +5,8 @@ from types import SimpleNamespace
 from twisted.internet.error import ConnectError
 from twisted.internet.protocol import Factory, Protocol
 from twisted.logger import formatEvent, globalLogPublisher
+from twisted.web.resource import Resource
+from twisted.web.server import NOT_DONE_YET
 
 from tests.agent.cluster.memory_mesh import ACL, MeshTestCase
 from txconsul.client import Client, MeshClientEndpoint, MeshServerEndpoint
@@ -44,6 +46,22 @@ class Keeping(Factory):
     def buildProtocol(self, addr):
         self.made.append(super().buildProtocol(addr))
         return self.made[-1]
+
+
+class Page(Resource):
+    """Notes each request as its method, its scheme and the caller's port. Two paths give no response."""
+
+    isLeaf = True
+
+    def __init__(self, version):
+        self.version, self.seen = version, []
+
+    def render(self, request):
+        self.seen.append((request.method, request.getHeader("X-Forwarded-Proto"), request.getClientAddress().port))
+        if request.path == b"/drop":
+            request.transport.abortConnection()
+        request.setHeader("Version", self.version)
+        return b"" if request.path == b"/" else NOT_DONE_YET
 
 
 class ProgramsTestCase(MeshTestCase):

@@ -8,31 +8,14 @@ from twisted.internet.task import Cooperator
 from twisted.web.client import FileBodyProducer, ResponseNeverReceived
 from twisted.web.http_headers import Headers
 from twisted.web.iweb import IAgent
-from twisted.web.resource import Resource
-from twisted.web.server import NOT_DONE_YET, Site
+from twisted.web.server import Site
 from zope.interface.verify import verifyObject
 
 from tests import slow
-from tests.client.mesh_programs import ProgramsTestCase
+from tests.client.mesh_programs import Page, ProgramsTestCase
 from txconsul.client.web.twisted import MeshAgent
 
 URL = b"http://db.service.consul/"
-
-
-class Page(Resource):
-    """Notes each request as its method, its scheme and the caller's port. Two paths give no response."""
-
-    isLeaf = True
-
-    def __init__(self, version):
-        self.version, self.seen = version, []
-
-    def render(self, request):
-        self.seen.append((request.method, request.getHeader("X-Forwarded-Proto"), request.getClientAddress().port))
-        if request.path == b"/drop":
-            request.transport.abortConnection()
-        request.setHeader("Version", self.version)
-        return b"" if request.path == b"/" else NOT_DONE_YET
 
 
 class MeshAgentTests(ProgramsTestCase):

@@ -78,6 +78,23 @@ class OneDatacenterTests(LockoutTestCase):
         self.ca("distrust")
         self.assertNotEqual(envoy.has[LISTENER]["db:127.0.0.1:9000"], before)
 
+    def test_ownListenerChanged(self):
+        """A drop also changes the listener of C{envoy_listener_json}, which keeps its own metadata."""
+        own = {
+            "@type": LISTENER,
+            "name": "own",
+            "address": {"socket_address": {"address": "127.0.0.1", "port_value": 9000}},
+            "metadata": {"filter_metadata": {"team": {"name": "shop"}}},
+        }
+        upstream = {"DestinationName": "db", "LocalBindPort": 9000, "Config": {"envoy_listener_json": json.dumps(own)}}
+        self.register(self.client, "web", Proxy={"Upstreams": [upstream]})
+        envoy = LastingEnvoy(self.cluster, self.client, "web-sidecar-proxy", ROOT)
+        self.ca("replace-key")
+        self.cluster.advance(40)
+        self.assertNotIn("txconsul", str(envoy.has[LISTENER]["own"]))
+        self.ca("distrust")
+        self.assertRegex(str(envoy.has[LISTENER]["own"]), "shop.*closing_mark|closing_mark.*shop")
+
     def test_twoKeys(self):
         """One C{distrust} drops the roots of two replacements."""
         self.ca("replace-key")

@@ -5,16 +5,20 @@ from collections import Counter
 from pathlib import Path
 
 from tests import slow
+from tests.agent.certificates.lockout import LOCK_OUT, run_ca
+from tests.agent.cluster.memory_mesh import ACL
 from tests.client.mesh_programs import Greeter, Keeping, ProgramsTestCase
 from tests.client.simulated import ClientTestCase
 from txconsul.agent.mesh.subscription_values import SubscribedValue, SubscriptionReader
 from txconsul.api.http.request_dispatch import APIDispatcher
 from txconsul.client import Client, MeshClientEndpoint
 from txconsul.client.connection import Connection
+from txconsul.client.mesh.admission import CallerAdmission
 from txconsul.client.mesh.data_plane import UNUSED_SECONDS, UPGRADE_SECONDS, DataPlane, data_plane
 from txconsul.client.mesh.inbound import REVIEW_SECONDS
 from txconsul.client.mesh.subscribed import Subscribed
 from txconsul.client.mesh.subscriber import Subscriber
+from txconsul.client.mesh.upstream_connections import POLL_SECONDS
 from txconsul.records.mesh.subscriptions import DEFAULT_POLICY, INTENTIONS, LEAF, SUBSCRIPTIONS_MAX, MeshSubscription
 
 WITHOUT_STREAMS = {"http_config": {"block_endpoints": ["/v1/txconsul/mesh/"]}}
@@ -389,6 +393,15 @@ class OlderAgentTests(ClosingMixin, DataPlaneTestCase):
         self.assertWorks()
         self.assertRefused("Default behavior configured by ACLs", self.endpoint(source="other"))
         self.assertEqual(paths.count("/v1/agent/connect/authorize"), 2)
+
+    def test_droppedRoots(self):
+        """A caller closes a connection from before a drop of old roots, although it does not watch them."""
+        self.patch(CallerAdmission, "_close", lambda admission, transports: None)
+        self.serve()
+        caller = self.call()
+        run_ca(self, self.cluster, self.agent, *LOCK_OUT, token=ACL["tokens"]["agent"])
+        self.cluster.advance(POLL_SECONDS + 1)
+        self.assertTrue(caller.is_lost)
 
     def test_callerKeepsNoConnection(self):
         """With an agent that has no streams, a caller leaves no polling request running after it has connected."""

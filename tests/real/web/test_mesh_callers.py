@@ -161,6 +161,30 @@ class CallersTests(CallersTestCase):
             self.assertRaises(httpx.ReadError, self.by_async_httpx, WEB)
             self.assertEqual(len(self.web.requests), count, place)
 
+    def test_droppedRoots(self):
+        """An instance with an old certificate gets requests after a new root. After a drop, it gets none."""
+        runner, session = asyncio.Runner(), requests.Session()
+        session.mount(WEB, ConsulAdapter(**self.options))
+        blocking = httpx.Client(transport=ConsulTransport(**self.options))
+        awaited = httpx.AsyncClient(transport=AsyncConsulTransport(**self.options))
+        for close in runner.close, session.close, blocking.close, lambda: runner.run(awaited.aclose()):
+            self.addCleanup(close)
+
+        def is_served(get):
+            try:
+                return get(WEB, timeout=DEADLINE_SECONDS).status_code == 200
+            except NO_CONNECTION as error:
+                self.assertIn("CERTIFICATE_VERIFY_FAILED", str(error))
+                return False
+
+        callers = session.get, blocking.get, lambda *args, **more: runner.run(awaited.get(*args, **more))
+        config = {"Provider": "consul", "Config": {"PrivateKeyType": "ec", "PrivateKeyBits": 384}}
+        self.assertEqual(self.ask("PUT", "/v1/connect/ca/configuration", json.dumps(config)).status, 200)
+        self.assertEqual([*map(is_served, callers)], [True] * 3)
+        drop = {"RootID": self.ask("GET", "/v1/connect/ca/roots").json()["ActiveRootID"]}
+        self.assertEqual(self.ask("PUT", "/v1/connect/ca/distrust", json.dumps(drop)).status, 200)
+        self.comes(lambda: [*map(is_served, callers)], [False] * 3)
+
 
 class PatchedTests(CallersTestCase):
     if not (find_spec("gevent") and find_spec("eventlet")):

@@ -21,7 +21,6 @@ from txconsul.cli.proxy.local_agent import ProxyAgent
 from txconsul.cli.proxy.metrics import Traffic
 from txconsul.cli.proxy.relay import AcceptedRelay, AcceptedTLSRelay, RelayProtocol
 from txconsul.cli.proxy.settings import Public, UpstreamPort
-from txconsul.cli.proxy.upstream_connections import UpstreamConnections
 from txconsul.client.mesh.admission import CallerAdmission
 from txconsul.client.mesh.credentials import MeshCredentials
 from txconsul.client.mesh.dialing import dial_for_proxy
@@ -29,6 +28,7 @@ from txconsul.client.mesh.instances import InstanceGroup, rows_in
 from txconsul.client.mesh.polling import CACHED
 from txconsul.client.mesh.subscriber import PlaneView, Subscriber
 from txconsul.client.mesh.upstream import MeshUpstream
+from txconsul.client.mesh.upstream_connections import UpstreamConnections
 from txconsul.connect.proxies.unsupported_listeners import OUTBOUND
 from txconsul.errors import Unavailable
 from txconsul.language.ip_addresses import LOOPBACK_IPV4, LOOPBACK_IPV6

@@ -18,10 +18,10 @@ from txconsul.cli.proxy.listeners import InboundForwarder, OutboundForwarder
 from txconsul.cli.proxy.local_agent import ProxyAgent
 from txconsul.cli.proxy.metrics import Traffic
 from txconsul.cli.proxy.settings import BuiltinProxySettings, Public, UpstreamPort, read_service
-from txconsul.cli.proxy.upstream_connections import UpstreamConnections
 from txconsul.client.mesh.admission import CallerAdmission
 from txconsul.client.mesh.connection_requirements import Requirements
 from txconsul.client.mesh.credentials import MeshIdentity
+from txconsul.client.mesh.upstream_connections import UpstreamConnections
 from txconsul.connect.proxies.unsupported_listeners import DEFAULTS_UNKNOWN, INTENTIONS_UNKNOWN
 from txconsul.errors import InvalidRequest, Unavailable
 from txconsul.language.host_port import join_address

@@ -55,6 +55,10 @@ class RelayProtocol(Protocol):
             self.counter.count += len(data)
             self._other.transport.write(data)
 
+    def abortConnection(self) -> None:
+        """Close the connection at once."""
+        self.transport.abortConnection()
+
     def connectionLost(self, reason: Failure = connectionDone) -> None:
         """See L{Protocol}. The other connection still sends its pending bytes."""
         self._lost = True

@@ -18,6 +18,7 @@ from txconsul.client.mesh.instances import InstanceGroup
 from txconsul.client.mesh.polling import read_instances
 from txconsul.client.mesh.subscriber import PlaneView, Subscriber
 from txconsul.client.mesh.upstream import Destination, MeshUpstream, Targets, behind_gateway
+from txconsul.client.mesh.upstream_connections import CallerConnections
 from txconsul.client.reads import Consistency, ReadOptions
 from txconsul.client.services import Instance
 from txconsul.system.reactor_types import IReactor
@@ -62,6 +63,7 @@ class MeshClientEndpoint(ServiceEndpoint):
         self._upstream = MeshUpstream(service, Random(), tag=tag, datacenter=datacenter, near=near, routing=routing)
         self._source = MeshIdentity(source)
         self._subscriber = Subscriber(client._connection)
+        self._connections = CallerConnections(client._connection, self._source)
 
     async def _find_instances(self) -> tuple[Iterator[Instance], Dial]:
         subscriber, upstream = self._subscriber, self._upstream
@@ -90,7 +92,8 @@ class MeshClientEndpoint(ServiceEndpoint):
         return Destination(self._service, InstanceGroup(()))
 
     async def _dial_as(self, credentials: MeshCredentials, instance: Instance, factory: IProtocolFactory) -> IProtocol:
-        protocol = await dial_instance(self._client.network, credentials, instance, factory, self._timeout)
+        network = self._client.network
+        protocol = await dial_instance(network, self._connections, credentials, instance, factory, self._timeout)
         self._upstream.warn_of_ignored_entries(self._subscriber.view())
         return protocol
 

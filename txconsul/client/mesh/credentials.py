@@ -52,8 +52,7 @@ class MeshCredentials:
         self.requirements = Requirements(*entries)
         self.leaf = (leaf["CertPEM"].encode(), leaf["PrivateKeyPEM"].encode())
         self.roots = "\n".join(root["RootCert"] for root in roots["Roots"] or ()).encode()
-        active: Mapping[str, Any] = next((root for root in roots["Roots"] or () if root.get("Active")), {})
-        self.closing_mark = closing_mark(active.get("Name", ""))
+        self.closing_mark = closing_mark_of(roots)
         self.uri = leaf["ServiceURI"]
         self.trust_domain = roots["TrustDomain"].lower()
         try:
@@ -110,6 +109,11 @@ class MeshCredentials:
             raise PermissionDenied(f"{peer} answers instead of {expected.path()}")
 
 
+def closing_mark_of(roots: Mapping[str, Any]) -> int:
+    """Return the closing mark of the active root in the agent's response."""
+    return next((closing_mark(root.get("Name", "")) for root in roots["Roots"] or () if root.get("Active")), 0)
+
+
 def _outgoing(identity: Identity, requirements: Requirements, date: float | None) -> OutgoingTLS:
     return OutgoingTLS(identity, "", requirements.limits(OUTBOUND), now=date)
 
@@ -128,7 +132,8 @@ class MeshIdentity:
     """
     The subscriptions for the credentials of one service. Servers, callers and proxies of a process share their values.
 
-    @ivar defaults: those of C{proxy-defaults} and C{service-defaults}, which are among the C{keys}.
+    @ivar defaults: those of C{proxy-defaults} and C{service-defaults}, which are among the C{keys}, like C{roots}
+        and C{leaf}.
     """
 
     def __init__(self, service: str, proxy_id: str = "", now_utc: Callable[[], float] | None = None) -> None:
@@ -140,8 +145,9 @@ class MeshIdentity:
         """
         self.service = service
         self._now_utc = now_utc
-        self._leaf = MeshSubscription(kind=kinds.LEAF, name=service, proxy_id=proxy_id)
-        self._basic = MeshSubscription(kind=kinds.ROOTS), self._leaf, MeshSubscription(kind=kinds.MESH, name="mesh")
+        self.leaf = MeshSubscription(kind=kinds.LEAF, name=service, proxy_id=proxy_id)
+        self.roots = MeshSubscription(kind=kinds.ROOTS)
+        self._basic = self.roots, self.leaf, MeshSubscription(kind=kinds.MESH, name="mesh")
         self.defaults = (
             MeshSubscription(kind=kinds.PROXY_DEFAULTS, name="global"),
             MeshSubscription(kind=kinds.SERVICE_DEFAULTS, name=service),
@@ -159,7 +165,7 @@ class MeshIdentity:
         else:
             values = [*view.values(*self._basic), *(view.subscribe(key).value or NO_ENTRY for key in self.defaults)]
         make = partial(MeshCredentials, self.service, network=view.plane.connection.network)
-        credentials = view.derived(self._leaf, make, *values)
+        credentials = view.derived(self.leaf, make, *values)
         if self.has_ended(credentials):
             cause = f"the agent is away: {view.plane.absence}" if view.plane.absence else "the agent has no new one"
             raise UnusableCertificate(f"the certificate of {self.service} has ended, and {cause}")

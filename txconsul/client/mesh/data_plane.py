@@ -117,7 +117,7 @@ class DataPlane:
         """Undo L{hold}."""
         for key in keys:
             self.subscriptions[key].holders -= 1
-        self._end_unused(self.runtime.seconds() - UNUSED_SECONDS)
+        self._end_unused(self.runtime.seconds() - UNUSED_SECONDS if self.callers else inf)
 
     def add_caller(self, connection: Connection) -> None:
         """From any thread: count a client among the callers until it is closed."""

@@ -14,25 +14,40 @@ from twisted.python.failure import Failure
 
 from txconsul.client.mesh.credentials import MeshCredentials
 from txconsul.client.mesh.transport import CheckedTransport, PeerCheck, SharedContextFactory
+from txconsul.client.mesh.upstream_connections import CallerConnections
 from txconsul.client.services import Instance
 from txconsul.connect.ca.certificate_parsing import uris_of
-from txconsul.errors import TxconsulError
+from txconsul.errors import TxconsulError, Unavailable
 from txconsul.interfaces import INetwork
 from txconsul.net.dialing import CannotDial, DialTarget, OutgoingTLS, TLSOptions, as_go_error, dial, factory_for
 
 
 async def dial_instance(
-    network: INetwork, credentials: MeshCredentials, instance: Instance, factory: IProtocolFactory, seconds: float
+    network: INetwork,
+    connections: CallerConnections,
+    credentials: MeshCredentials,
+    instance: Instance,
+    factory: IProtocolFactory,
+    seconds: float,
 ) -> IProtocol:
     """
     Connect an application's protocol with mutual TLS, by Twisted's transport. The protocol is made only if the other
     side has proved to be the instance's service.
 
+    @param connections: gets the connection, and closes it when old roots are dropped.
     @raise CannotDial: it has not, or there is no connection.
     """
     assert credentials.outgoing is not None
     target = DialTarget(instance.address, instance.port)
-    check = _ServerCheck(partial(_verify, credentials, instance), factory)
+
+    def verify(transport: CheckedTransport) -> None:
+        _verify(credentials, instance, transport)
+        transport.on_lost = connections.release
+        connections.add(transport, credentials.closing_mark)
+        if not transport.is_usable:
+            raise Unavailable("old roots were dropped during the handshake")
+
+    check = _ServerCheck(verify, factory)
     wrapper = _DialingFactory(credentials.outgoing, factory, check, network.clock)
 
     def connect(target: DialTarget, wrapper: IProtocolFactory) -> Deferred[None]:

@@ -6,6 +6,7 @@ Source: RFC 8446, section 5.1: the header of a record ends with the length of it
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any
 
 from OpenSSL import SSL
@@ -68,8 +69,11 @@ class CheckedTransport(TLSMemoryBIOProtocol):
     record by record. The connection is not read while anything waits, which limits that to two reads.
 
     This is not Twisted's C{BufferingTLSTransport}, which drops the last small writes of a producer when it closes.
+
+    @ivar on_lost: gets this transport when the connection is lost, before its protocol does.
     """
 
+    on_lost: Callable[[CheckedTransport], None] | None = None
     transport: Any
     wrappedProtocol: Any
 
@@ -232,4 +236,6 @@ class CheckedTransport(TLSMemoryBIOProtocol):
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
         self._unread, self._check = b"", None  # the check refers to this object: break the cycle
+        if self.on_lost is not None:
+            self.on_lost(self)
         super().connectionLost(reason)

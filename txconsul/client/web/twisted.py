@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
 from typing import Any
@@ -23,14 +23,15 @@ from zope.interface import implementer
 
 from txconsul.client import Client, Instance
 from txconsul.client.endpoint import TIMEOUT, NoInstance
+from txconsul.client.mesh.credentials import MeshIdentity
 from txconsul.client.mesh.descriptions import client_on
 from txconsul.client.mesh.dialing import dial_instance
 from txconsul.client.mesh.ssl_contexts import MeshDestination
+from txconsul.client.mesh.upstream_connections import CallerConnections
 from txconsul.client.web.attempts import ATTEMPTS, WATCHES_MAX, Attempts, RequestOutline, ServiceFinder, check_address
 from txconsul.client.web.instance_lists import Address
 from txconsul.client.web.pools import VerifiedPools
 from txconsul.errors import Unavailable
-from txconsul.interfaces import INetwork
 from txconsul.net.dialing import CannotDial
 from txconsul.net.reactor import ReactorNetwork
 
@@ -82,7 +83,9 @@ class MeshAgent:
         )
         self._reactor = reactor
         self._connection = client._connection
-        self._network = self._connection.network or ReactorNetwork(reactor)
+        network = self._connection.network or ReactorNetwork(reactor)
+        connections = CallerConnections(self._connection, MeshIdentity(source))
+        self._dial = partial(dial_instance, network, connections, seconds=timeout)
         self._domain = domain
         self._timeout = timeout
         self._pools = VerifiedPools(lambda name: _InstancePool(reactor), WATCHES_MAX)
@@ -114,7 +117,7 @@ class MeshAgent:
             send = partial(self._send, method, uri, _with_added(headers, attempts), body)
             while True:
                 try:
-                    return await send(_InstanceEndpoint(self._network, attempts, address, self._timeout))
+                    return await send(_InstanceEndpoint(self._dial, attempts, address))
                 except (*_NOT_SENT, *_CONNECTION_LOST) as error:
                     address = _next_address(attempts, error)
         except Unavailable as error:
@@ -178,12 +181,11 @@ class _InstancePool(HTTPConnectionPool):
 class _InstanceEndpoint:
     """Connects to one instance and verifies it, whatever the URL."""
 
-    def __init__(self, network: INetwork, attempts: Attempts, address: Address, seconds: float) -> None:
+    def __init__(self, dial: Callable[..., Awaitable[IProtocol]], attempts: Attempts, address: Address) -> None:
         assert attempts.destination is not None
         self.destination: MeshDestination = attempts.destination
         self.address = address
-        self._network = network
-        self._seconds = seconds
+        self._dial = dial
 
     def endpointForURI(self, uri: URI) -> _InstanceEndpoint:
         return self
@@ -198,7 +200,7 @@ class _InstanceEndpoint:
             raise CannotDial(str(error)) from None
         credentials, service, datacenter, _ = self.destination
         instance = Instance(service, "", *self.address, datacenter=datacenter)
-        protocol: Any = await dial_instance(self._network, credentials, instance, factory, self._seconds)
+        protocol: Any = await self._dial(credentials, instance, factory)
         with suppress(AttributeError, OSError):  # or a body would wait for the acknowledgement of its headers
             protocol.transport.setTcpNoDelay(True)
         return protocol  # type: ignore[no-any-return]

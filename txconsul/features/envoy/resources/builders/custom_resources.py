@@ -14,6 +14,7 @@ from txconsul.connect.proxies.envoy_protobuf import CLUSTER, LISTENER, Message
 from txconsul.connect.proxies.errors import BadSetting
 from txconsul.features.envoy.resources.builders.filters import REMOVE_HEADER
 from txconsul.features.envoy.resources.builders.inbound import Inbound, inbound_filter_chain
+from txconsul.features.envoy.resources.builders.listeners import with_mark_in_metadata
 from txconsul.features.envoy.resources.builders.secrets import UpstreamTLS, upstream_tls
 from txconsul.features.envoy.resources.called_clusters import clusters_named_in
 from txconsul.features.envoy.resources.envoy_json import parse_json
@@ -75,6 +76,8 @@ def add_custom_listener(out: Output, name: str, setting: str, text: object, inbo
         listener["filter_chains"] = [_protected(out, inbound, chain) for chain in listener.get("filter_chains", ())]
         if "default_filter_chain" in listener:
             listener["default_filter_chain"] = _protected(out, inbound, listener["default_filter_chain"])
+    else:
+        listener = with_mark_in_metadata(out, listener)
     out.add(LISTENER, listener, authorizes=inbound is not None)
 
 

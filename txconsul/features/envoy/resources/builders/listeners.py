@@ -62,11 +62,19 @@ def add_listener(
             "access_log": listener_access_logs(out.options.access_logs) + ([call_log.access_log()] if call_log else []),
             "connection_balance_config": {"exact_balance": {}} if exact_balance else None,
         }
-        # Any change outside the filter chains drains them all, and so ends calls to an instance with a stolen
-        # certificate. A listener with intentions has the mark in the name of its roots.
-        if out.options.closing_mark and not authorizes:
-            message["metadata"] = {"filter_metadata": {"txconsul": {"closing_mark": str(out.options.closing_mark)}}}
-        out.add(LISTENER, message, authorizes=authorizes)
+        out.add(LISTENER, message if authorizes else with_mark_in_metadata(out, message), authorizes=authorizes)
+
+
+def with_mark_in_metadata(out: Output, listener: Message) -> Message:
+    """
+    Return a listener with the closing mark, if there is one. One with intentions has it in the name of its roots.
+
+    Any change outside the filter chains drains them all, and so ends calls to an instance with a stolen certificate.
+    """
+    if not out.options.closing_mark:
+        return listener
+    metadata, mark = listener.get("metadata", {}), {"txconsul": {"closing_mark": str(out.options.closing_mark)}}
+    return {**listener, "metadata": {**metadata, "filter_metadata": {**metadata.get("filter_metadata", {}), **mark}}}
 
 
 def listener_name(prefix: str, address: Message) -> str:

@@ -1,0 +1,82 @@
+"""Callers without a proxy, whose upstream keeps its old certificate and its connections after a drop of old roots."""
+
+from twisted.web.client import ResponseNeverReceived
+from twisted.web.server import Site
+
+from tests import slow
+from tests.agent.certificates.lockout import LOCK_OUT, run_ca
+from tests.agent.cluster.memory_mesh import ACL
+from tests.client.mesh_programs import Page, ProgramsTestCase
+from txconsul.client.mesh.admission import CallerAdmission
+from txconsul.client.mesh.credentials import MeshCredentials
+from txconsul.client.mesh.data_plane import UNUSED_SECONDS
+from txconsul.client.web.twisted import MeshAgent
+
+URL = b"http://db.service.consul/"
+
+
+@slow
+class DroppedRootsTests(ProgramsTestCase):
+    def setUp(self):
+        super().setUp()
+        self.patch(CallerAdmission, "_close", lambda admission, transports: None)
+
+    def ca(self, *words):
+        self.assertEqual(run_ca(self, self.cluster, self.agent, *words, token=ACL["tokens"]["agent"]).status, 0)
+        self.cluster.advance(1)
+
+    def test_endpoint(self):
+        """A drop closes a connection, even if the caller has made no other for a long time. A later one stays."""
+        self.serve()
+        first = self.call(endpoint := self.endpoint())
+        self.cluster.advance(UNUSED_SECONDS + 60)
+        self.ca(*LOCK_OUT)
+        second = self.call(endpoint)
+        self.assertEqual((first.is_lost, second.is_lost, second.heard), (True, False, b"HELLO"))
+
+    def test_newRoot(self):
+        """A new root and the renewal of the certificates close nothing."""
+        self.serve()
+        caller = self.call()
+        self.ca("replace-key")
+        self.cluster.advance(60)
+        self.assertFalse(caller.is_lost)
+
+    def test_dropDuringHandshake(self):
+        """No protocol is made for a connection that was verified by roots which have been dropped since."""
+        self.serve()
+        verify = MeshCredentials.verify
+
+        def verify_as_earlier(credentials, *arguments):
+            credentials.closing_mark -= 1
+            verify(credentials, *arguments)
+
+        self.patch(MeshCredentials, "verify", verify_as_earlier)
+        self.assertNoConnection("old roots were dropped during the handshake")
+
+    def test_subscriptionsEnd(self):
+        """The subscriptions of a closed client end with its last connection."""
+        self.serve()
+        caller = self.call(endpoint := self.endpoint())
+        plane = endpoint._subscriber.plane
+        self.cluster.result(endpoint._client.close())
+        caller.transport.loseConnection()
+        self.cluster.advance(1)
+        self.assertEqual(plane.subscriptions, {})
+
+    def test_agent(self):
+        """A drop, but no new root, ends a request of a L{MeshAgent}. The next one gets a new connection."""
+        port = self.successResultOf(self.listen("db", 8443, Site(page := Page("1"), reactor=self.cluster.clock)))
+        self.addCleanup(lambda: self.cluster.result(port.stopListening()))
+        self.cluster.advance(4)
+        http = MeshAgent(self.cluster.clock, source="web", make_client=lambda: self.client("web"))
+        waiting = http.request(b"POST", URL + b"wait")
+        self.cluster.advance(1)
+        self.ca("replace-key")
+        self.cluster.advance(40)
+        self.cluster.result(http.request(b"GET", URL))
+        self.assertNoResult(waiting)
+        self.ca("distrust")
+        self.cluster.result(http.request(b"GET", URL))
+        self.assertEqual(len({port for _, _, port in page.seen}), 3)
+        self.failureResultOf(waiting, ResponseNeverReceived)
