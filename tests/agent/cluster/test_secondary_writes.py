@@ -182,5 +182,8 @@ class WriteTests(FederationTestCase):
         and federation states. The list has no unknown methods.
         """
         in_primary = {name for name, method in METHODS.items() if method.rule is Rule.PRIMARY}
-        self.assertEqual(in_primary - REPLICATED_WRITES.keys(), {"ConfigEntry.Validate", "FederationState.Apply"})
+        self.assertEqual(
+            in_primary - REPLICATED_WRITES.keys(),
+            {"ConfigEntry.Validate", "ConnectCA.ReplaceKey", "FederationState.Apply"},
+        )
         self.assertEqual(REPLICATED_WRITES.keys() - METHODS.keys(), set())
