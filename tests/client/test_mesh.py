@@ -272,6 +272,16 @@ class EndpointTests(ProgramsTestCase):
         self.deny("web", "db")
         self.assertNotIn(b"PRIVATE KEY", b"".join(self.agent.cache_disk.contents.values()))
 
+    def test_sameIDAsInEarlierRelease(self):
+        """The instance that a killed server of 0.6.0 has left is removed. That of another address stays."""
+        for number, address in ((8443, "10.9.0.1"), (8444, "10.9.0.2")):
+            former = {"ID": f"db-{number}", "Name": "db", "Address": address, "Port": number}
+            self.ask("PUT", "agent/service/register", {**former, "Connect": {"Native": True}})
+            self.serve(number=number)
+        self.assertEqual(
+            sorted(self.ask("GET", "agent/services").json()), ["db-10.9.0.1-8443", "db-10.9.0.1-8444", "db-8444"]
+        )
+
     def test_builtinProxy(self):
         """A native client calls a sidecar, whose program is its upstream, a native server."""
         _, made = self.serve()

@@ -178,8 +178,8 @@ class WriteTests(FederationTestCase):
 
     def test_everyWrite(self):
         """
-        Every method that runs only in the primary datacenter is listed in C{REPLICATED_WRITES}, except for validation
-        and federation states. The list has no unknown methods.
+        Every method that runs only in the primary datacenter is listed in C{REPLICATED_WRITES}, except for validation,
+        the mesh's key and federation states. The list has no unknown methods.
         """
         in_primary = {name for name, method in METHODS.items() if method.rule is Rule.PRIMARY}
         self.assertEqual(
