@@ -110,7 +110,10 @@ class PeeringTests(MeshTestCase):
 
         def imports_and_routes() -> tuple[int, bool]:
             imports = east.agent.call("GET", "/v1/health/service/db?peer=dc1")
-            return len(imports), "mesh_gateway_remote_peering_servers" in str(outbound.envoy.config())
+            # The withdrawal of an earlier test's peering can keep a route to another gateway of the same peer.
+            config, (host, port) = str(outbound.envoy.config()), inbound.address
+            has_route = "mesh_gateway_remote_peering_servers" in config and f"'{host}', 'port_value': {port}" in config
+            return len(imports), has_route
 
         self.assertEventually(imports_and_routes, (1, True))
         inbound.envoy.process.kill()
