@@ -79,7 +79,7 @@ OTHERS = {
     "pipe_bootstrap": "it writes into its own pipe",
     "migrate.copy": "it creates files exclusively, in an empty directory",
     "export_for_consul": "it creates files exclusively, in an empty directory",
-    "sets.export": "it creates files exclusively, in an empty directory",
+    "apply.export": "it creates files exclusively, in an empty directory",
 }
 WRITES = re.compile(
     r'output_file\(|replacement\(|O_WRONLY|open\(.*"[wxa]\+?b?"|\.write_(text|bytes)\(|os\.re(place|name)\('

@@ -2,6 +2,7 @@
 
 from random import Random
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 from twisted.internet.defer import CancelledError, Deferred, succeed
 from twisted.internet.error import NoProtocol
@@ -80,18 +81,25 @@ def refuse(*arguments):
     raise PermissionDenied("it is another service")
 
 
+def dial_as_program(network, *arguments):
+    """Call L{dial_instance} for a caller whose roots are never dropped."""
+    return dial_instance(network, Mock(), *arguments)
+
+
 class ConnectionTestCase(SynchronousTestCase):
     def setUp(self):
         self.clock, self.admission, self.server = Clock(), FakeAdmission(), Keeping()
         self.host = Wire(self.clock, Random(1)).host("a", INSTANCE.address)
         self.listener = AcceptingFactory(self.server, self.admission, self.clock)
         self.host.listen("tcp:1", self.listener)
-        self.credentials = SimpleNamespace(outgoing=OutgoingTLS(identity(CLIENT, INTERMEDIATE)), verify=lambda *_: None)
+        self.credentials = SimpleNamespace(
+            outgoing=OutgoingTLS(identity(CLIENT, INTERMEDIATE)), verify=lambda *_: None, closing_mark=0
+        )
 
     def advance(self, seconds=1):
         self.clock.pump([seconds / 50] * 50)
 
-    def dial(self, factory=None, function=dial_instance):
+    def dial(self, factory=None, function=dial_as_program):
         dialing = Deferred.fromCoroutine(function(self.host, self.credentials, INSTANCE, factory or Keeping(), 5))
         self.advance()
         return dialing
