@@ -27,6 +27,7 @@ from txconsul.door.dispatcher import Door
 from txconsul.door.instance_selection import Selections
 from txconsul.door.token_resolver import StateTokenResolver
 from txconsul.errors import NoPathToDatacenter
+from txconsul.language.dns_names import lower_name
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.http_server.request import Request
 from txconsul.state.snapshot_restore import load
@@ -69,7 +70,7 @@ def dns_answer(packet):
     """The records in any order, without the serial number."""
     response = message.decode(packet)
     records = {
-        f"{section} {message.format_name(message.lower_name(record.name))} {record.type} {record.ttl} "
+        f"{section} {message.format_name(lower_name(record.name))} {record.type} {record.ttl} "
         + repr(record.data[:2] if record.type == message.SOA else record.data).lower()
         for section in ("answer", "authority", "additional")
         for record in getattr(response, section)
