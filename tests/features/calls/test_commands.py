@@ -127,7 +127,7 @@ class CommandTests(ObservingCase):
         self.assertEqual(names, [(["idle"], 1), ([], 1)])
 
     def test_unusedAfterSilentDestination(self):
-        """An allow for all destinations is not unused if a silent one has lived within that time."""
+        """An allow for all destinations is not listed as unused, although the silent one has left no record."""
         self.begin()
         self.intend("cron", "*")
         self.wait(60)
@@ -136,7 +136,7 @@ class CommandTests(ObservingCase):
         self.ask("PUT", "/v1/agent/service/deregister/batch")
         self.wait(30)
         found = [self.command("intention", "observed", f"-unused={time}").out for time in ("50s", "20s")]
-        self.assertEqual([b"cron" in table for table in found], [False, True])
+        self.assertEqual([b"cron" in table for table in found], [False, False])
 
     def test_manyGaps(self):
         """Many instances without the setting are one line, and the command that follows it switches them on."""
@@ -209,7 +209,7 @@ class UnusedTests(SynchronousTestCase):
     def test_afterPermissions(self):
         """The next intention after one with permissions may judge the caller's other requests."""
         paths = {"Permissions": [{"Action": "allow"}]}
-        self.assertEqual(self.unused([("web", "db", paths), ("*", "db"), ("*", "*")], [{}]), [("*", "*")])
+        self.assertEqual(self.unused([("web", "db", paths), ("*", "db"), ("cron", "db")], [{}]), [("cron", "db")])
 
     def test_oldCall(self):
         """An old call is no use, unless a lost leader may have had a later one."""
@@ -227,11 +227,8 @@ class UnusedTests(SynchronousTestCase):
         self.assertEqual(self.unused([("web", "db")], errors={"dc2": None}), [])
 
     def test_allDestinations(self):
-        """An allow for all destinations needs the records of all, also of those that the token may not read."""
-        intentions = [("web", "db"), ("web", "*")]
-        self.assertEqual(self.unused(intentions), intentions)
-        self.assertEqual(self.unused(intentions, destinations=[{}, {"Name": "api", "Gaps": ["x"]}]), intentions[:1])
-        self.assertEqual(self.unused(intentions, hiding={"dc1"}), intentions[:1])
+        """An allow for all destinations is never certain, even if each known one has a complete record."""
+        self.assertEqual(self.unused([("web", "db"), ("web", "*")]), [("web", "db")])
 
     def test_hiddenElsewhere(self):
         """An allow is not unused if the token may read its destination in only one of the datacenters."""

@@ -8,7 +8,7 @@ from txconsul.client import Client
 from txconsul.features.calls import listing, record
 from txconsul.features.calls.destination import LOST_SECONDS, STORE_SECONDS
 from txconsul.features.calls.record import KEPT_SECONDS, CallRecord
-from txconsul.records.mesh.call_constants import NO_INSTANCE, NOT_SET, PATH, REPORT_PATH
+from txconsul.records.mesh.call_constants import NOT_SET, PATH, REPORT_PATH
 from txconsul.records.mesh.calls import CallReport, SeenCall, WatchedInstance
 from txconsul.records.query import Context
 
@@ -120,20 +120,6 @@ class FaultTests(_RecordCase):
         self.programs["new"] = "db", "client1"
         self.call("new", "web")
         self.assertEqual(self.assertKept(), 0)
-
-    def test_silentDestinationLeaves(self):
-        """A destination that has never reported is known only since its last instance left, also to a new leader."""
-        self.start()
-        self.register("batch")
-        self.cluster.advance(10)
-        before = self.page()["Now"]
-        self.ask("PUT", "/v1/agent/service/deregister/batch")
-        self.cluster.advance(3)
-        after = self.page()["Now"]
-        self.restart("server1")
-        (batch,) = self.page()["Destinations"]
-        self.assertTrue(before <= batch["Since"] <= after)
-        self.assertEqual((batch["Gaps"], self.destination("batch")["Gaps"]), ([], [NO_INSTANCE]))
 
     def test_failedAgent(self):
         """An instance is a gap when its agent has failed."""

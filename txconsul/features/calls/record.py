@@ -336,13 +336,12 @@ class CallRecord(Service):
             server.store.caches.remove(changed)
 
     def _review_changed(self, names: set[str]) -> Steps[int]:
-        """Review some destinations, which also get a record if they never report. Return the number of instances."""
+        """Review those of some destinations that have a record, and return the number of their instances."""
         instances = 0
         for name in sorted(names):
             yield
-            if self._find(name) is None:
-                self._create(name)
-            instances += (yield from self.review(name)).instances
+            if self._find(name) is not None:
+                instances += (yield from self.review(name)).instances
         return instances
 
     def _merge_restored(self) -> Steps[None]:

@@ -22,7 +22,8 @@ class UnusedAllows(NamedTuple):
 
 def unused_allows(found: ReadCalls, intentions: Sequence[Item], seconds: float, destination: str) -> UnusedAllows:
     """
-    Return the allows that are unused for some seconds. An intention for all destinations needs the records of all.
+    Return the allows that are unused for some seconds. One for all destinations is never certain, since a destination
+    that has never reported leaves no record when it ends.
 
     @param destination: the only one that was asked for; empty for all.
     """
@@ -38,9 +39,9 @@ def unused_allows(found: ReadCalls, intentions: Sequence[Item], seconds: float, 
     complete, doubted = set[str](), set[str]()
     for one in found.destinations:
         if one["Gaps"] or (found.age(one, "Since") < seconds if "Since" in one else one["Instances"]):
-            doubted |= {one["Name"], _ANY}
+            doubted.add(one["Name"])
         elif "Since" in one:
-            complete |= {one["Name"], _ANY}
+            complete.add(one["Name"])
     for datacenter in found.hiding:  # a policy can apply in some datacenters only
         doubted |= complete - {one["Name"] for one in found.destinations if one["Datacenter"] == datacenter}
     known = set() if found.errors else complete - doubted
