@@ -125,12 +125,12 @@ class ManagedTests(QuestionTestCase):
         self.assertIn(MANAGED, self.asks("Save…"))
 
     def test_unreadableRecord(self):
-        """A team that may not read the records is told which rule it lacks."""
+        """The dialog names the missing rule if the token may not read the records."""
         self.become_team()
         self.assertIn("must be able to read txconsul/sets/", self.question("kv/shop/colour/edit", "Delete"))
 
     def test_ownRecord(self):
-        """A team that may read its set's record is told of the set, although it may not list the records."""
+        """The dialog names the set if the token may read its record, although it may not list the records."""
         self.show(self.new_cluster(server={"acl": {"enable_key_list_policy": True}}, client=VIEWER))
         self.become_team(f'key_prefix "{RECORDS}shop/" {{ policy = "read" }}')
         self.open("dc1/kv/shop/colour/edit")

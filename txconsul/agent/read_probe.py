@@ -43,7 +43,11 @@ class ReadProbe:
     """Tests whether this agent can serve reads. All requests share the result."""
 
     def __init__(self, context: DoorContext, consensus: Consensus | None, routing: Routing) -> None:
-        """@param consensus: None in a client agent."""
+        """
+        Prepare the probe of one agent.
+
+        @param consensus: None in a client agent.
+        """
         self._context, self._clock, self._consensus, self._routing = context, context.clock, consensus, routing
         self._reads: SharedResults[bool] = SharedResults(self._clock, lambda _: RESULT_SECONDS, 2 * PROBE_SECONDS)
 

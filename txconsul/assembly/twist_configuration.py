@@ -47,7 +47,11 @@ class TwistConfiguration:
     """
 
     def __init__(self, flags: AgentFlags) -> None:
-        """@raise TxconsulError: the configuration is invalid."""
+        """
+        Load and validate the configuration.
+
+        @raise TxconsulError: the configuration is invalid.
+        """
         self._flags = flags
         self.reread: Reread = partial(_load, flags, global_reactor())
         self.configuration = self.reread()

@@ -45,7 +45,11 @@ class LastingEnvoy:
     """
 
     def __init__(self, cluster, agent, id, token, listeners=None):
-        """@param listeners: the versions that it has from an earlier stream."""
+        """
+        Imitate the Envoy of a proxy.
+
+        @param listeners: the versions that it has from an earlier stream.
+        """
         self.agent, self.token, self.incoming, self.roots, self.chain = agent, token, "", (), ""
         self._cluster, self._id, self._listeners, self._call = cluster, id, listeners, None
         self._loop = LoopingCall(self._connect)

@@ -38,7 +38,11 @@ class RenewalQueries:
     """Answers the query at every agent, and sends it at the leader."""
 
     def __init__(self, pools: Pools, seconds: Callable[[], float], answer: Callable[[str], RenewalAnswer]) -> None:
-        """@param answer: takes the C{roots_digest} of the leader's roots, and returns this agent's answer."""
+        """
+        Prepare to ask and answer in the LAN pool.
+
+        @param answer: takes the C{roots_digest} of the leader's roots, and returns this agent's answer.
+        """
         self._pools = pools
         self._seconds = seconds
         self._answer = answer

@@ -83,7 +83,11 @@ class _Outline:
     """
 
     def __init__(self, lines: list[str], known: dict[tuple[int | None, str], int]) -> None:
-        """@param known: the numbers so far, by the heading's number and the text. It gets the new ones."""
+        """
+        Number the lines of a text.
+
+        @param known: the numbers so far, by the heading's number and the text. It gets the new ones.
+        """
         self._headings = [*_headings_of(lines)]
         self.numbers: list[int] = []
         for line, heading in zip(lines, self._headings, strict=True):

@@ -124,7 +124,11 @@ class DestinationRecord:
     """
 
     def __init__(self, all_rows: RowCount, now: float) -> None:
-        """@param all_rows: counts those of all destinations."""
+        """
+        Begin an empty record.
+
+        @param all_rows: counts those of all destinations.
+        """
         self.since, self.unwatched, self.empty_since = 0, 0.0, 0
         self.rows: dict[CallerKey, CallerRow] = {}
         self.instances: dict[tuple[str, str], InstanceReports] = {}

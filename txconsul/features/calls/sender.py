@@ -70,7 +70,11 @@ class CallSender(Service):
     _log = Logger("txconsul.agent")
 
     def __init__(self, clock: IReactorTime, random: Random, deliver: Deliver, *, denies: bool) -> None:
-        """@param denies: whether this agent's default policy for intentions is to deny."""
+        """
+        Begin without any calls to report.
+
+        @param denies: whether this agent's default policy for intentions is to deny.
+        """
         self._clock, self._random, self._deliver, self._denies = clock, random, deliver, denies
         self.now = clock.seconds
         self._watches: dict[str, list[CallWatch]] = {}

@@ -47,7 +47,11 @@ class EnvoyLogs:
     """
 
     def __init__(self, sender: CallSender, limit: ClientLimit) -> None:
-        """@param limit: that of the gRPC ports."""
+        """
+        Prepare to receive the logs of proxies.
+
+        @param limit: that of the gRPC ports.
+        """
         self.sender, self._limit = sender, limit
         self.proxies: dict[str, list[ProxyCalls]] = {}
         self._streams: dict[_LogStream, None] = {}

@@ -33,7 +33,11 @@ class EventWalker(ABC):
     """
 
     def __init__(self, feed: Feed, authorizer: Authorizer, name: bytes, *, is_prefix: bool, before: int) -> None:
-        """@param before: begin below this index; 0 for the newest entry."""
+        """
+        Prepare to read the events of a key or a prefix.
+
+        @param before: begin below this index; 0 for the newest entry.
+        """
         self._history = feed.history
         self._authorizer = authorizer
         self._name = name

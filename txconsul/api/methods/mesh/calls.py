@@ -59,7 +59,11 @@ async def observed_calls(server: ServerContext, request: ObservedCallsRequest, a
 
 
 def _validate(rehearsal: CallRehearsal) -> Steps[None]:
-    """@raise BadRequest: the change is empty, or could not be written."""
+    """
+    Validate a rehearsed change.
+
+    @raise BadRequest: the change is empty, or could not be written.
+    """
     if rehearsal.default_policy not in ("", "allow", "deny") or not (rehearsal.default_policy or rehearsal.entries):
         raise BadRequest("A rehearsal needs Entries, or the DefaultPolicy allow or deny")
     for entry in rehearsal.entries or ():

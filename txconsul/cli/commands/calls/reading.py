@@ -32,7 +32,11 @@ class ReadCalls:
     """
 
     def __init__(self, datacenters: list[str]) -> None:
-        """@param datacenters: their names. An empty one stands for that of the client."""
+        """
+        Begin without any calls of some datacenters.
+
+        @param datacenters: their names. An empty one stands for that of the client.
+        """
         self.datacenters = datacenters
         self.calls: list[Item] = []
         self.destinations: list[Item] = []

@@ -102,7 +102,11 @@ class _Lockout:
     """Waits for the renewals in all datacenters, drops the old roots in each, and waits for the confirmation."""
 
     def __init__(self, call: Call, client: APIClient) -> None:
-        """@raise Failed: the token lacks the permission, or a server cannot drop roots."""
+        """
+        Find the primary datacenter.
+
+        @raise Failed: the token lacks the permission, or a server cannot drop roots.
+        """
         self._call = call
         self._client = client
         self._primary = self._first_progress("")["PrimaryDatacenter"]
