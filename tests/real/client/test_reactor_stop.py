@@ -87,6 +87,15 @@ class StopTests(AgentTestCase):
         self.stop_leader(leader)
         self.assertEqual((leader.wait(), leader.lines), (0, ["leads", "finished True"]))
 
+    def test_secondSignal(self):
+        """A second Ctrl-C while the program stops prints no error."""
+        (leader := self.start()).wait_for("leads")
+        leader.signal(signal.SIGINT)
+        self.wait_for_counts(instances=0, sessions=1)
+        leader.signal(signal.SIGINT)
+        self.stop_leader(leader)
+        self.assertEqual((leader.wait(), leader.lines), (0, ["leads", "finished True"]))
+
     def test_twistd(self):
         """A lock is also released under twistd, which ends its process with the signal."""
         (self.directory / "shop.tac").write_text(MAIN + UNDER_TWISTD)

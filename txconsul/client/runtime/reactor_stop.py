@@ -9,6 +9,7 @@ finish its work in a shutdown trigger or a thread.
 from __future__ import annotations
 
 import atexit
+import signal
 import sys
 import typing
 from typing import TYPE_CHECKING, Any
@@ -51,6 +52,9 @@ class _ReactorStop:
 
         if getattr(self._reactor, "_exitSignal", None) and _RUNNERS & sys.modules.keys():
             self._reactor.addSystemEventTrigger("after", "shutdown", self.on_exit)  # behind the program's triggers
+        for number in signal.SIGINT, signal.SIGTERM:  # at a second signal, Twisted would log ReactorNotRunning
+            if getattr(signal.getsignal(number), "__self__", None) is self._reactor:
+                signal.signal(number, lambda number, frame: None)
         tasks = [ExternalTask(block._runtime, block._on_reactor_stop()) for block in self.blocks]
         return DeferredList([AwaitableResult(task) for task in tasks])
 
