@@ -1,4 +1,4 @@
-"""Callers without a proxy, whose upstream keeps its old certificate and its connections after a drop of old roots."""
+"""Programs without a proxy, whose other side keeps its old certificate and its connections after a drop of roots."""
 
 from twisted.web.client import ResponseNeverReceived
 from twisted.web.server import Site
@@ -10,20 +10,64 @@ from tests.client.mesh_programs import Page, ProgramsTestCase
 from txconsul.client.mesh.admission import CallerAdmission
 from txconsul.client.mesh.credentials import MeshCredentials
 from txconsul.client.mesh.data_plane import UNUSED_SECONDS
+from txconsul.client.mesh.upstream_connections import UpstreamConnections
 from txconsul.client.web.twisted import MeshAgent
 
 URL = b"http://db.service.consul/"
 
 
-@slow
-class DroppedRootsTests(ProgramsTestCase):
-    def setUp(self):
-        super().setUp()
-        self.patch(CallerAdmission, "_close", lambda admission, transports: None)
-
+class LockoutTestCase(ProgramsTestCase):
     def ca(self, *words):
         self.assertEqual(run_ca(self, self.cluster, self.agent, *words, token=ACL["tokens"]["agent"]).status, 0)
         self.cluster.advance(1)
+
+
+@slow
+class RefusedTokenTests(LockoutTestCase):
+    """Connections outlast the token of a program, but not a drop of old roots."""
+
+    def assertEndsWithDrop(self, service, *, restarts_agent):
+        self.serve()
+        caller = self.call()
+        self.ca("replace-key")
+        self.cluster.advance(60)
+        token = self.ask("GET", f"acl/token/self?token={self.token(service)}").json()
+        self.ask("DELETE", f"acl/token/{token['AccessorID']}")
+        if restarts_agent:  # it then refuses the whole stream
+            self.agent.kill()
+            self.agent.start()
+        self.cluster.advance(60)
+        self.assertFalse(caller.is_lost)
+        self.ca("distrust", "-force", "-timeout=5s")
+        self.cluster.advance(5)
+        self.assertTrue(caller.is_lost)
+
+    def test_caller(self):
+        """A caller whose stream is still open closes its connection."""
+        self.patch(CallerAdmission, "_close", lambda admission, transports: None)
+        self.assertEndsWithDrop("web", restarts_agent=False)
+
+    def test_callerWithoutStream(self):
+        """A caller that gets no stream closes its connection."""
+        self.patch(CallerAdmission, "_close", lambda admission, transports: None)
+        self.assertEndsWithDrop("web", restarts_agent=True)
+
+    def test_server(self):
+        """A server whose stream is still open closes its connection."""
+        self.patch(UpstreamConnections, "close_before", lambda connections, mark: None)
+        self.assertEndsWithDrop("db", restarts_agent=False)
+
+    def test_serverWithoutStream(self):
+        """A server that gets no stream closes its connection."""
+        self.patch(UpstreamConnections, "close_before", lambda connections, mark: None)
+        self.assertEndsWithDrop("db", restarts_agent=True)
+
+
+@slow
+class DroppedRootsTests(LockoutTestCase):
+    def setUp(self):
+        super().setUp()
+        self.patch(CallerAdmission, "_close", lambda admission, transports: None)
 
     def test_endpoint(self):
         """A drop closes a connection, even if the caller has made no other for a long time. A later one stays."""

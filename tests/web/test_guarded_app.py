@@ -29,6 +29,7 @@ class GuardedAppTests(SynchronousTestCase):
     def set_default(self, *, allow, closing_mark=0):
         credentials = Mock(requirements=Requirements({}, {}, {"Protocol": "http"}), closing_mark=closing_mark)
         self.inbound.present.return_value = credentials, IntentionRules("web", [], allow)
+        self.inbound.closing_mark.return_value = closing_mark
 
     def request(self, kind, *headers):
         scope = {"type": kind, "raw_path": b"/", "query_string": b"", "headers": [(b"host", b"web"), *headers]}
@@ -70,11 +71,11 @@ class GuardedAppTests(SynchronousTestCase):
         self.assertEqual((self.connection.abort.called, self.app.called), (True, False))
 
     def test_webSocketAfterDrop(self):
-        """A drop of old roots closes an open WebSocket, even while the intentions are outdated."""
+        """A drop of old roots closes an open WebSocket, even while the token is refused."""
 
         async def run():
             await self.request("websocket")
-            self.inbound.has_outdated_intentions = lambda: True
+            self.inbound.present.side_effect = Unavailable("ACL not found")
             self.set_default(allow=True, closing_mark=1)
             await eventually_in_asyncio(lambda: self.connection.abort.called)
 

@@ -47,13 +47,11 @@ class _Arrived:
     What the agent has sent for a service so far. A listener stays open if that goes missing later.
 
     @ivar restrictions: see L{Requirements.restrictions}; None until the entries with defaults have arrived.
-    @ivar closing_mark: that of the latest roots.
     """
 
     def __init__(self, admission: CallerAdmission) -> None:
         self._admission = admission
         self.has_certificate = self.can_admit = False
-        self.closing_mark = 0
         self.restrictions: dict[str, object] | None = None
 
     def update(self) -> None:
@@ -61,7 +59,7 @@ class _Arrived:
         inbound = self._admission.inbound
         view = inbound.subscriber.view()
         with suppress(Unavailable):
-            self.closing_mark = inbound.identity.credentials(view, needs_defaults=False).closing_mark
+            inbound.identity.credentials(view, needs_defaults=False)
             self.has_certificate = True
         with suppress(Unavailable):
             self.restrictions = Requirements({}, *view.values(*inbound.identity.defaults)).restrictions()
@@ -151,9 +149,9 @@ class BuiltinProxy(MultiService):
         self._change(settings)
 
     def _on_update(self) -> None:
-        assert self._arrived is not None
+        assert self._arrived is not None and self._admission is not None
         self._arrived.update()
-        self._connections.close_before(self._arrived.closing_mark)
+        self._connections.close_before(self._admission.inbound.closing_mark())
         if self._registration is not None:
             self._registration_changed(self._registration)
         else:

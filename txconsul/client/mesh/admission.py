@@ -145,7 +145,7 @@ class CallerAdmission(Service):
                 if credentials.requirements.has_rate_limits and not self._has_rate_limits:
                     _log.error("{error}", error="RateLimits have no effect with the built-in proxy; use Envoy")
                 self._has_rate_limits = credentials.requirements.has_rate_limits
-                self._schedule_review()
+            self._schedule_review()
             self._on_change()
             await subscriber.change_of(state)
 
@@ -167,15 +167,16 @@ class CallerAdmission(Service):
         Close the connections from before a drop of old roots. Also close those whose callers the intentions now deny,
         unless the intentions are missing or outdated.
         """
+        mark = self.inbound.closing_mark()
+        if old := [transport for transport, admitted in self._admitted.items() if admitted.closing_mark < mark]:
+            _log.warn("Closing {count} connections, since the CA's old roots were dropped", count=len(old))
+            self._close(old)
         transports_by_caller: dict[ServiceID, list[Any]] = {}
         serials = {admitted.caller: admitted.serial for admitted in self._admitted.values()}
         for transport, admitted in self._admitted.items():
             transports_by_caller.setdefault(admitted.caller, []).append(transport)
         try:
-            credentials, rules = self.inbound.present()
-            if old := [one for one, of in self._admitted.items() if of.closing_mark < credentials.closing_mark]:
-                _log.warn("Closing {count} connections, since the CA's old roots were dropped", count=len(old))
-                self._close(old)
+            _, rules = self.inbound.present()
             for caller in () if self.inbound.has_outdated_intentions() else transports_by_caller:
                 if denial := await self.inbound.denial(rules, caller, serials[caller]):
                     _log.warn("Closing the connections of {caller}: {denial}", caller=str(caller), denial=denial)

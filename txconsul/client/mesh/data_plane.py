@@ -32,6 +32,7 @@ from txconsul.records.mesh.subscriptions import (
     INSTANCES,
     LEAF,
     PATH,
+    ROOTS,
     SUBSCRIPTIONS_MAX,
     MeshSubscribeRequest,
     MeshSubscription,
@@ -194,12 +195,19 @@ class DataPlane:
                     # The agent judges a token by the certificates. Another thread may have asked for one too late.
                     if not _refuses_token(error) or (leaves and leaves >= self._leaves()):
                         self._on_stream_error(error)
+                    if _refuses_token(error):
+                        await self._read_roots()
                     failures = 1 if self.runtime.seconds() - started_at > RETRY.longest else failures + 1
                     pause = RETRY.pause(failures)
                 with suppress(_Interrupted), Scope(self.runtime) as self._waiting:
                     await self.runtime.sleep(0 if self._is_outdated and not self.is_polling else pause)
         finally:
             cleanup_task.cancel()
+
+    async def _read_roots(self) -> None:
+        """Read the roots, which need no permission. Open connections outlast a token, but not a drop of old roots."""
+        if (roots := self.subscriptions.get(MeshSubscription(kind=ROOTS))) is not None and roots.holders:
+            await self._poll(roots, 0)
 
     def _leaves(self) -> set[MeshSubscription]:
         return {key for key in [*self.subscriptions] if key.kind == LEAF}

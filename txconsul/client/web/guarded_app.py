@@ -139,16 +139,22 @@ class GuardedApp:
         while True:
             state = subscriber.state()  # before the pause, since present() has a new value a little later than this
             await asyncio.sleep(REVIEW_SECONDS)
+            mark = self._inbound.closing_mark()
+            for connection, (peer, _) in [*self._sockets.items()]:
+                if connection.closing_mark < mark:
+                    self._close(connection, peer, _DROPPED)
             with suppress(Unavailable):  # then the review is repeated
                 credentials, rules = self._inbound.present()
-                for connection, (peer, request) in [*self._sockets.items()]:
-                    denial = _DROPPED if connection.closing_mark < credentials.closing_mark else ""
-                    if not denial and not self._inbound.has_outdated_intentions():
-                        denial = await self._denial(peer, request, credentials, rules)
-                    if denial:
-                        self._listener.warn(f"Closing a WebSocket of {peer.id}: {denial}")
-                        connection.abort()
+                for connection, (peer, request) in (
+                    [] if self._inbound.has_outdated_intentions() else [*self._sockets.items()]
+                ):
+                    if denial := await self._denial(peer, request, credentials, rules):
+                        self._close(connection, peer, denial)
                 await subscriber.change_of(state)
+
+    def _close(self, connection: MeshConnection, peer: ConnectedService, reason: str) -> None:
+        self._listener.warn(f"Closing a WebSocket of {peer.id}: {reason}")
+        connection.abort()
 
 
 def _scheme_of(request: JudgedRequest, protocol: str) -> str:
