@@ -17,7 +17,7 @@ from tests.rpc.linked import Agent, datacenter
 from txconsul.api.methods.acl.objects import stubs_of
 from txconsul.api.methods.all_methods import METHODS as DECLARED
 from txconsul.api.rpc.bodies import TYPED_MARK, IndexedReply, RecordReply
-from txconsul.api.rpc.config_entry_bodies import ALL_ENTRIES, ENTRIES, ENTRY
+from txconsul.api.rpc.config_entry_bodies import ALL_ENTRIES, CHANGE, ENTRIES, ENTRY
 from txconsul.api.rpc.methods import CALLED, SERVED
 from txconsul.basics.steps import finish
 from txconsul.door.read_responses import ReadResponse
@@ -31,6 +31,7 @@ from txconsul.records.codec.msgpack_pieces import StepReader
 from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.field_declarations import Kind, Shape
 from txconsul.records.kv.keys import KeyRequest
+from txconsul.records.txn import TxnKVOp, TxnOp, TxnRequest
 from txconsul.rpc.frames import BODY_BYTES_MAX, FEATURE
 
 NOT_UTF8 = b"caf\xe9".decode("utf-8", "surrogateescape")
@@ -56,6 +57,14 @@ class BodyTests(SynchronousTestCase):
         for token, expected in (("", "own"), ("other", "other")):
             decoded = form.decode_typed(form.encode_typed(put(token="own"), token))
             self.assertEqual(decoded, (put(token=expected), expected, b""))
+
+    def test_askingForTyped(self) -> None:
+        """A request without a typed form means the same with the field that asks for a typed reply."""
+        for row in CALLED.values():
+            if not row.request.is_typed and row.request is not CHANGE:
+                request, decode = DECLARED[row.name].request(), SERVED[row.wire_name].request.decode
+                asking, plain = row.request.encode_typed(request, "secret"), row.request.encode(request, "secret")
+                self.assertEqual(decode(asking), decode(plain), row.name)
 
     def test_neverTyped(self) -> None:
         """
@@ -175,6 +184,14 @@ class ForwardingTests(SynchronousTestCase):
             self.assertEqual(self.successResultOf(self.client.call("KVS.Get", get())).value.value, b"v")
             typed = [[body[:1] == TYPED_MARK for _, _, body, _ in a.calls.made] for a in (self.client, self.follower)]
             self.assertEqual(typed, [[first] * 2, [first and second] * 2])
+
+    def test_transactionReply(self) -> None:
+        """The reply to a transaction is typed only for a caller that asks for it, also through a follower."""
+        self.start(True, True)
+        row, request = CALLED["Txn.Apply"], TxnRequest(ops=(TxnOp(kv=TxnKVOp(verb="set", dir_ent=put().dir_ent)),))
+        for encode, is_typed in ((row.request.encode_typed, True), (row.request.encode, False)):
+            body = self.successResultOf(self.follower.serving.serve(row.wire_name, encode(request, ""), "10.0.0.99:0"))
+            self.assertEqual(body == row.reply.encode(row.reply.decode(body, request), request), not is_typed)
 
     def test_longRequest(self) -> None:
         """A request that does not fit into a frame has Consul's format."""

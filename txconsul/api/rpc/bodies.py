@@ -9,7 +9,8 @@ cached by their bytes. This is safe because records are immutable, and lists in 
 
 Between txconsul agents, most requests and the replies with metadata are I{typed}
 (L{txconsul.records.codec.typed_msgpack}). Such a body starts with L{TYPED_MARK}. Only a typed request may get a typed
-reply, and each agent reads both formats. The typed body of an L{UnmarkedReply} has no mark.
+reply, and each agent reads both formats. The typed body of an L{UnmarkedReply} has no mark, and a request without a
+typed form can ask for it.
 
 The functions for a record are compiled when they are first used: for all records, this would take a fifth of an agent's
 start.
@@ -57,6 +58,8 @@ from txconsul.rpc.frames import BODY_BYTES_MAX
 EMPTY = b"\x80"
 #: The first byte of a typed body. No msgpack value starts with it.
 TYPED_MARK = b"\xc1"
+#: The first field of a request in Consul's format, if an L{UnmarkedReply} to it may be typed. Other programs ignore it.
+ASKS_FOR_TYPED = pack("TypedReply") + pack(True)
 
 #: After the mark, a typed request has the token, the validator and the record.
 _decode_typed_request = msgspec.msgpack.Decoder(tuple[bytes, bytes, msgspec.Raw]).decode
@@ -171,9 +174,9 @@ class RequestForm:
         return request, token.decode("utf-8", "surrogateescape") if type(token) is bytes else ""
 
     def encode_typed(self, request: Record, token: str, validator: bytes = b"") -> bytes:
-        """Encode a request for a frame. Without a typed form, or if that does not fit, this is L{encode}."""
+        """Encode a request for a frame. Without a typed form, or if that does not fit, it has Consul's format."""
         if not self.is_typed:
-            return self.encode(request, token)
+            return _asking_for_typed(self.encode(request, token))
         secret = (token or getattr(request, "token", "")).encode("utf-8", "surrogateescape")
         try:
             body = TYPED_MARK + typed_msgpack.encode_strictly((secret, validator, request))
@@ -200,6 +203,11 @@ class RequestForm:
         except (msgspec.DecodeError, RecursionError) as error:
             raise BadMessage(f"malformed msgpack: {error}") from None
         return secret, validator, typed_msgpack.decoder(self._typed_shape)(record)
+
+
+def _asking_for_typed(body: bytes) -> bytes:
+    """Add L{ASKS_FOR_TYPED} to a map, if its first byte can count one more field."""
+    return b"%c%b%b" % (body[0] + 1, ASKS_FOR_TYPED, body[1:]) if 0x80 <= body[0] < 0x8F else body
 
 
 def refuse_deep_parts(request: Record) -> None:

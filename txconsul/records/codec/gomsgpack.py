@@ -326,7 +326,7 @@ def _encoder_source(shape: Shape, expression: str, names: dict[str, object]) -> 
     if shape.kind is Kind.SCALAR or shape.kind is Kind.BYTES:
         return expression
     if shape.kind is Kind.ANY:
-        return f"_any({expression})"
+        return f"(None if {expression} is None else _any({expression}))"
     if shape.kind is Kind.RECORD:
         inner = _bind_converter(names, to_wire, shape.of)
         source = f"{inner}({expression})"

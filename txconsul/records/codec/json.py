@@ -10,7 +10,6 @@ field, a value of the wrong type is refused, and data after the first value is i
 
 from __future__ import annotations
 
-import base64
 import binascii
 import re
 from collections import defaultdict
@@ -535,7 +534,7 @@ def _decode_bytes(field: Field, value: object, where: str) -> bytes:
         except BadTime as error:
             raise BadJSON(f"json: field {where}: {error}") from None
     try:
-        return base64.b64decode(value.replace("\r", "").replace("\n", ""), validate=True)
+        return binascii.a2b_base64(value.replace("\r", "").replace("\n", ""), strict_mode=True)
     except binascii.Error, ValueError:
         raise BadJSON(f"illegal base64 data in field {where}") from None
 
