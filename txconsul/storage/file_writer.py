@@ -21,7 +21,7 @@ from typing import NamedTuple
 from zlib import crc32
 
 from msgspec import msgpack
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import Deferred, succeed
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
@@ -161,7 +161,7 @@ class FileWriter:
             self._to_retry.clear()
         waiting, self._waiting = self._waiting, {}
         related, self._related = self._related, set()
-        written = self._worker.run(self._batches.write, changes, related, self.redo_log)
+        written = self._worker.run(self._batches.write, changes, related, self.redo_log) if changes else succeed({})
         written.addBoth(self._on_written, changes, related, waiting)
 
     def _on_written(

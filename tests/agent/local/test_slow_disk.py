@@ -104,6 +104,26 @@ class SlowDiskTests(SynchronousTestCase):
             self.successResultOf(result)
         self.assertRaises(Unavailable, self.register, "web")
 
+    def test_noMaintenanceToEnd(self) -> None:
+        """Ending a maintenance does not wait for the disk if there is none."""
+        self.successResultOf(self.own.set_node_maintenance(False, "", ""))
+
+    def test_maintenanceEndedTwice(self) -> None:
+        """The second request to end a maintenance also waits until the file is deleted."""
+        self.own.set_node_maintenance(True, "", "")
+        self.disk.release()
+        self.own.set_node_maintenance(False, "", "")
+        self.assertNoResult(self.own.set_node_maintenance(False, "", ""))
+
+    def test_damagedMaintenance(self) -> None:
+        """Ending a maintenance deletes its damaged file."""
+        self.own.set_node_maintenance(True, "", "")
+        self.disk.release()
+        (file,) = Path(self.directory, "checks").iterdir()
+        file.write_text("{")
+        self.restarted().set_node_maintenance(False, "", "")
+        self.assertFalse(file.exists())
+
     def test_undone(self) -> None:
         """A registration that cannot be stored fails, and the agent runs what it ran before."""
         self.register("web", "old", port=1)

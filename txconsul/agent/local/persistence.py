@@ -201,7 +201,13 @@ class DefinitionFiles:
         return bool(paths)
 
     def retry_deletions(self, kind: Literal["services", "checks"], id: str) -> Deferred[None]:
-        """Repeat the failed deletion of a service or check, and all others, which include those of its parts."""
+        """
+        Repeat the failed deletion of a service or check, and all others, which include those of its parts. If its file
+        is damaged, delete that.
+        """
+        if self._path(kind, id) in self._damaged:
+            self._queue_change(kind, id, None)
+            self.commit_unobserved()
         others = [path for path in self._failed() if self._writer.failed[path] is None]
         return self._writer.retry([self._path(kind, id), *others])
 

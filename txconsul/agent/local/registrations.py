@@ -275,11 +275,10 @@ class Registrations(PeriodicService):
         return None if stored is None else stored.addErrback(warn)
 
     def _change_maintenance(self, service_id: str, enable: bool, reason: str, token: str) -> Stored:
-        # A repeated request changes the file again, since the first one may have failed, or still wait for the disk.
         id = maintenance_id(service_id)
         if not enable:
-            self._files.forget_check(id)
-            return self._changes.make(lambda: self._table.remove_check(id))
+            return self._changes.deregister("checks", id)
+        # A repeated request writes the file again, since the first one may have failed, or still wait for the disk.
         registered = self._table.checks.get(id)
         if registered is None or registered.definition is not None:
             check = maintenance_check(self.node, service_id, reason)
