@@ -1,6 +1,7 @@
 """From words to a command: help, versions, unknown names, exit statuses."""
 
 import json
+import re
 import subprocess
 import sys
 from io import BytesIO
@@ -98,6 +99,11 @@ class HelpTests(SynchronousTestCase):
             outcome = invoke(word)
             self.assertEqual((outcome.status, outcome.err), (0, ""))
             self.assertIn(b"    kv ", outcome.out)
+
+    def test_noEnterpriseFlags(self) -> None:
+        """No command's help lists the flags for namespaces and partitions."""
+        pages = {name: invoke(*name, "-h").out for name, row in COMMANDS.items() if row.target}
+        self.assertEqual([name for name, page in pages.items() if re.search(rb"\s-(namespace|partition)\b", page)], [])
 
     def test_unknownCommand(self) -> None:
         """An unknown command ends with 127, even when its help is asked for."""

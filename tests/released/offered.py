@@ -12,6 +12,8 @@ from http_reference.document import make_document
 from tests import ROOT
 from tests.cli.invoking import invoke
 from tests.extending_page import public_names
+from txconsul.cli.command_table import COMMANDS
+from txconsul.cli.dispatch import command_function
 from txconsul.configuration.schema import CONFIGURATION
 from txconsul.configuration.value_types import BlockKind, BlockList, BlockMap, ValueKind
 
@@ -24,12 +26,15 @@ def released(kind: str) -> list[str]:
 
 
 def commands(*words: str) -> Iterator[str]:
-    """Yield each command that the help lists, alone and with each of its flags."""
+    """Yield each command that the help lists, alone and with each of its flags, also those that the help leaves out."""
     outcome = invoke(*words, "-h")
     text = outcome.out.decode() + outcome.err
     if words:
         yield " ".join(words)
-        yield from (" ".join([*words, flag]) for flag in re.findall(r"^  (-[a-z][\w-]*)", text, re.M))
+        flags = re.findall(r"^  (-[a-z][\w-]*)", text, re.M)
+        if COMMANDS[words].target:
+            flags += [f"-{flag.name}" for flag in command_function(COMMANDS[words]).flags if flag.hidden]
+        yield from (" ".join([*words, flag]) for flag in flags)
     for listed in re.findall(r"(?:Available commands are|Subcommands):\n((?: {4}\S.*\n?)+)", text):
         for line in listed.splitlines():
             yield from commands(*words, line.split()[0])

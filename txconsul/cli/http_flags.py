@@ -72,19 +72,9 @@ AGENT_ONLY_FLAGS = tuple(
     for flag in SERVER_FLAGS
 )
 
-PARTITION_FLAG = Flag(
-    "partition",
-    OPTIONAL_STRING,
-    "Admin partition of the request, instead of the token's or the default one. Only Consul Enterprise has partitions.",
-)
-TENANCY_FLAGS = (
-    Flag(
-        "namespace",
-        OPTIONAL_STRING,
-        "Namespace of the request, instead of the token's or the default one. Only Consul Enterprise has namespaces.",
-    ),
-    PARTITION_FLAG,
-)
+#: Scripts for Consul pass these. Only Consul Enterprise has what they name, so the help pages leave them out.
+PARTITION_FLAG = Flag("partition", OPTIONAL_STRING, "Admin partition of the request.", hidden=True)
+TENANCY_FLAGS = (Flag("namespace", OPTIONAL_STRING, "Namespace of the request.", hidden=True), PARTITION_FLAG)
 
 #: What most commands take.
 HTTP_FLAGS = CLIENT_FLAGS + SERVER_FLAGS + TENANCY_FLAGS
