@@ -1,5 +1,9 @@
 """Programs without a proxy, whose other side keeps its old certificate and its connections after a drop of roots."""
 
+from functools import partial
+from random import Random
+from types import SimpleNamespace
+
 from twisted.web.client import ResponseNeverReceived
 from twisted.web.server import Site
 
@@ -7,11 +11,15 @@ from tests import slow
 from tests.agent.certificates.lockout import LOCK_OUT, run_ca
 from tests.agent.cluster.memory_mesh import ACL
 from tests.client.mesh_programs import Page, ProgramsTestCase
+from txconsul.cli.proxy.local_agent import ProxyAgent
+from txconsul.cli.proxy.proxy import BuiltinProxy
+from txconsul.cli.proxy.settings import BuiltinProxySettings, UpstreamPort
 from txconsul.client.mesh.admission import CallerAdmission
 from txconsul.client.mesh.credentials import MeshCredentials
 from txconsul.client.mesh.data_plane import UNUSED_SECONDS
 from txconsul.client.mesh.upstream_connections import UpstreamConnections
 from txconsul.client.web.twisted import MeshAgent
+from txconsul.net.http_client.agent_settings import ClientSettings
 
 URL = b"http://db.service.consul/"
 
@@ -26,9 +34,9 @@ class LockoutTestCase(ProgramsTestCase):
 class RefusedTokenTests(LockoutTestCase):
     """Connections outlast the token of a program, but not a drop of old roots."""
 
-    def assertEndsWithDrop(self, service, *, restarts_agent):
+    def assertEndsWithDrop(self, service, *, restarts_agent, call=None):
         self.serve()
-        caller = self.call()
+        caller = (call or self.call)()
         self.ca("replace-key")
         self.cluster.advance(60)
         token = self.ask("GET", f"acl/token/self?token={self.token(service)}").json()
@@ -51,6 +59,21 @@ class RefusedTokenTests(LockoutTestCase):
         """A caller that gets no stream closes its connection."""
         self.patch(CallerAdmission, "_close", lambda admission, transports: None)
         self.assertEndsWithDrop("web", restarts_agent=True)
+
+    def test_builtinProxy(self):
+        """A built-in proxy closes its connection to an upstream."""
+
+        def call_by_proxy():
+            agent = ProxyAgent(self.host, ClientSettings(f"{self.agent.address}:8500", token=self.token("web")))
+            settings = BuiltinProxySettings("web", None, (UpstreamPort("db", 8181),))
+            proxy = BuiltinProxy(agent, Random(1), self.host.clock.seconds, settings=settings, files=1024)
+            proxy.startService()
+            self.addCleanup(lambda: self.cluster.result(proxy.stopService()))
+            self.cluster.advance(3)
+            return self.call(SimpleNamespace(connect=partial(self.host.connect, "tcp:127.0.0.1:8181")))
+
+        self.patch(CallerAdmission, "_close", lambda admission, transports: None)
+        self.assertEndsWithDrop("web", restarts_agent=True, call=call_by_proxy)
 
     def test_server(self):
         """A server whose stream is still open closes its connection."""
