@@ -8,7 +8,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow
 from tests.agent.cluster.busy import query
-from txconsul.agent.pools import pools
+from txconsul.agent.pools import gossip_settings
 from txconsul.agent.server.stores import Stores
 from txconsul.api.dns.message import NXDOMAIN, SERVFAIL, read_rcode
 from txconsul.language.go.time import parse_time, unpack_time
@@ -22,7 +22,7 @@ class MissingDatacenterTests(SynchronousTestCase):
     """Two datacenters, each with a server and a client agent."""
 
     def setUp(self):
-        self.patch(pools, "RECONNECT_SECONDS", RECONNECT_SECONDS)
+        self.patch(gossip_settings, "RECONNECT_SECONDS", RECONNECT_SECONDS)
         self.cluster = MemoryCluster(1, 1, datacenters=("dc1", "dc2"))
         self.near, self.far = self.cluster["server1"], self.cluster["dc2-server1"]
         self.serf = self.mktemp()

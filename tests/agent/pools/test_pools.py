@@ -14,11 +14,11 @@ from twisted.internet.task import Clock
 from twisted.logger import Logger, formatEvent
 from twisted.trial.unittest import TestCase
 
-import txconsul.agent.pools.pools
 from tests.agent.configuring import host_info
 from tests.real.process import own_address
 from tests.waiting import eventually, working_seconds
 from txconsul.agent.lifecycle.graceful_leave import GracefulLeave
+from txconsul.agent.pools import gossip_settings
 from txconsul.agent.pools.join_addresses import CannotJoin
 from txconsul.agent.pools.members import member_of, members_of
 from txconsul.agent.pools.metrics import QUEUE_SECONDS, PoolMetrics
@@ -45,7 +45,7 @@ class PoolsTestCase(TestCase):
 
     def setUp(self) -> None:
         self.patch(reactor, "seconds", working_seconds)
-        self.patch(txconsul.agent.pools.pools, "LEAVE_PROPAGATE_SECONDS", 0.05)
+        self.patch(gossip_settings, "LEAVE_PROPAGATE_SECONDS", 0.05)
         self.random = Random(1)
         self.all: list[Pools] = []
         self.failures: list[Any] = []

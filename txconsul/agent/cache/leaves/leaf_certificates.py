@@ -23,17 +23,17 @@ from math import inf
 from msgspec.structs import replace
 from twisted.application.service import Service
 from twisted.internet.defer import Deferred, fail
-from twisted.internet.interfaces import IDelayedCall
 from twisted.internet.task import LoopingCall, deferLater
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
+from txconsul.agent.cache.leaves.cached_leaf import CachedLeaf, leaf_gauges
 from txconsul.agent.cache.leaves.leaf_requests import SigningContext, Subject, key_and_request
 from txconsul.agent.cache.leaves.stored_leaves import StoredLeaves
 from txconsul.agent.cache.leaves.trusted_keys import TrustedKeys, roots_digest
 from txconsul.api.methods.mesh import ca
 from txconsul.basics.backoff import Backoff
-from txconsul.basics.sized_cache import Budget, Held, SizedCache
+from txconsul.basics.sized_cache import Budget, SizedCache
 from txconsul.basics.steps import Steps
 from txconsul.connect.ca.certificate_parsing import authority_key_id, read_certificate, uris_of
 from txconsul.connect.ca.leaf_renewal import URGENT_SHARE, Leaf, RequestLeaf
@@ -78,49 +78,6 @@ REPLACEMENT_SECONDS = 2.0
 _MISS = CacheStatus(False, 0.0)
 
 
-class _CachedLeaf:
-    """
-    One cached leaf certificate, and the queries that wait for it.
-
-    @ivar issued: the certificate with its private key; None before it is issued.
-    @ivar waiting: blocking queries, with their minimum index and timeout.
-    @ivar changed: the callbacks of permanent users, for each change.
-    @ivar signer: the ID of the key that has signed it.
-    @ivar replaced_index: that of the certificate before. It may be higher, after a restore or in another cluster.
-    @ivar is_loaded: it is from the data directory.
-    @ivar was_stored: it has been in the data directory.
-    @ivar is_refused: the token had no permission for the last renewal.
-    @ivar was_read: a client has asked for it since the last refusal.
-    @ivar is_postponed: its renewal is due, and waits until a client asks for it.
-    @ivar failure: why the last renewal failed, as a label of metrics; empty if it did not.
-    @ivar rate_limited: how many renewals in a row the CA's rate limit has refused.
-    """
-
-    def __init__(self, life: Leaf, held: Held) -> None:
-        self.held = held
-        self.life = life
-        self.driver: Driver
-        self.issued: IssuedCert | None = None
-        self.signer = ""
-        self.is_loaded = self.was_stored = self.is_refused = self.was_read = self.is_postponed = False
-        self.failure, self.rate_limited = "", 0
-        self.replaced_index = 0
-        self.issued_at = 0.0
-        self.used_at = 0.0
-        self.waiting: dict[Deferred[ReadResponse[IssuedCert]], tuple[int, IDelayedCall]] = {}
-        self.changed: Callable[[IssuedCert, IndexedCARoots], object] | None = None
-
-    @property
-    def idle(self) -> bool:
-        """Whether it has no blocking query and no permanent user."""
-        return not self.waiting and self.changed is None
-
-    @property
-    def is_abandoned(self) -> bool:
-        """Whether its renewal was refused and nobody has wanted it since, as after the end of a job."""
-        return self.is_refused and self.idle and not self.was_read
-
-
 class LeafCertificates(Service):
     """
     All leaf certificates of an agent. The first of them starts the query for the CA's roots.
@@ -158,7 +115,7 @@ class LeafCertificates(Service):
         self._signing_context = signing_context
         self._clock = signing_context.clock
         self._wait = wait
-        self._cached: dict[Subject, _CachedLeaf] = {}
+        self._cached: dict[Subject, CachedLeaf] = {}
         self._sizes: SizedCache[Subject, None] = SizedCache("certificates", budget or Budget())
         self._requesting = ConcurrencyLimit(REQUESTS_MAX, signing_context.clock)
         #: The hashes of the last subjects whose requests were skipped.
@@ -171,7 +128,7 @@ class LeafCertificates(Service):
         self._clock_check.clock = signing_context.clock
         self._job = job or Job("leaf_certificates", signing_context.clock.seconds)
         #: The certificates in use whose last renewal failed.
-        self._failing: set[_CachedLeaf] = set()
+        self._failing: set[CachedLeaf] = set()
         #: After the servers were unavailable: until when no renewal is sent, and the error for those meanwhile.
         self._paused_until, self._outage = 0.0, ""
         #: The end of the shorter pause for subjects without a usable certificate.
@@ -193,22 +150,9 @@ class LeafCertificates(Service):
         return [self._job] if self._cached else []
 
     def _gauges(self) -> Iterator[Gauge]:
-        """Of several certificates for one service, that which expires first is reported."""
-        earliest_by_service: dict[tuple[str, str], tuple[int, _CachedLeaf]] = {}
-        for subject, leaf in self._cached.items():
-            if leaf.issued is not None and not leaf.is_abandoned:
-                key = subject.service, "mesh-gateway" if subject.is_mesh_gateway else ""
-                end = unpack_time(leaf.issued.valid_before)
-                if key not in earliest_by_service or end < earliest_by_service[key][0]:
-                    earliest_by_service[key] = end, leaf
-        for (service, kind), (end, leaf) in earliest_by_service.items():
-            labels = (("datacenter", self._datacenter), ("service", service), ("kind", kind))
-            yield Gauge("leaf-certs.cert_expiry", int(end / SECOND - self._signing_context.now()), labels)
-            reason = ("reason", leaf.failure)
-            yield Gauge("leaf-certs.cert_renewal_failure", int(bool(leaf.failure)), (*labels, reason))
-            yield Gauge("leaf-certs.consecutive_rate_limit_errors", leaf.rate_limited, labels)
+        return leaf_gauges(self._cached, self._datacenter, self._signing_context.now())
 
-    def _is_in_use(self, leaf: _CachedLeaf) -> bool:
+    def _is_in_use(self, leaf: CachedLeaf) -> bool:
         return not leaf.idle or self._clock.seconds() - leaf.used_at < IN_USE_SECONDS
 
     def startService(self) -> None:
@@ -344,11 +288,11 @@ class LeafCertificates(Service):
         leaf.changed = changed
         self._use(leaf, issued)
 
-    def _remove_waiter(self, leaf: _CachedLeaf, done: Deferred[ReadResponse[IssuedCert]]) -> None:
+    def _remove_waiter(self, leaf: CachedLeaf, done: Deferred[ReadResponse[IssuedCert]]) -> None:
         _, timer = leaf.waiting.pop(done)
         cancel(timer)
 
-    def _on_timeout(self, leaf: _CachedLeaf, done: Deferred[ReadResponse[IssuedCert]]) -> None:
+    def _on_timeout(self, leaf: CachedLeaf, done: Deferred[ReadResponse[IssuedCert]]) -> None:
         self._adjust_to_wall_clock()
         self._discard_if_too_old(leaf)
         if leaf.life.valid(self._clock.seconds()):
@@ -357,11 +301,11 @@ class LeafCertificates(Service):
             leaf.waiting.pop(done)
             done.errback(TxconsulError("no certificate was issued in time"))
 
-    def _respond(self, leaf: _CachedLeaf, done: Deferred[ReadResponse[IssuedCert]]) -> None:
+    def _respond(self, leaf: CachedLeaf, done: Deferred[ReadResponse[IssuedCert]]) -> None:
         self._remove_waiter(leaf, done)
         done.callback(self._response(leaf))
 
-    def _response(self, leaf: _CachedLeaf, cached: CacheStatus = _MISS) -> ReadResponse[IssuedCert]:
+    def _response(self, leaf: CachedLeaf, cached: CacheStatus = _MISS) -> ReadResponse[IssuedCert]:
         assert leaf.issued is not None
         if leaf.is_loaded and self._stored is not None and (age := self._stored.age) is not None:
             cached = CacheStatus(True, age)
@@ -369,11 +313,11 @@ class LeafCertificates(Service):
 
     # ---- cached certificates ----
 
-    def _get_or_add(self, subject: Subject) -> _CachedLeaf:
+    def _get_or_add(self, subject: Subject) -> CachedLeaf:
         leaf = self._cached.get(subject)
         if leaf is None:
             held = self._sizes.hold(LEAF_BYTES + len(subject.service) + len(subject.token))
-            leaf = self._cached[subject] = _CachedLeaf(Leaf(self._signing_context.rng), held)
+            leaf = self._cached[subject] = CachedLeaf(Leaf(self._signing_context.rng), held)
             leaf.driver = Driver(leaf.life, self._clock, {RequestLeaf: lambda _: self._request(subject, leaf)})
             if not self._clock_check.running:
                 self._clock_check.start(CLOCK_CHECK_SECONDS, now=False)
@@ -391,7 +335,7 @@ class LeafCertificates(Service):
                     self._drop(next((one for one in idle if self._cached[one].issued is None), idle[0]))
         return leaf
 
-    def _is_usable(self, leaf: _CachedLeaf) -> bool:
+    def _is_usable(self, leaf: CachedLeaf) -> bool:
         """Return whether there is a valid certificate whose root is trusted, even if another key is the active one."""
         is_trusted = leaf.issued is not None and self._trusted.covers(leaf.signer, leaf.issued.cert_pem)
         return is_trusted and leaf.life.valid(self._clock.seconds())
@@ -401,7 +345,7 @@ class LeafCertificates(Service):
         leaf.driver.stop()
         del leaf.held
 
-    def _request(self, subject: Subject, leaf: _CachedLeaf) -> None:
+    def _request(self, subject: Subject, leaf: CachedLeaf) -> None:
         """Request a new certificate. If the old one was not used for long, drop it instead."""
         if leaf.idle and self._clock.seconds() - leaf.used_at > UNUSED_SECONDS_MAX:
             self._drop(subject)
@@ -412,7 +356,7 @@ class LeafCertificates(Service):
         request = Deferred.fromCoroutine(self._sign(subject, leaf)).addCallback(self._on_signed, subject, leaf)
         request.addErrback(self._signing_failed, subject, leaf)
 
-    async def _sign(self, subject: Subject, leaf: _CachedLeaf) -> IssuedCert:
+    async def _sign(self, subject: Subject, leaf: CachedLeaf) -> IssuedCert:
         started, is_renewal = self._clock.seconds(), self._is_usable(leaf)
         if started < (self._paused_until if is_renewal else self._urgent_paused_until):
             raise Unavailable(self._outage)
@@ -427,7 +371,7 @@ class LeafCertificates(Service):
                     self._urgent_paused_until = started + pause * URGENT_SHARE
             raise
 
-    async def _send_request(self, subject: Subject, leaf: _CachedLeaf) -> IssuedCert:
+    async def _send_request(self, subject: Subject, leaf: CachedLeaf) -> IssuedCert:
         context = Context(token=subject.token)
         request = DCSpecificRequest(datacenter=self._datacenter, options=QueryOptions(use_cache=True))
         async with self._requesting:
@@ -441,7 +385,7 @@ class LeafCertificates(Service):
             issued = await call_method(self._cache.call, ca.sign, signing_request, context)
         return replace(issued, private_key_pem=key_pem)
 
-    def _skip_if_abandoned(self, subject: Subject, leaf: _CachedLeaf) -> None:
+    def _skip_if_abandoned(self, subject: Subject, leaf: CachedLeaf) -> None:
         """
         Skip the request for a first certificate if its clients have given up, so that waiting clients go first.
 
@@ -453,12 +397,12 @@ class LeafCertificates(Service):
             self._skipped.append(hash(subject))
             raise RequestRefused("no client waits for it any more")
 
-    def _on_signed(self, issued: IssuedCert, subject: Subject, leaf: _CachedLeaf) -> None:
+    def _on_signed(self, issued: IssuedCert, subject: Subject, leaf: CachedLeaf) -> None:
         leaf.is_loaded = leaf.is_refused = False
         self._use(leaf, issued)
         self._save(subject, leaf, is_new=True)
 
-    def _use(self, leaf: _CachedLeaf, issued: IssuedCert) -> None:
+    def _use(self, leaf: CachedLeaf, issued: IssuedCert) -> None:
         """Store a new certificate in C{leaf}, schedule its renewal, and respond to the queries that wait for it."""
         leaf.replaced_index = 0 if leaf.issued is None else leaf.issued.modify_index
         self._adjust_to_wall_clock()
@@ -485,7 +429,7 @@ class LeafCertificates(Service):
                 self._respond(leaf, done)
         self._notify(leaf)
 
-    def _signing_failed(self, reason: Failure, subject: Subject, leaf: _CachedLeaf) -> None:
+    def _signing_failed(self, reason: Failure, subject: Subject, leaf: CachedLeaf) -> None:
         """Report the error to waiting clients, unless the old certificate is still valid."""
         self._adjust_to_wall_clock()
         self._discard_if_too_old(leaf)
@@ -519,13 +463,13 @@ class LeafCertificates(Service):
             elif not min_index:
                 self._respond(leaf, done)
 
-    def _notify(self, leaf: _CachedLeaf) -> None:
+    def _notify(self, leaf: CachedLeaf) -> None:
         if leaf.changed is not None and leaf.issued is not None and self._roots.roots:
             leaf.changed(leaf.issued, self._roots)
 
     # ---- stored certificates ----
 
-    def _save(self, subject: Subject, leaf: _CachedLeaf, is_new: bool = False) -> None:
+    def _save(self, subject: Subject, leaf: CachedLeaf, is_new: bool = False) -> None:
         if self._stored is None or leaf.issued is None or leaf.is_refused:
             return
         if self._is_usable(leaf):
@@ -543,11 +487,11 @@ class LeafCertificates(Service):
                 self._save(subject, leaf)
                 yield
 
-    def _discard_if_too_old(self, leaf: _CachedLeaf) -> None:
+    def _discard_if_too_old(self, leaf: CachedLeaf) -> None:
         if leaf.is_loaded and self._stored is not None and self._stored.is_too_old:
             self._discard(leaf)
 
-    def _discard(self, leaf: _CachedLeaf) -> None:
+    def _discard(self, leaf: CachedLeaf) -> None:
         """Stop using a certificate from the data directory."""
         leaf.is_loaded = False
         leaf.life.discard()
