@@ -10,13 +10,16 @@ python: the CPU time of a FastAPI application under connect uvicorn, beside the 
 --previous names. Its environment needs uvicorn and FastAPI. Both get their requests in turns, over one connection.
 
 leader: a server with one instance for each five pairs, four on each node, and ten of each service. Each node sends its
-report by RPC: first with new callers, which are written, and then as in each later minute.
+report by RPC: first with new callers, which are written, and then as in each later minute. Then half of
+the pairs get an intention, and the commands that read the record are timed.
 """
 
 import argparse
 import json
+import os
 import socket
 import statistics
+import subprocess
 import sys
 import tempfile
 import time
@@ -40,6 +43,15 @@ from txconsul.records.mesh.call_constants import PATH, SETTING
 ROUNDS, RPC_PORT = 10, 8300
 SERVICES = "spiffe://a.consul/ns/default/dc/dc1/svc/"
 CALLERS_OF_INSTANCE, INSTANCES_OF_NODE, INSTANCES_OF_SERVICE = 5, 4, 10
+COMMANDS = (
+    "intention observed service-0",
+    "intention observed",
+    "intention observed -default-policy=deny",
+    "intention observed -unused=1h",
+    "intention create -dry-run -deny * service-0",
+    "intention create -dry-run -deny * *",
+    "history -source service-1",
+)
 
 
 def status(connection: HTTPConnection) -> int:
@@ -160,12 +172,31 @@ class Leader:
                 reply = connection.recv(1 << 16)
                 assert b"Unknown" in reply and b"Instance" not in reply, reply
 
+    def allow_half(self) -> None:
+        """Write intentions for half of each service's callers."""
+        for service in range(self._services):
+            callers = range(service, service + CALLERS_OF_INSTANCE * INSTANCES_OF_SERVICE // 2)
+            sources = [{"Name": f"service-{caller}", "Action": "allow"} for caller in callers]
+            entry = {"Kind": "service-intentions", "Name": self._service(service), "Sources": sources}
+            assert self.ask("PUT", "/v1/config", entry)
+
     def rows(self, rehearsal: object = None) -> int:
         page, count = {"Next": ""}, 0
         while "Next" in page:
             page = self.ask("POST" if rehearsal else "GET", f"{PATH}?after={page['Next']}", rehearsal)
             count += len(page["Calls"])
         return count
+
+
+def measure_commands(leader: Leader) -> None:
+    """Print the CPU time that each command costs its own process and the leader."""
+    print_header("command", "its CPU s", "the leader's", "lines", "exit status")
+    environment = program_environment("") | {"CONSUL_HTTP_ADDR": f"{leader.agent.host}:{HTTP_PORT}"}
+    for words in COMMANDS:
+        own, of_leader = sum(os.times()[2:4]), leader.agent.cpu_seconds()
+        done = subprocess.run([*program_command(""), *words.split()], env=environment, capture_output=True)
+        seconds = sum(os.times()[2:4]) - own, leader.agent.cpu_seconds() - of_leader
+        print_row(f"`{words}`", *(f"{one:.2f}" for one in seconds), done.stdout.count(b"\n"), done.returncode)
 
 
 def measure_leader(pairs: int) -> None:
@@ -191,6 +222,8 @@ def measure_leader(pairs: int) -> None:
             measure("a rehearsal of default deny", lambda: leader.rows({"DefaultPolicy": "deny"}))
             measure("a rehearsal that cuts off nobody", lambda: leader.rows({"DefaultPolicy": "allow"}))
             measure("a minute with one review", lambda: time.sleep(min(60, pairs / 1000)))
+            leader.allow_half()
+            measure_commands(leader)
         finally:
             agent.kill()
 
