@@ -61,6 +61,26 @@ class EndpointTests(ProgramsTestCase):
         self.cluster.result(stopping)
         self.assertNoConnection("connection refused")
 
+    def test_deniedAfterStop(self):
+        """A connection outlasts its port, but not a new deny."""
+        port, _ = self.serve()
+        caller = self.call()
+        self.cluster.result(port.stopListening())
+        self.cluster.advance(2 * UNUSED_SECONDS)
+        self.assertFalse(caller.is_lost)
+        self.deny("web", "db")
+        self.cluster.advance(3)
+        self.assertTrue(caller.is_lost)
+
+    def test_lastConnectionAfterStop(self):
+        """The subscriptions of a stopped port end with its last connection."""
+        port, _ = self.serve()
+        caller = self.call()
+        self.cluster.result(port.stopListening())
+        caller.transport.loseConnection()
+        self.cluster.advance(1)
+        self.assertFalse(port._admission.running)
+
     def test_strangers(self):
         """No protocol is made for a caller that is denied, has no TLS, or is silent."""
         _, made = self.serve()

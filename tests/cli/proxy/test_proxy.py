@@ -328,6 +328,23 @@ class ProxyTests(SynchronousTestCase):
             for port in ports:
                 self.assertEqual(self.visit(b"a", port).heard, b"A")
 
+    @slow
+    def test_formerService(self) -> None:
+        """After a proxy is registered for another service, a deny still closes the connections of the former one."""
+        proxy = {"DestinationServiceName": "db", "LocalServicePort": 80}
+        sidecar = {"Kind": "connect-proxy", "Name": "sidecar", "Address": "10.9.0.1", "Port": 8443, "Proxy": proxy}
+        self.agent.ask("PUT", "/v1/agent/service/register", sidecar)
+        self.run_proxy(self.db, id="sidecar")
+        self.run_proxy(self.web, BuiltinProxySettings("web", None, (UpstreamPort("db", 8181),)))
+        customer = self.visit(b"hello")
+        proxy["DestinationServiceName"] = "other"
+        self.agent.ask("PUT", "/v1/agent/service/register", sidecar)
+        self.cluster.advance(3)
+        self.assertEqual((customer.heard, customer.lost), (b"HELLO", False))
+        self.write({"Kind": "service-intentions", "Name": "db", "Sources": [{"Name": "web", "Action": "deny"}]})
+        self.cluster.advance(3)
+        self.assertTrue(customer.lost)
+
     def test_defaults(self) -> None:
         """
         Until a proxy has received C{proxy-defaults}, only its upstreams listen. Its public listener then opens at that

@@ -173,7 +173,7 @@ class BuiltinProxy(MultiService):
             self._metrics = self._create_metrics(settings)
         if self._admission is None or previous is None or previous.service != settings.service:
             if self._admission is not None:
-                self._admission.disownServiceParent()
+                self._admission.drain()
             agent, identity = self._agent, MeshIdentity(settings.service, self._id, self._now_utc)
             self._admission = CallerAdmission(agent.connection, identity, agent.network.clock, self._on_update)
             self._arrived, self._awaits_defaults = _Arrived(self._admission), True

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import Any, NamedTuple
 
 from twisted.application.service import Service
-from twisted.internet.defer import CancelledError, Deferred
+from twisted.internet.defer import CancelledError, Deferred, succeed
 from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 from twisted.python.failure import Failure
@@ -44,6 +44,7 @@ class CallerAdmission(Service):
 
     @ivar options: for the handshakes. Use them only after L{refusal} has returned nothing.
     @ivar registered: C{Proxy} of the built-in proxy's registration.
+    @ivar is_draining: whether L{drain} was called.
     """
 
     options: RenewableOptions
@@ -62,7 +63,7 @@ class CallerAdmission(Service):
         self._on_change = on_change
         self._admitted: dict[Any, _Admitted] = {}
         self._review_alarm = Alarm(clock, self._start_review)
-        self._is_review_due = self._has_rate_limits = False
+        self._is_review_due = self._has_rate_limits = self.is_draining = False
         self._rules: object = None
         self._following: Deferred[None] | None = None
 
@@ -79,6 +80,19 @@ class CallerAdmission(Service):
             self._following.cancel()
         self.inbound.stop()
         return self.inbound.subscriber.wait_until_released()
+
+    def drain(self) -> Deferred[None]:
+        """
+        Stop when the last open connection is lost. Until then, a new deny or a drop of old roots still closes them.
+
+        @return: fires at once if a connection is open, and otherwise when the subscriptions have ended.
+        """
+        self.is_draining = True
+        self.inbound.calls.stop()
+        if self._admitted or not self.running:
+            return succeed(None)
+        stopping: Deferred[None] = self.stopService() if self.parent is None else self.disownServiceParent()
+        return stopping
 
     # ---- new connections ----
 
@@ -128,6 +142,8 @@ class CallerAdmission(Service):
         """Forget a connection that was lost."""
         self._admitted.pop(transport, None)
         self.inbound.calls.open.pop(transport, None)
+        if self.is_draining:
+            self.drain()
 
     # ---- changes ----
 

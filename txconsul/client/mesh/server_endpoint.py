@@ -115,7 +115,7 @@ class _MeshPort:
         return self._port.getHost()
 
     def startListening(self) -> None:
-        if not self._admission.running:
+        if self._admission.is_draining:
             raise RuntimeError("a port of the mesh cannot be started again: call the endpoint's listen")
 
     def stopListening(self) -> Deferred[None]:
@@ -138,11 +138,11 @@ class _MeshPort:
             _log.failure("{id} is not registered", id=self.registration.id)
 
     async def _stop(self) -> None:
-        if self._admission.running:
+        if not self._admission.is_draining:
             self._registered.cancel()
             await self._registered
             await maybeDeferred(self._port.stopListening)
-            await self._admission.stopService()
+            await self._admission.drain()
 
 
 def of_description(
