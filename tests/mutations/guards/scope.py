@@ -32,6 +32,32 @@ DECIDING = (
     "connect/ca/signing.py",
     "connect/ca/spiffe.py",
     "api/methods/mesh/ca.py",
+    # The dropping of old roots, which locks out their certificates.
+    "agent/ca_rotation",
+    "agent/cache/leaves/leaf_certificates.py",
+    "client/mesh/credentials.py",
+    "connect/ca/root_records.py",
+    "leader/mesh/ca.py",
+    "leader/mesh/root_*.py",
+    "leader/mesh/secondary_ca.py",
+    # The verdicts of intentions, in Envoy and in Python services.
+    "connect/rbac",
+    "client/mesh/admission.py",
+    "client/mesh/rules.py",
+    # Who may report and read observed calls.
+    "api/methods/mesh/calls.py",
+    "features/calls/catalog.py",
+    "features/calls/listing.py",
+    "features/calls/programs.py",
+    "features/envoy/call_logs.py",
+    # What the history shows to whom.
+    "api/methods/history",
+    "api/methods/kv/event_walker.py",
+    "api/methods/kv/history.py",
+    "records/hidden_fields.py",
+    # The ports of a first server.
+    "agent/lifecycle/loopback_mark.py",
+    "assembly/twist_process.py",
     # The verification of TLS peers.
     "net/tls/certificates.py",
     "net/tls/chains.py",

@@ -18,7 +18,7 @@ _LONGEST_SECONDS = 5.0
 
 def usable_modules() -> list[str]:
     """Return the paths of the modules whose tests may run in one process."""
-    paths = sorted(modules_in(Path("tests"), "*/**/test_*.py"))
+    paths = sorted(modules_in(Path("tests")))
     return [path.as_posix() for path in paths if path.parts[1] not in _SEARCHES]
 
 
