@@ -378,3 +378,34 @@ class LoopbackTests(SynchronousTestCase):
         self.start()
         self.start("--bind=10.0.0.1", listens=False)
         self.assertTrue(self.start().is_loopback_only)
+
+    def test_noAdviceWithOneAddress(self) -> None:
+        """A server on a machine with one private address has no warning about a choice."""
+        self.patch(loopback_mark, "read_interfaces", lambda: [Interface("eth0", ip_interface("10.0.0.1/24"))])
+        self.assertNotIn("To choose another", "".join(self.start("--client=0.0.0.0").warnings))
+
+    def test_noAdviceWithNamedAddress(self) -> None:
+        """A server that serves only one address is not told to choose among the machine's addresses."""
+        self.assertNotIn("To choose another", "".join(self.start("--client=172.17.0.1").warnings))
+
+    def test_emptyAddress(self) -> None:
+        """An empty address for other agents opens no port."""
+        for key in ("advertise_addr", "serf_lan"):
+            self.assertTrue(self.is_closed(self.start(f'--hcl={key} = ""')), key)
+
+    def test_addressOfClosedPort(self) -> None:
+        """An address for the WAN pool does not open a server that has no such pool."""
+        self.assertTrue(self.start("--serf-wan-bind=127.0.0.1", "--serf-wan-port=-1").is_loopback_only)
+
+    def advertised(self, usual: str, *hosts: str) -> str:
+        """Return the address that a server with HTTP on these hosts advertises."""
+        self.patch(loopback_mark, "_served_hosts", lambda configuration: hosts)
+        return loopback_mark._served_address(Mock(advertise_address=usual))
+
+    def test_noPrivateAddress(self) -> None:
+        """Without a private address, a server advertises the one address that a listener names, and no wildcard."""
+        self.assertEqual(self.advertised("127.0.0.1", "0.0.0.0", "192.0.2.1"), "192.0.2.1")
+
+    def test_listenerWithoutHost(self) -> None:
+        """A listener from systemd, which names no host, may cover the usual address."""
+        self.assertEqual(self.advertised("10.0.0.1", ""), "10.0.0.1")

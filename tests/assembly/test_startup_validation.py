@@ -136,3 +136,19 @@ class VettingTests(SynchronousTestCase):
             'services = [{ name = "a" port = 1 }, { name = "a" port = 1 }]',
         ):
             self.assertEqual(self.load(text), "", text)
+
+
+class NewCapitalTests(SynchronousTestCase):
+    """A name with a capital that the catalog would refuse gets a warning."""
+
+    def warnings(self, text: str) -> str:
+        flags = agent_flags([f"-data-dir={self.mktemp()}", "-bind=127.0.0.1", f"-hcl={text}"])
+        return "".join(load_and_validate(flags, Clock()).warnings)
+
+    def test_service(self) -> None:
+        """A configured service with such a name gets a warning."""
+        self.assertIn("The catalog refuses it", self.warnings('service { name = "a\ua7cb" }'))
+
+    def test_node(self) -> None:
+        """A node with such a name gets a warning."""
+        self.assertIn("The catalog refuses it", self.warnings('node_name = "a\ua7cb"'))

@@ -115,3 +115,25 @@ class ChangeTests(SynchronousTestCase):
             self.assertIn(undone(before, after), (before, None))
             results.add(undone(before, after) is None)
         self.assertEqual(results, {True, False})
+
+
+class LongTextTests(SynchronousTestCase):
+    """A text with an C{@} is searched for the password of a URL."""
+
+    def is_hidden(self, text):
+        return hide(ROUTER, {"Meta": {"note": text}})["Meta"]["note"] != text
+
+    def test_mailAddress(self):
+        """A mail address is no credential, also beside a URL."""
+        self.assertFalse(self.is_hidden("ann@example.com, https://example.com/"))
+
+    def test_veryLongWord(self):
+        """A word that is too long to be searched is hidden if it may be a URL."""
+        word = "a" * 110_000 + "@"
+        self.assertEqual([self.is_hidden(word), self.is_hidden(f"https://{word}")], [False, True])
+
+
+class CertificateFileTests(SynchronousTestCase):
+    def test_noKey(self):
+        """A certificate entry without the path of a key is shown as it is."""
+        self.assertEqual(hide("file-system-certificate", {"Name": "a"}), {"Name": "a"})

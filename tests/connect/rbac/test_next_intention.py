@@ -16,9 +16,10 @@ from tests.connect.rbac.random_intentions import (
 )
 from tests.connect.rbac.rbac_evaluation import TRUST, lets_in
 from txconsul.client.mesh.request_matchers import JudgedRequest
-from txconsul.client.mesh.rules import CANNOT_APPLY, IntentionRules
+from txconsul.client.mesh.rules import CANNOT_APPLY, HIDDEN_DOT_SEGMENT, IntentionRules
 from txconsul.connect.ca.spiffe import ServiceID
-from txconsul.connect.rbac.policies import rbac_rules
+from txconsul.connect.rbac.permission_matchers import permissions_of
+from txconsul.connect.rbac.policies import passes_on, rbac_rules
 from txconsul.records.codec.json import from_json
 from txconsul.records.mesh.intentions import Intention
 
@@ -153,3 +154,47 @@ class PythonTests(SynchronousTestCase):
         """A caller's C{allow} whose pattern only Envoy supports denies only what the next intention denies."""
         own = intention("web", Permissions=[{"Action": "allow", "HTTP": self.ONLY_ENVOY}])
         self.assertEqual(self.denials(own, intention("*", ("deny", "/admin"))), ["", CANNOT_APPLY])
+
+
+class EdgeTests(SynchronousTestCase):
+    def test_unusableIntention(self):
+        """An intention that Envoy cannot apply passes no request on, since its source is denied entirely."""
+        unusable = intention("web", Permissions=[{"Action": "allow", "HTTP": {"PathRegex": "("}}])
+        self.assertFalse(passes_on(from_json(Intention, unusable)))
+
+    def test_unknownPeer(self):
+        """The intentions for a peer whose trust domain is not known add no rule."""
+        intentions = [intention("web", ("allow", "/v1/")), intention("*", Action="deny")]
+        self.assertEqual(
+            rules_of([one | {"SourcePeer": "west"} for one in intentions]),
+            rules_of([intentions[1] | {"SourcePeer": "west"}]),
+        )
+
+    def test_nullPermission(self):
+        """A null among the permissions is left out."""
+        self.assertEqual([*permissions_of(Intention(permissions=(None,)))], [])
+
+
+class PathTests(SynchronousTestCase):
+    """A Python service whose default denies."""
+
+    def denial(self, path, *intentions, partition="default"):
+        rules, caller = IntentionRules("api", intentions, False), ServiceID(TRUST, "dc1", "web", partition=partition)
+        return rules.request_denial(caller, JudgedRequest(b"GET", path, b"", ()), is_normalized=True)
+
+    def test_hiddenDotSegment(self):
+        """A path with a hidden dot segment is denied only where an intention has permissions."""
+        intentions = intention("web", ("allow", "/")), intention("web", Action="allow")
+        self.assertEqual([self.denial(b"/v1/..;/admin", one) for one in intentions], [HIDDEN_DOT_SEGMENT, ""])
+
+    def test_dotsInName(self):
+        """Two dots within a name are no dot segment."""
+        self.assertEqual(self.denial(b"/a..b", intention("web", ("allow", "/"))), "")
+
+    def test_decodedPath(self):
+        """A request is denied if the application would see a denied path after decoding it."""
+        self.assertIn("decoded", self.denial(b"/%61dmin", intention("web", ("deny", "/admin"), ("allow", "/"))))
+
+    def test_otherPartition(self):
+        """A caller of another partition does not get the permissions of the local service with its name."""
+        self.assertIn("partition", self.denial(b"/", intention("web", ("allow", "/")), partition="other"))

@@ -1,11 +1,12 @@
 """What an agent reports to the leader, and when."""
 
 from random import Random
+from unittest.mock import AsyncMock
 
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.errors import NoLeader
+from txconsul.errors import NoLeader, PermissionDenied
 from txconsul.features.calls import sender
 from txconsul.features.calls.sender import LOSS_SECONDS, UNKNOWN_SECONDS, CallSender
 from txconsul.records.mesh.call_constants import CALLS_MAX, URI_CHARACTERS_MAX
@@ -107,3 +108,12 @@ class SenderTests(SynchronousTestCase):
         """Of two Envoys of one instance, the one that works counts."""
         self.sender.change(self.sender.watch("db1"), ("db",), "no entry yet")
         self.assertEqual([one.problem for one in self.wait(1)[0].watched], [""])
+
+    def test_refusedToken(self):
+        """A report that is refused for its token is repeated less often than one that has found no leader."""
+        attempts = []
+        for error in (NoLeader(), PermissionDenied()):
+            self.patch(self.sender, "_deliver", deliver := AsyncMock(side_effect=error))
+            self.wait(600)
+            attempts.append(deliver.call_count)
+        self.assertGreater(attempts[0], 2 * attempts[1])

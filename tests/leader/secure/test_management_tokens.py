@@ -6,15 +6,24 @@ from tests.api.methods.serving import Served
 from tests.leader.secure.founded import id_of
 from txconsul.basics.steps import finish
 from txconsul.language.go.time import pack_time
-from txconsul.leader.secure.last_restore import Descent
-from txconsul.leader.secure.management_tokens import DROPPED, FORGOTTEN, Circumstances, choose_management_tokens
+from txconsul.leader.secure.last_restore import Descent, mark_of
+from txconsul.leader.secure.management_tokens import (
+    DROPPED,
+    FORGOTTEN,
+    KEPT_OWN,
+    REGAINED,
+    Circumstances,
+    choose_management_tokens,
+)
 from txconsul.leader.secure.saved_contents import SavedContents
 from txconsul.records.acl.builtin_policies import MANAGEMENT
-from txconsul.records.acl.objects import ACLLink, ACLRole, ACLToken
+from txconsul.records.acl.objects import ACLLink, ACLPolicy, ACLRole, ACLToken
 from txconsul.records.operator.autopilot import SystemMetadataEntry
 from txconsul.records.raft.log import NO_TIME
 from txconsul.state.acl.deletion_notes import DROPPED_KEY, LAST_RESTORE_KEY, note_key
 from txconsul.state.db.uuid_keys import digits
+
+WRITING = ACLPolicy(id=id_of("writing"), rules='acl = "write"')
 
 
 def token(name, **fields):
@@ -133,3 +142,74 @@ class TokenTests(SynchronousTestCase):
         self.running.metadata.put(DROPPED_KEY, SystemMetadataEntry(key=DROPPED_KEY, value="30"))
         choices = self.choose(), self.choose(known_index=20), self.choose(is_same_cluster=False)
         self.assertEqual([choice.notices for choice in choices], [[FORGOTTEN], [], []])
+
+    def save_writer(self, name, **fields):
+        """Put a token into the snapshot that has C{acl:write} there by a policy of its own, and return it."""
+        self.saved.policies[digits(WRITING.id)] = WRITING
+        writer = ACLToken(accessor_id=id_of(name), secret_id=name, policies=(ACLLink(id=WRITING.id),), **fields)
+        self.saved.other_tokens.append(writer)
+        self.saved.by_secret[name] = (0, 0)
+        return writer
+
+    def choose_after_return(self):
+        """Choose in a cluster to which an earlier restore has brought back the deleted token C{a}."""
+        circumstances = Circumstances(True, Descent(returned=[mark_of("a")]))
+        return finish(choose_management_tokens(self.running, self.saved, circumstances))
+
+    def test_deletedWriter(self):
+        """A deleted token without a note is left out if it has C{acl:write} in the snapshot."""
+        writer = self.save_writer("a")
+        self.assertEqual(self.choose(known_index=20).left_out, [writer])
+
+    def test_returnedWithoutRights(self):
+        """A deleted token that a restore has brought back without C{acl:write} does not get that by the next one."""
+        self.running.acl.tokens.put("a", writer := self.save_writer("a"))
+        self.assertEqual(self.choose_after_return().left_out, [writer])
+
+    def test_returnedAndTrusted(self):
+        """A token that was brought back and has been given C{acl:write} since is restored without a notice."""
+        self.running.acl.tokens.put("a", self.save_writer("a"))
+        self.running.acl.policies.put(digits(WRITING.id), WRITING)
+        self.assertEqual(self.choose_after_return().notices, [])
+
+    def test_regained(self):
+        """A notice names the present token that gets C{acl:write} again."""
+        self.running.acl.tokens.put("a", self.save_writer("a"))
+        self.assertEqual(self.choose().notices, [f"{REGAINED}: {id_of('a')}"])
+
+    def test_unrelatedCluster(self):
+        """The tokens of an unrelated cluster's snapshot are not named as regaining C{acl:write}."""
+        self.save_writer("a")
+        self.assertEqual(self.choose(is_same_cluster=False).notices, [])
+
+    def test_expiredWriter(self):
+        """An expired token is not named as regaining C{acl:write}."""
+        self.save_writer("a", expiration_time=pack_time(10**18))
+        self.assertEqual(self.choose(now=10**18).notices, [])
+
+    def test_settled(self):
+        """A token that the restore replaces or drops in any case is not named as regaining C{acl:write}."""
+        self.save(token("a"))
+        choices = [self.choose(**{field: [id_of("a")]}) for field in ("own_accessors", "dropped_accessors")]
+        self.assertEqual([choice.notices for choice in choices], [[], []])
+
+    def test_ownWriter(self):
+        """A notice names the agents' tokens that keep C{acl:write}, but no management token and nobody else's."""
+        management = ACLPolicy(id=MANAGEMENT, rules=WRITING.rules)
+        for policy in (WRITING, management):
+            self.running.acl.policies.put(digits(policy.id), policy)
+        for name in ("agent", "other"):
+            self.running.acl.tokens.put(name, self.save_writer(name))
+        notices = self.choose(own_accessors=[id_of("agent"), id_of("both")]).notices
+        self.assertEqual(notices, [f"{KEPT_OWN}: {id_of('agent')}"])
+
+    def test_managementByRole(self):
+        """A role of the snapshot with the management policy gives a token management rights."""
+        self.saved.roles[digits(id_of("admin"))] = ACLRole(id=id_of("admin"), policies=(ACLLink(id=MANAGEMENT),))
+        self.assertTrue(self.saved.gives_management(token_by_role("a")))
+
+    def test_deletedPerson(self):
+        """The deletion of a token that has had its rights by a role keeps no present token."""
+        self.note(self.save(token_by_role("person")), 30)
+        self.running.acl.tokens.put("new", token("new"))
+        self.assertEqual(self.choose().kept, [])

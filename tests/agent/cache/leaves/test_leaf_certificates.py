@@ -14,6 +14,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.connect.making import CLUSTER, NOW, TRUST, authority
 from txconsul.agent.cache.leaves.leaf_certificates import IN_USE_SECONDS, UNUSED_SECONDS_MAX, LeafCertificates
 from txconsul.agent.cache.leaves.leaf_requests import SigningContext, Subject
+from txconsul.agent.cache.leaves.trusted_keys import roots_digest
 from txconsul.api.methods.mesh.ca import SigningTooOften
 from txconsul.connect.ca import signing
 from txconsul.connect.ca.certificate_parsing import nanoseconds, read_certificate, read_key, root_record
@@ -524,3 +525,58 @@ class LeavesTests(SynchronousTestCase):
         self.leaves.stopService()
         self.assertEqual(self.successResultOf(waiting).index, index)
         self.assertEqual(self.clock.getDelayedCalls(), [])
+
+    def problems(self, *registered: str) -> list[str]:
+        """Return what lacks the authority's present roots, or a certificate under the active one."""
+        return [*self.leaves.renewal_problems(roots_digest(self.authority.roots.roots), registered)]
+
+    def replace_root(self, *refused: str) -> None:
+        """Replace the root. For the next minute, the servers refuse these tokens; without any, no time passes."""
+        call = self.authority.call
+
+        def refusing(method: str, request: Any, context: Context) -> Any:
+            if method == "ConnectCA.Sign" and context.token in refused:
+                raise PermissionDenied()
+            return call(method, request, context)
+
+        self.patch(self.authority, "call", refusing)
+        self.authority.change(2, keeps_old=True)
+        self.clock.pump([1.0] * (60 if refused else 0))
+
+    def test_noProblemWithoutCertificates(self) -> None:
+        """An agent without certificates needs no roots for a drop of the old ones."""
+        self.assertEqual(self.problems(), [])
+
+    def test_otherRootsAreProblem(self) -> None:
+        """An agent with a certificate is not ready for a drop until it has the leader's roots."""
+        self.get()
+        self.assertEqual([*self.leaves.renewal_problems("other", ())], ["does not have the present roots"])
+
+    def test_oldCertificateIsProblem(self) -> None:
+        """A certificate under a root that is only still trusted delays a drop, until it is renewed."""
+        self.get()
+        self.replace_root()
+        before = self.problems()
+        self.clock.pump([1.0] * 60)
+        self.assertEqual((before, self.problems()), (["web waits for a new certificate"], []))
+
+    def test_onlyTokenRefused(self) -> None:
+        """A refused token delays a drop only if its service is registered."""
+        self.get(token="leaked")
+        self.replace_root("leaked")
+        self.assertEqual((self.problems("web"), self.problems()), (["the token of web is refused"], []))
+
+    def test_otherTokenPermitted(self) -> None:
+        """A refused token does not delay a drop if its service has a certificate for another one."""
+        self.get(token="leaked")
+        self.get(token="own")
+        self.replace_root("leaked")
+        self.assertEqual(self.problems("web"), [])
+
+    def test_endedCertificateIsNoProblem(self) -> None:
+        """A certificate that has ended does not delay a drop."""
+        self.get(token="leaked")
+        self.replace_root("leaked")
+        (leaf,) = self.leaves._cached.values()
+        self.patch(type(leaf.life), "valid", lambda life, now: False)
+        self.assertEqual(self.problems("web"), [])

@@ -1,0 +1,1 @@
+"""Tests of C{txconsul.api.methods.history}."""
