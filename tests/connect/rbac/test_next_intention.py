@@ -6,6 +6,7 @@ from random import Random
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import seeds
+from tests.connect.rbac.http_rules import DOMAINS, intention, rules_of
 from tests.connect.rbac.random_intentions import (
     CALLERS,
     JWT,
@@ -19,16 +20,9 @@ from txconsul.client.mesh.request_matchers import JudgedRequest
 from txconsul.client.mesh.rules import CANNOT_APPLY, HIDDEN_DOT_SEGMENT, IntentionRules
 from txconsul.connect.ca.spiffe import ServiceID
 from txconsul.connect.rbac.permission_matchers import permissions_of
-from txconsul.connect.rbac.policies import passes_on, rbac_rules
+from txconsul.connect.rbac.policies import passes_on
 from txconsul.records.codec.json import from_json
 from txconsul.records.mesh.intentions import Intention
-
-DOMAINS = {"": TRUST, "east": "2.consul"}
-
-
-def rules_of(intentions, default_allow=True):
-    records, peers = [from_json(Intention, one) for one in intentions], {"east": DOMAINS["east"]}
-    return rbac_rules(records, TRUST, default_allow=default_allow, is_http=True, peers=peers, issuers={"login": ""})
 
 
 def allowed(intentions, default_allow=True, peers=DOMAINS, tokens=("", "login")):
@@ -41,12 +35,6 @@ def allowed(intentions, default_allow=True, peers=DOMAINS, tokens=("", "login"))
             rules, str(ServiceID(DOMAINS[peer], "dc1", caller)), {":method": method, ":path": path, "token": token}
         )
     }
-
-
-def intention(source, *permissions, **fields):
-    """Return an intention whose permissions are given as an action and a prefix each."""
-    rows = [{"Action": action, "HTTP": {"PathPrefix": prefix}} for action, prefix in permissions]
-    return {"SourceName": source, "Permissions": rows, **fields}
 
 
 class PropertyTests(SynchronousTestCase):
@@ -133,7 +121,7 @@ class EnvoyTests(SynchronousTestCase):
             text = str(rules_of(intentions))
             return text.count("secret"), text.count("/health")
 
-        self.assertEqual([counts(2), counts(50)], [(1, 1), (1, 1)])
+        self.assertEqual([counts(2), counts(50)], [(1, 2), (1, 2)])
 
 
 class PythonTests(SynchronousTestCase):

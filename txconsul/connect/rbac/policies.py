@@ -6,7 +6,11 @@ if it is to deny. A source only counts if no intention with a higher precedence 
 
 A request that matches no permission gets the default. But if the last permission allows and so does the default, the
 caller's next intention judges that request, and so on. Consul leaves it to the default too. Such requests are further
-principals of that next intention, so its denies appear only once, however many sources come before it.
+principals of that next intention, so its denies appear only once, however many sources come before it. A plain deny
+directly after a caller's first intention has nothing to repeat, so those requests get a policy of their own.
+
+Envoy drains a service's connections when the bytes of its rules change. So the rules for the same decisions must keep
+their form from one release to the next.
 
 A token (JWT) only ever restricts: it never selects an intention or a permission, and a request that lacks a required
 one is denied, whatever the default is.
@@ -70,6 +74,7 @@ def rbac_rules(
     layer4_principals: list[object] = []
     policies: dict[str, object] = {}
     passed_on = _passed_on(intentions, domains, forwarded) if default_allow and is_http else {}
+    denied_next = _denied_next(intentions, domains, forwarded) if default_allow and is_http else {}
     for position, intention in enumerate(intentions):
         name, peer = intention.source_name, intention.source_peer
         seen = seen_by_peer.get(peer, {_EVERYBODY: None})
@@ -94,6 +99,9 @@ def rbac_rules(
         elif permissions := request_matchers(http_permissions, exception_action, issuers):
             number = len(policies)
             policies[f"consul-intentions-layer7-{number}"] = {"permissions": permissions, "principals": principals}
+        if position in denied_next:
+            policy = {"permissions": [other_requests(intention)], "principals": denied_next[position]}
+            policies[f"consul-intentions-layer7-{len(policies)}"] = policy
     if default_allow and denies_gateways(intentions, has_peers=bool(peers)):
         layer4_principals.append(unknown_callers(trust, [caller(None) for caller in forwarded.values()]))
     if layer4_principals:
@@ -181,6 +189,29 @@ def _steps(intentions: Sequence[Intention]) -> Iterator[tuple[str, str, list[int
                 yield peer, name, passed[:count], matching[count]
 
 
+def _is_denied_next(passed: Sequence[int], later: Intention) -> bool:
+    """Whether a step leads from a caller's first intention to a plain deny."""
+    return len(passed) == 1 and later.action == "deny"
+
+
+def _denied_next(
+    intentions: Sequence[Intention], domains: Mapping[str, str], forwarded: Mapping[str, _Forwarded]
+) -> dict[int, list[Message]]:
+    """Return the callers whose second intention is a plain deny, by the position of the first, which passes on."""
+    callers: dict[tuple[str, int], dict[str, None]] = {}
+    for peer, name, passed, position in _steps(intentions):
+        if peer in domains and _is_denied_next(passed, intentions[position]):
+            callers.setdefault((peer, passed[0]), {})[name] = None
+    sources, principals = _positions(intentions), {}
+    for (peer, first), names in callers.items():
+        principal = partial(_principal, trust=domains[peer], forwarded=forwarded.get(peer))
+        if _EVERYBODY in names:
+            principals[first] = [principal(_EVERYBODY, [name for name in sources[peer] if name not in names])]
+        else:
+            principals[first] = [principal(name, []) for name in names]
+    return principals
+
+
 def _passed_on(
     intentions: Sequence[Intention], domains: Mapping[str, str], forwarded: Mapping[str, _Forwarded]
 ) -> dict[int, list[Message]]:
@@ -189,14 +220,14 @@ def _passed_on(
 
     The callers of a wildcard can differ in their next intention: C{web => *} comes between C{* => db} and C{* => *}.
     Callers that pass the same wildcards and then get equal intentions share a principal, so that the paths of those
-    wildcards are not repeated.
+    wildcards are not repeated. The requests of L{_denied_next} are left out.
     """
     unmatched = cache(lambda position: as_principal(other_requests(intentions[position])))
     sources = _positions(intentions)
     first_equal: dict[object, int] = {}
     groups: dict[tuple[int, tuple[int, ...]], list[Message]] = {}
     for peer, name, passed, position in _steps(intentions):
-        if peer not in domains:
+        if peer not in domains or _is_denied_next(passed, intentions[position]):
             continue
         others = [other for other in sources[peer] if other != _EVERYBODY] if name == _EVERYBODY else []
         caller = _principal(name, others, domains[peer], forwarded.get(peer))
