@@ -13,7 +13,10 @@ from tests.released import additions
 from tests.released.agents import (
     DELETED_ACCESSOR,
     DEMOTED_ACCESSOR,
+    EARLIER_ACCESSOR,
     SECURED_HOSTS,
+    TAKEN_ACCESSOR,
+    WITH_EVENTS,
     ConfiguredServer,
     FederatedServer,
     PlainServer,
@@ -23,6 +26,8 @@ from tests.released.offered import record_names
 from tests.released.releases import DATA, pack, read_requests, releases, unpack, write_requests
 from tests.released.responses import with_response
 from txconsul import __version__
+from txconsul.connect.ca.spiffe import ServiceID
+from txconsul.records.mesh.call_constants import PATH, REPORT_PATH
 
 
 class Recording(ProcessTestCase):
@@ -73,12 +78,27 @@ class Recording(ProcessTestCase):
         pack(self.data, self.folder / "configured.tar.gz")
 
     def secured(self) -> None:
-        """Start a secured server, invite a client agent with a service of the mesh, and delete management tokens."""
+        """Start a secured server, restore a snapshot, drop a root, invite a client agent, and delete tokens."""
         agents = SecuredAgents(self)
-        agents.start("server", "-secure")
+        agents.start("server", "-secure", *WITH_EVENTS)
         agents.expect("server", "PUT", "/v1/kv/kept", b"^true$", b"secured")
         agents.command("snapshot", "save", str(self.directory / "first.snap"))
-        agents.command("snapshot", "restore", str(self.directory / "first.snap"))  # stores the ID of a restore
+        self.delete_after_snapshot(agents, "before-restore.snap", EARLIER_ACCESSOR, TAKEN_ACCESSOR)
+        agents.command("snapshot", "restore", str(self.directory / "first.snap"))
+        agents.command("connect", "ca", "replace-key", "-distrust")
+        self.add_client(agents)
+        self.report_calls(agents)
+        self.delete_after_snapshot(agents, "before-deletion.snap", DEMOTED_ACCESSOR, DELETED_ACCESSOR)
+        agents.command("acl", "token", "delete", "-accessor-id", DELETED_ACCESSOR)
+        for method, path, body in additions.SECURED_WRITES:
+            agents.expect("server", method, path, b"^true", body)
+        agents.refuse_second_founder()
+        for process in reversed(agents.processes):
+            self.stopped(process)
+        pack(self.data, self.folder / "secured.tar.gz")
+
+    def add_client(self, agents: SecuredAgents) -> None:
+        """Invite a client agent with the service C{till}, and wait until it has stored its cache."""
         invitation = self.directory / "invitation"
         invitation.write_text(agents.command("invite", "create"))
         agents.start("client", "-invitation-file", str(invitation))
@@ -97,16 +117,24 @@ class Recording(ProcessTestCase):
             ),
             lambda: "the client agent has not stored its cache",
         )
-        for accessor in DELETED_ACCESSOR, DEMOTED_ACCESSOR:
+
+    def report_calls(self, agents: SecuredAgents) -> None:
+        """Report three calls of C{till} as a program does, and wait until the leader has them."""
+        domain = agents.expect("client", "GET", "/v1/agent/connect/ca/roots", b"TrustDomain").json()["TrustDomain"]
+        call = {"CallerURI": str(ServiceID(domain, "dc1", "web")), "Allowed": True, "Count": 3}
+        agents.expect("server", "GET", "/v1/catalog/service/till-sidecar-proxy", b'"till"')
+        report = {"Service": "till", "ID": "till-sidecar-proxy", "Calls": [call]}
+        agents.expect("client", "POST", REPORT_PATH, b"", report)
+        agents.expect("server", "GET", PATH, b'"web"')
+
+    def delete_after_snapshot(self, agents: SecuredAgents, name: str, demoted: str, other: str) -> None:
+        """Create two management tokens, and save a snapshot. Then take the first one's rights, and delete it."""
+        for accessor in demoted, other:
             token = {"AccessorID": accessor, "Policies": [{"Name": "global-management"}]}
             agents.expect("server", "PUT", "/v1/acl/token", b"SecretID", token)
-        agents.command("snapshot", "save", str(self.data / "before-deletion.snap"))
-        agents.expect("server", "PUT", f"/v1/acl/token/{DEMOTED_ACCESSOR}", b"SecretID", {})
-        for accessor in DELETED_ACCESSOR, DEMOTED_ACCESSOR:
-            agents.command("acl", "token", "delete", "-accessor-id", accessor)
-        for process in reversed(agents.processes):
-            self.stopped(process)
-        pack(self.data, self.folder / "secured.tar.gz")
+        agents.command("snapshot", "save", str(self.data / name))
+        agents.expect("server", "PUT", f"/v1/acl/token/{demoted}", b"SecretID", {})
+        agents.command("acl", "token", "delete", "-accessor-id", demoted)
 
     def federated(self) -> None:
         """Promote a secondary, and let the old primary return as its secondary."""

@@ -40,3 +40,23 @@ READS = {
     "/v1/agent/service/registered-sidecar-proxy": False,
     "/v1/kv/release/?recurse": True,
 }
+
+
+def _intentions(denied: int) -> dict[str, object]:
+    sources = [{"Name": f"caller-{one:03}", "Action": "deny" if one < denied else "allow"} for one in range(160)]
+    return {"Kind": "service-intentions", "Name": "popular", "Sources": sources}
+
+
+#: The methods, paths and bodies of the last writes at the secured server. Unlike those above, later releases do not
+#: inherit them, so they may be large.
+SECURED_WRITES = (
+    # The history keeps only the changed sources, and cannot name all of them.
+    ("PUT", "/v1/config", _intentions(denied=0)),
+    ("PUT", "/v1/config", _intentions(denied=102)),
+    # An event has an expiry.
+    ("PUT", "/v1/txconsul/kv/expiring?ttl=87600h", b"expiring"),
+    ("DELETE", "/v1/kv/expiring", None),
+    # The deletion is a gap in the events.
+    *(("PUT", f"/v1/kv/large/{number}", bytes(500_000)) for number in range(18)),
+    ("DELETE", "/v1/kv/large/?recurse", None),
+)

@@ -32,6 +32,13 @@ FEDERATED_HOSTS = {"dc1": "127.0.28.30", "dc2": "127.0.28.31"}
 DELETED_ACCESSOR = "2c7e1f04-6b39-4d58-8a20-9f3e5b1d7c46"
 #: One that had lost its rights before, so that its deletion has left no note.
 DEMOTED_ACCESSOR = "8d4a6f21-0c7b-4e95-b3d8-1a5c9e7f2b60"
+#: One that had lost its rights and was deleted before a restore.
+EARLIER_ACCESSOR = "4b9e2d57-7a13-4c60-9f82-6d0c3e8a1f95"
+#: One that this restore has taken away.
+TAKEN_ACCESSOR = "e3f70a68-52c4-4b1d-a7e9-0b8d4c6f2a31"
+#: The flags with which the secured server keeps the events of keys.
+WITH_EVENTS = "-hcl", 'kv_events { enabled = true, max_age = "876000h" }'
+_SECOND_FOUNDER_HOST = "127.0.28.22"
 _FEDERATED_TOKEN = "7b0c5d1e-3f52-4c86-9a17-5e2d8c4b6f02"
 #: The ports of the plain server. No recorded response has one of these numbers, and Linux assigns only higher ones.
 PORTS = {
@@ -81,6 +88,12 @@ def _command(case: ProcessTestCase, host: str, port: int, token: str, *words: st
     done = subprocess.run([*COMMAND, *words], env=variables, capture_output=True, text=True, timeout=DEADLINE_SECONDS)
     case.assertEqual(done.returncode, 0, done.stderr)
     return done.stdout
+
+
+def system_metadata(snapshot: Path) -> dict[str, str]:
+    """Return the system metadata of a snapshot."""
+    records = map(json.loads, invoke("snapshot", "decode", str(snapshot)).out.splitlines())
+    return {one["Data"]["Key"]: one["Data"].get("Value", "") for one in records if one["Type"] == "SystemMetadata"}
 
 
 class PlainServer:
@@ -184,12 +197,20 @@ class SecuredAgents:
         self.processes.append(self._case.run_agent("-config-file", str(file), *flags))
         self.processes[-1].wait_for(ESTABLISHED if name == "server" else LISTENING)
 
+    def refuse_second_founder(self) -> None:
+        """Start another server with C{-secure} that is to join the first, and see it refuse to found a cluster."""
+        flags = ["-server", "-secure", "-node=founder", f"-data-dir={self._case.data / 'founder'}"]
+        flags += [f"-{name}={_SECOND_FOUNDER_HOST}" for name in ("bind", "client")]
+        process = self._case.run_agent(*flags, f"-retry-join={SECURED_HOSTS['server']}")
+        process.wait_for("would found a second cluster")
+        self._case.assertEqual(process.wait(), 1, process.output)
+
     def _access(self, name: str) -> tuple[str, int, str]:
         return SECURED_HOSTS[name], 8500, (self._case.data / "server/management.token").read_text().strip()
 
-    def expect(self, name: str, method: str, path: str, pattern: bytes, body: object = None) -> None:
+    def expect(self, name: str, method: str, path: str, pattern: bytes, body: object = None) -> Answer:
         """Repeat a request with the management token until it succeeds with a body that has the pattern."""
-        _expect(lambda: self._access(name), self.processes, method, path, pattern, body)
+        return _expect(lambda: self._access(name), self.processes, method, path, pattern, body)
 
     def command(self, *words: str) -> str:
         """Run a command at the server with the management token, and return its output."""
@@ -249,7 +270,4 @@ class FederatedServer:
         """Return the list of promotions that is stored for a primary. No route shows it, so this reads a snapshot."""
         file = self._case.directory / "promotions.snap"
         file.write_bytes(self.expect("GET", "/v1/snapshot").body)
-        for record in map(json.loads, invoke("snapshot", "decode", str(file)).out.splitlines()):
-            if record["Type"] == "SystemMetadata" and record["Data"]["Key"] == primary_identity_key(primary):
-                return json.loads(record["Data"]["Value"]).get("descent", [])
-        return []
+        return json.loads(system_metadata(file).get(primary_identity_key(primary), "{}")).get("descent", [])

@@ -8,6 +8,8 @@ The recorded releases. Each has a folder in C{data}, named by its version:
   - C{secured.tar.gz}, since 0.3.0: the data directories of a secured server and of its client agent.
     Since 0.15.0, it also has C{before-deletion.snap}, with a management token that the server has deleted since.
     Since 0.16.0, the server has restored an earlier snapshot, and has deleted a second token after taking its rights.
+    Since 0.17.0, C{before-restore.snap} is from before that restore. The server has dropped a root of the mesh, and has
+    observed calls and the C{SECURED_WRITES} of L{tests.released.additions}. C{founder} has refused to found a cluster.
   - C{federated.tar.gz}, since 0.10.0: the data directories of the promoted datacenter C{dc2} and of its secondary
     C{dc1}, whose list of promotions is in C{promotions.json}. C{dc2} has a service and a check with a C{DefaultToken}.
   - C{configured.tar.gz}, since 0.11.0: the data and the backups of a L{tests.released.agents.ConfiguredServer}.

@@ -4,18 +4,30 @@ import json
 from pathlib import Path
 from typing import Any
 
+import msgspec
+
 from tests.real.process import ProcessTestCase, until
 from tests.released.agents import (
     DELETED_ACCESSOR,
     DEMOTED_ACCESSOR,
+    EARLIER_ACCESSOR,
     SECURED_HOSTS,
+    TAKEN_ACCESSOR,
+    WITH_EVENTS,
     ConfiguredServer,
     FederatedServer,
     PlainServer,
     SecuredAgents,
+    system_metadata,
 )
 from tests.released.releases import DATA, for_each, read_requests, releases, unpack
 from tests.released.responses import differences
+from txconsul.agent.stored.files import decode_file, decode_value
+from txconsul.agent.stored.item_records import ContactNote
+from txconsul.agent.tokens.former_tokens import TokenHolders
+from txconsul.features.calls.destination import StoredCalls
+from txconsul.features.calls.record import KEYS
+from txconsul.records.mesh.closing_mark import closing_mark
 
 
 class PlainTestCase(ProcessTestCase):
@@ -147,12 +159,12 @@ class SecuredDataTests(ProcessTestCase):
 class DeletionTestCase(ProcessTestCase):
     """A secured server that has deleted management tokens."""
 
-    def tokens_after_restore(self, release: Path) -> str:
-        """Restore the snapshot from before the deletions, and return the list of tokens."""
+    def tokens_after_restore(self, release: Path, snapshot: str = "before-deletion.snap") -> str:
+        """Restore a snapshot from before the deletions, and return the list of tokens."""
         unpack(release / "secured.tar.gz", self.data)
         agents = SecuredAgents(self)
         agents.start("server")
-        agents.command("snapshot", "restore", str(self.data / "before-deletion.snap"))
+        agents.command("snapshot", "restore", str(self.data / snapshot))
         return agents.command("acl", "token", "list")
 
 
@@ -172,6 +184,71 @@ class LastRestoreTests(DeletionTestCase):
     def check_restore(self, release: Path) -> None:
         """A restore does not bring back a token whose deletion has left no note."""
         self.assertNotIn(DEMOTED_ACCESSOR, self.tokens_after_restore(release))
+
+
+@for_each(releases(since=(0, 17, 0)))
+class DescentTests(DeletionTestCase):
+    """What a secured server knows of the states before its last restore."""
+
+    def check_restore(self, release: Path) -> None:
+        """A restore tells a token that was deleted then from one that the last restore has taken away."""
+        tokens = self.tokens_after_restore(release, "before-restore.snap")
+        self.assertEqual((EARLIER_ACCESSOR in tokens, TAKEN_ACCESSOR in tokens), (False, True))
+
+
+@for_each(releases(since=(0, 17, 0)))
+class SecuredAdditionsTests(ProcessTestCase):
+    """The rest of what the secured agents have stored."""
+
+    def agents(self, release: Path) -> SecuredAgents:
+        """Return the agents, which are not started yet."""
+        unpack(release / "secured.tar.gz", self.data)
+        return SecuredAgents(self)
+
+    def check_history(self, release: Path) -> None:
+        """The rows of the history have their fields, and a large write hides no changes of other keys."""
+        (agents := self.agents(release)).start("server", *WITH_EVENTS)
+
+        def rows(query: str) -> list[dict[str, Any]]:
+            return agents.expect("server", "GET", f"/v1/txconsul/history?{query}", b"").json()["Changes"]
+
+        change = rows("kind=service-intentions&name=popular")[0]
+        self.assertEqual((change["Sources"][-1], change["MoreSources"]), ("caller-099", 2))
+        self.assertIn(("invitation", "create"), [(row["Kind"], row["Action"]) for row in rows("kind=invitation")])
+        self.assertEqual([row["SnapshotIndex"] > 0 for row in rows("") if row["Action"] == "restore"], [True])
+        gaps = [row["ID"] for row in rows("kind=key&prefix=large/") if row.get("Cause") == "large-write"]
+        self.assertEqual(gaps, ["large/"])
+        deletion, creation, *_ = rows("kind=key&name=expiring&content=true")
+        self.assertEqual(deletion["Before"]["ExpiresAt"], creation["After"]["ExpiresAt"])
+
+    def check_closingMark(self, release: Path) -> None:
+        """The only root of the mesh has its mark, without which Envoys would drain their connections."""
+        (agents := self.agents(release)).start("server")
+        roots = agents.expect("server", "GET", "/v1/connect/ca/roots", b"Name").json()["Roots"]
+        self.assertEqual([closing_mark(root["Name"]) > 0 for root in roots], [True])
+
+    def check_secondFounder(self, release: Path) -> None:
+        """A server that has found the cluster founds no other while that one is down."""
+        self.agents(release).refuse_second_founder()
+
+    def check_calls(self, release: Path) -> None:
+        """The record of calls can be read. A running server would drop its rows after 100 days."""
+        unpack(release / "secured.tar.gz", self.data)
+        entry = system_metadata(self.data / "before-deletion.snap")[KEYS + "till"]
+        rows = msgspec.json.decode(entry, type=StoredCalls).rows
+        self.assertEqual([row[:-1] for row in rows], [("web", "", "dc1", True, 3)])
+
+    def check_cache(self, release: Path) -> None:
+        """The client agent's cache has the trust domain and the services of a token. An agent would drop old items."""
+        unpack(release / "secured.tar.gz", self.data)
+
+        def items[T](kind: str, record: type[T]) -> list[T]:
+            files = self.data.glob(f"client/cache/{kind}-*")
+            return [decode_value(decode_file(file.read_bytes(), 1 << 20).data, record) for file in files]
+
+        (note,) = items("contact", ContactNote)
+        self.assertRegex(note.cluster.trust_domain, r"\.consul$")
+        self.assertIn("till", [name for holders in items("token", TokenHolders) for name in holders.names])
 
 
 @for_each(releases(since=(0, 10, 0)))
