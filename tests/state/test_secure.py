@@ -7,7 +7,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from txconsul.records.operator.autopilot import SystemMetadataEntry
 from txconsul.records.secure.cluster import AgentRecord, RemovedKey, SecureCluster, StoredInvitation
 from txconsul.state import secure
-from txconsul.state.secure import entry_of, row_key, secure_state
+from txconsul.state.secure import entry_of, invitation_indexes, row_key, secure_state
 from txconsul.state.store import Store
 
 
@@ -74,3 +74,12 @@ class SecureStateTests(SynchronousTestCase):
         """
         cluster = SecureCluster(private_key="hush")
         self.assertNotIn("hush", repr((cluster, secure.upsert(cluster))))
+
+
+class InvitationIndexTests(SynchronousTestCase):
+    def test_otherRows(self):
+        """L{invitation_indexes} has the invitations, and no other rows."""
+        store = Store()
+        for row in (StoredInvitation(id="i", hash="h"), agent(1)):
+            put(store, row)
+        self.assertEqual([*invitation_indexes(store)], ["i"])

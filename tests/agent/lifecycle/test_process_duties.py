@@ -50,6 +50,13 @@ class StartTests(OneAgentTestCase):
             {"txconsul.features.envoy.xds_server", "txconsul.net.http_server.http2_connection"}, imported
         )
 
+    def test_earlyImportsOfServer(self):
+        """A server with a gRPC port imports the services of that port at its start."""
+        self.patch(serving, "import_module", (imported := set()).add)
+        self.patch(envoy_feature, "import_module", imported.add)
+        self.begin(ports={"grpc": 8502})
+        self.assertLessEqual({"txconsul.agent.public_grpc", "txconsul.features.envoy.dataplane.service"}, imported)
+
     def test_failedStart(self):
         """An agent that cannot write its PID file fails to start, with an error that names C{pid_file}."""
         (path := self.folder / "pid").symlink_to(self.folder / "none/pid")

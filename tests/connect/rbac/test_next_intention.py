@@ -20,7 +20,7 @@ from txconsul.client.mesh.request_matchers import JudgedRequest
 from txconsul.client.mesh.rules import CANNOT_APPLY, HIDDEN_DOT_SEGMENT, IntentionRules
 from txconsul.connect.ca.spiffe import ServiceID
 from txconsul.connect.rbac.permission_matchers import permissions_of
-from txconsul.connect.rbac.policies import passes_on
+from txconsul.connect.rbac.policies import allows_tcp, passes_on
 from txconsul.records.codec.json import from_json
 from txconsul.records.mesh.intentions import Intention
 
@@ -162,6 +162,21 @@ class EdgeTests(SynchronousTestCase):
         """A null among the permissions is left out."""
         self.assertEqual([*permissions_of(Intention(permissions=(None,)))], [])
 
+    def test_shadowedIntention(self):
+        """An intention that an earlier one hides adds no policy, since Envoy rejects one without principals."""
+        first = intention("web", ("allow", "/v1/"))
+        self.assertEqual(rules_of([first, intention("web", ("allow", "/admin"))], False), rules_of([first], False))
+
+    def test_jwtOfPermission(self):
+        """A permission that allows with a JWT allows no request without it."""
+        permission = {"Action": "allow", "HTTP": {"PathPrefix": "/health"}, "JWT": JWT}
+        found = allowed([intention("web", Permissions=[permission])], False, peers=[""])
+        self.assertEqual({(path, token) for _, _, _, path, token in found}, {("/health", "login")})
+
+    def test_permissionsWithoutHTTP(self):
+        """An intention with permissions allows no TCP connection, even if it has an action too."""
+        self.assertFalse(allows_tcp(from_json(Intention, intention("web", ("allow", "/"), Action="allow"))))
+
 
 class PathTests(SynchronousTestCase):
     """A Python service whose default denies."""
@@ -186,3 +201,11 @@ class PathTests(SynchronousTestCase):
     def test_otherPartition(self):
         """A caller of another partition does not get the permissions of the local service with its name."""
         self.assertIn("partition", self.denial(b"/", intention("web", ("allow", "/")), partition="other"))
+
+    def test_pathAsSent(self):
+        """A request is denied if only its decoded path is allowed."""
+        self.assertIn("the request", self.denial(b"/%61pi", intention("web", ("allow", "/api"))))
+
+    def test_reasonWithoutPermissions(self):
+        """The denial of a caller without permissions names its intention."""
+        self.assertIn("denies it", self.denial(b"/", intention("web", Action="deny")))

@@ -83,6 +83,16 @@ class MethodTests(EndpointTestCase):
         other = rehearsal(Kind="service-defaults")
         self.assertRefused("of the kind", self.call, "Intention.ObservedCalls", rehearsal=other)
 
+    def test_invalidSource(self):
+        """A rehearsal with a source that could not be written is refused."""
+        invalid = rehearsal(Sources=[{"Name": "web", "Action": "no"}])
+        self.assertRefused("valid Entries", self.call, "Intention.ObservedCalls", rehearsal=invalid)
+
+    def test_nullSource(self):
+        """A null among the sources of a rehearsal is left out."""
+        self.call("Intention.ObservedCalls", rehearsal=rehearsal(Sources=[None, {"Name": "web", "Action": "deny"}]))
+        self.server.calls.page.assert_called_once()
+
 
 class ListingTests(SynchronousTestCase):
     def listed(self, *callers, token=ALLOW_ALL, **fields):
@@ -140,6 +150,16 @@ class CatalogTests(SynchronousTestCase):
         id = "spiffe://1234.consul/gateway/mesh/dc/dc1"
         self.assertEqual(callers_of(id, True, {}), [CallerKey(id, "", "", True)])
 
+    def test_centralSetting(self):
+        """A proxy without a setting of its own follows the central one."""
+        store = Mock()
+        store.config_entries.get.return_value = ProxyConfigEntry(config={SETTING: True})
+        self.assertEqual(setting_problem(store, NodeService(kind="connect-proxy")), "")
+
+    def test_nativeNeedsNoSetting(self):
+        """A native service reports without the setting."""
+        self.assertEqual(setting_problem(Served().store, native("db", "db1")), "")
+
 
 class ProgramTests(SynchronousTestCase):
     """The agent has two instances of C{db}."""
@@ -185,3 +205,9 @@ class ProgramTests(SynchronousTestCase):
         self.report(id="db1")
         self.clock.advance(SILENT_SECONDS + 1)
         self.assertEqual(self.authorize(), ["db1"])
+
+    def test_runningProgram(self):
+        """An instance whose program has reported some seconds ago gets no call of C{connect/authorize}."""
+        self.report(id="db1")
+        self.clock.advance(SILENT_SECONDS - 1)
+        self.assertEqual(self.authorize(), ["db2"])

@@ -5,7 +5,7 @@ from unittest.mock import Mock
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.features.envoy import call_logs
-from txconsul.features.envoy.call_log_entries import MESSAGES
+from txconsul.features.envoy.call_log_entries import MESSAGES, LoggedCall
 from txconsul.features.envoy.call_logs import EnvoyLogs
 from txconsul.features.envoy.resources.call_log import EXTENSIONS
 from txconsul.features.envoy.resources.kinds.mesh_gateway import MeshGateway
@@ -51,3 +51,19 @@ class ProxyTests(SynchronousTestCase):
         self.gets_log()
         self.calls.take(MESSAGES["LogCommon"]())
         self.assertEqual(self.sender.method_calls, [])
+
+    def test_unchangedLog(self):
+        """A later change of a listener that has its log already is no gap."""
+        self.gets_log()
+        self.calls.configured(lambda: False)
+        self.sender.reset_mock()
+        self.calls.configured(lambda: True)
+        self.sender.interrupt.assert_not_called()
+
+    def test_call(self):
+        """An entry with a caller is reported."""
+        self.gets_log(TerminatingGateway)
+        self.patch(call_logs, "logged_call", lambda *entry, **options: LoggedCall("web", True, 1))
+        self.patch(call_logs, "linked_service", lambda entry, names: "db")
+        self.calls.take(MESSAGES["LogCommon"]())
+        self.assertEqual(self.sender.add.call_args.args[1:], ("db", "web", True, 1))

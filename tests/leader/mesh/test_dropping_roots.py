@@ -1,5 +1,6 @@
 """When a leader refuses to replace the CA's key or to drop old roots, and which other datacenters it names."""
 
+from random import Random
 from unittest.mock import AsyncMock, Mock
 
 from msgspec.structs import replace
@@ -9,11 +10,13 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.api.methods.serving import Served
 from tests.leader.mesh.two_authorities import TwoAuthoritiesTestCase
 from txconsul.api.methods.mesh.ca_rotation import KeyNotReplaced, RootsNotDropped
-from txconsul.connect.ca.root_records import distrust_obstacle
+from txconsul.connect.ca.root_records import active_closing_mark, distrust_obstacle
+from txconsul.connect.ca.signing import new_key
 from txconsul.errors import Unavailable
 from txconsul.leader.mesh import root_distribution
 from txconsul.leader.mesh.root_distribution import RootDistribution
 from txconsul.records.mesh.ca import CARoot
+from txconsul.records.mesh.closing_mark import closing_mark, with_closing_mark
 from txconsul.records.secure.cluster import ForgottenDatacenter
 from txconsul.serf.messages import MemberStatus
 
@@ -76,6 +79,66 @@ class RefusalTests(TwoAuthoritiesTestCase):
         self.patch(self.first, "_initialize", AsyncMock())
         self.patch(self.state, "configuration", lambda: configuration)
         self.failureResultOf(self.first.replace_key(), KeyNotReplaced)
+
+    def test_otherRootID(self):
+        """A drop that names a replaced root is refused."""
+        old, _ = self.old_and_active()
+        self.failureResultOf(self.first.distrust(old.id, 1), RootsNotDropped)
+
+    def test_sameKeyID(self):
+        """A drop is refused if an old root has the key ID of the active one, as with the same intermediate."""
+        old, active = self.old_and_active()
+        self.patch(self.state, "roots", lambda: (replace(old, signing_key_id=active.signing_key_id), active))
+        self.assertIn("shares a key", self.failureResultOf(self.first.distrust(active.id, 1)).getErrorMessage())
+
+    def test_changedMeanwhile(self):
+        """A replacement fails if the roots have changed while it made the key."""
+        provider = self.successResultOf(Deferred.fromCoroutine(self.state.provider(self.state.configuration())))
+        next_root, roots = type(provider).next_root, self.state.roots()
+
+        def change_roots(*arguments):
+            self.successResultOf(Deferred.fromCoroutine(self.state.store_roots([replace(roots[0], name="other")])))
+            return next_root(*arguments)
+
+        self.patch(type(provider), "next_root", change_roots)
+        self.failureResultOf(self.first.replace_key(), Unavailable)
+
+
+class DropTests(TwoAuthoritiesTestCase):
+    def drop(self, authority, closing_mark):
+        return authority.distrust(self.first._state.active_root().id, closing_mark)
+
+    def marks(self):
+        return [closing_mark(root.name) for root in self.first._state.roots()]
+
+    def test_repeated(self):
+        """A repeated drop keeps the closing mark, so that it closes no connections."""
+        self.successResultOf(self.first.replace_key())
+        for mark in (7, 9):
+            self.successResultOf(self.drop(self.first, mark))
+        self.assertEqual(self.marks(), [7])
+
+    def test_markOfActiveRoot(self):
+        """The closing mark that a new root gets is that of the active one."""
+        roots = [CARoot(name=with_closing_mark("root", mark), active=mark == 2) for mark in (1, 2, 3)]
+        self.assertEqual(active_closing_mark(roots), 2)
+
+    def test_configuredKey(self):
+        """A replacement of the key removes C{PrivateKey} from the configuration, and nothing else."""
+        self.successResultOf(self.configure(self.primary, PrivateKey=new_key("ec", 256, Random(5).randbytes)[1]))
+        before = self.first._state.configuration().config
+        self.successResultOf(self.first.replace_key())
+        self.assertEqual(before.keys() - self.first._state.configuration().config.keys(), {"PrivateKey"})
+
+    def test_secondary(self):
+        """A secondary refuses a drop until it has seen that of the primary."""
+        self.authority.startService()
+        self.successResultOf(self.first.replace_key())
+        self.pass_time(1, 3)
+        self.failureResultOf(self.drop(self.authority, 1), Unavailable)
+        self.successResultOf(self.drop(self.first, 1))
+        self.pass_time(1, 3)
+        self.successResultOf(self.drop(self.authority, 1))
 
 
 class DatacenterTests(SynchronousTestCase):

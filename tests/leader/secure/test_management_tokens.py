@@ -190,6 +190,8 @@ class TokenTests(SynchronousTestCase):
     def test_settled(self):
         """A token that the restore replaces or drops in any case is not named as regaining C{acl:write}."""
         self.save(token("a"))
+        self.saved.policies[digits(MANAGEMENT)] = management = ACLPolicy(id=MANAGEMENT, rules=WRITING.rules)
+        self.running.acl.policies.put(digits(MANAGEMENT), management)
         choices = [self.choose(**{field: [id_of("a")]}) for field in ("own_accessors", "dropped_accessors")]
         self.assertEqual([choice.notices for choice in choices], [[], []])
 

@@ -580,3 +580,9 @@ class LeavesTests(SynchronousTestCase):
         (leaf,) = self.leaves._cached.values()
         self.patch(type(leaf.life), "valid", lambda life, now: False)
         self.assertEqual(self.problems("web"), [])
+
+    def test_unsignedIsNoProblem(self) -> None:
+        """A certificate that was never issued does not delay a drop."""
+        self.get("db")
+        self.leaves.of_service("web", "", 0, 0.0).addErrback(lambda _: None)
+        self.assertEqual(self.problems("web"), [])

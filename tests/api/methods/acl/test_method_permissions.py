@@ -816,3 +816,10 @@ class PeerTests(_MethodTestCase):
         for token, context in ((permitted("peering:read"), Context(token="secret")), (ALLOW_ALL, ITSELF)):
             method.function(self.server, method.request(), token)
             self.assertEqual(self.server.ask.call_args.args[2], context)
+
+
+class BatchReadTests(EndpointTestCase):
+    def test_missing(self):
+        """A read of several policies leaves out those that do not exist."""
+        found = self.call("ACL.PolicyBatchRead", policy_ids=(an_id(1), an_id(99)))
+        self.assertEqual([policy.name for policy in found], ["p1"])

@@ -1,6 +1,7 @@
 """Which changes of keys a page of the history has."""
 
 import json
+from unittest.mock import Mock
 
 from tests.api.methods.acl.permitted import EndpointTestCase, permitted
 from txconsul.api.methods.history import keys
@@ -8,7 +9,7 @@ from txconsul.door.authorizer import ALLOW_ALL
 from txconsul.records.command import Command
 from txconsul.records.history import KEY, GapCause
 from txconsul.records.kv.keys import DirEntry, KVSRequest
-from txconsul.state.kv_events import changes, large_writes
+from txconsul.state.kv_events import changes, history, large_writes
 
 RECEIPT = "txconsul/sets/mesh/receipt"
 
@@ -64,3 +65,67 @@ class KeyTests(EndpointTestCase):
         """A token that may read no key of a large write does not learn of it."""
         self.lose_deletion()
         self.assertEqual(self.lost(permitted("key_prefix:read:other/"), is_prefix=True), [])
+
+    def page(self, **fields):
+        """Return the keys and the causes of gaps on a page of all keys, and its C{Next}."""
+        page = json.loads(self.call("History.List", kind=KEY, is_prefix=True, **fields).body)
+        return [row.get("Cause") or row["ID"] for row in page["Changes"]], page["Next"]
+
+    def test_withoutKeyLists(self):
+        """Without C{enable_key_list_policy}, a token gets the keys that it may only read."""
+        self.write("a", "b")
+        self.assertEqual(self.names(permitted("key:read:a"), is_prefix=True), ["a"])
+
+    def test_limit(self):
+        """A full page ends, and the next one begins with the write that it had no room for."""
+        self.write("a", "b", "c")
+        first, next = self.page(limit=1)
+        self.assertEqual((first, self.page(limit=1, before=next)[0]), (["c"], ["b"]))
+
+    def test_limitAtGap(self):
+        """A page that is full does not get the gap of an earlier write."""
+        self.lose_deletion()
+        self.write("a")
+        self.assertEqual(self.page(limit=1)[0], ["a"])
+
+    def test_limitWithinWrite(self):
+        """A page may end within a large write, and the next one has the rest of it."""
+        self.patch(changes, "EVENTS_MAX", 1)
+        self.patch(large_writes, "PIECE_EVENTS", 1)
+        self.write("tree/a", "tree/b")
+        self.write("tree/", op="delete-tree")
+        first, next = self.page(limit=1)
+        self.assertEqual((first, self.page(limit=1, before=next)[0]), (["tree/a"], ["tree/b"]))
+
+    def test_endsWithinOldestWrite(self):
+        """A page that ends within the oldest write does not claim to have reached the beginning."""
+        self.patch(changes, "EVENTS_MAX", 1)
+        self.patch(large_writes, "PIECE_EVENTS", 1)
+        self.write("tree/a", "tree/b")
+        self.served.keep_events()
+        self.write("tree/", op="delete-tree")
+        self.assertEqual(self.page(limit=1)[0], ["tree/a"])
+
+    def test_beginning(self):
+        """A page that reaches the oldest event says that earlier changes are not known."""
+        self.write("a")
+        self.assertEqual(self.page()[0], ["a", GapCause.EVENTS_BEGIN])
+
+    def test_severalReads(self):
+        """A page goes on after the entries of one read from the disk."""
+        self.patch(history, "_BACKWARD_ENTRIES_MAX", 1)
+        self.write("a", "b")
+        self.assertEqual(self.names(is_prefix=True), ["b", "a"])
+
+    def test_since(self):
+        """The search ends at the first write that is certainly before the requested time."""
+        self.write("a", "b")
+        self.served.clock.advance(100)
+        self.patch(keys, "noted_time", noted_time := Mock(side_effect=keys.noted_time))
+        self.page(since=self.leader.wall())
+        self.assertEqual(noted_time.call_count, 1)
+
+    def test_gapBelowKey(self):
+        """A large write below a key's name is no gap in the changes of that key."""
+        self.lose_deletion()
+        self.assertEqual(self.lost(name=b"tree"), [])

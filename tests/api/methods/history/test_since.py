@@ -40,3 +40,7 @@ class SearchTests(SynchronousTestCase):
     def test_aheadBeforeTime(self):
         """An older entry with a time that its age rules out does not count as a clock that went back."""
         self.assertEqual(ends((40, 70), (200, 45)), [False, True])
+
+    def test_slightlyAhead(self):
+        """A clock that is ahead by less than a second counts as right."""
+        self.assertEqual(ends((50.2, 49.8)), [False])
