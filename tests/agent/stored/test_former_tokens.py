@@ -1,9 +1,15 @@
 """A client agent drops a registration's former token, and finds out that a stored token was deleted."""
 
+from unittest.mock import Mock
+
+import msgspec
+from twisted.trial.unittest import SynchronousTestCase
+
 from tests import slow
 from tests.agent.cluster.secured import ask
 from tests.agent.stored.restarting import WEB, RestartingTestCase
 from txconsul.agent.stored.items import secret_hash
+from txconsul.agent.tokens.former_tokens import FormerTokens, TokenHolders
 
 BOTH = WEB + ' service "api" { policy = "write" } service "web-sidecar-proxy" { policy = "write" }'
 SIDECAR = {"port": 80, "connect": {"sidecar_service": {}}}
@@ -233,3 +239,14 @@ class VerificationTests(_TokensTestCase):
         self.restart(web=self.new)
         self.cluster.advance(360)
         self.assertTrue(self.is_stored(self.own))
+
+
+class CheckTests(SynchronousTestCase):
+    def test_onlyForLostRegistration(self):
+        """The cluster is checked early for a stored token only once its service has another one."""
+        item = Mock(key=secret_hash("old"), data=msgspec.msgpack.encode(TokenHolders(registrations=("web",))))
+        stored, owners, checks = Mock(items=lambda kind: [item]), Mock(), []
+        for owners.token_of.return_value in ("old", "new"):
+            FormerTokens(stored, owners, Mock()).request_check()
+            checks.append(stored.ask_server.call_count)
+        self.assertEqual(checks, [0, 1])

@@ -20,7 +20,7 @@ from txconsul.client.mesh.request_matchers import JudgedRequest
 from txconsul.client.mesh.rules import CANNOT_APPLY, HIDDEN_DOT_SEGMENT, IntentionRules
 from txconsul.connect.ca.spiffe import ServiceID
 from txconsul.connect.rbac.permission_matchers import permissions_of
-from txconsul.connect.rbac.policies import allows_tcp, passes_on
+from txconsul.connect.rbac.policies import allows_tcp, passes_on, rbac_rules
 from txconsul.records.codec.json import from_json
 from txconsul.records.mesh.intentions import Intention
 
@@ -176,6 +176,27 @@ class EdgeTests(SynchronousTestCase):
     def test_permissionsWithoutHTTP(self):
         """An intention with permissions allows no TCP connection, even if it has an action too."""
         self.assertFalse(allows_tcp(from_json(Intention, intention("web", ("allow", "/"), Action="allow"))))
+
+    def test_unknownPeerPassesOn(self):
+        """The requests that an unknown peer's intention would pass on add no rule."""
+        intentions = intention("web", ("allow", "/v1/")), intention("*", ("deny", "/admin"))
+        self.assertNotIn("admin", str(rules_of([one | {"SourcePeer": "west"} for one in intentions])))
+
+    def test_wildcardPassesOn(self):
+        """The callers that only wildcards match get the denies of the second one."""
+        found = allowed([intention("*", ("allow", "/health")), intention("*", ("deny", "/admin"))], peers=[""])
+        self.assertEqual({path for _, _, _, path, _ in found} & {"/health", "/admin"}, {"/health"})
+
+    def test_plainDenyOnce(self):
+        """The paths of a caller whose next intention is a plain deny appear in only one rule."""
+        rules = rules_of([intention("web", ("allow", "/health")), intention("*", Action="deny")])
+        self.assertEqual(str(rules).count("/health"), 1)
+
+    def test_noPathsWithoutHTTP(self):
+        """The rules of a TCP service have no paths, whichever intention follows one with permissions."""
+        intentions = intention("web", ("allow", "/health")), intention("*", Action="deny")
+        rules = rbac_rules([from_json(Intention, one) for one in intentions], TRUST, default_allow=True, is_http=False)
+        self.assertNotIn("/health", str(rules))
 
 
 class PathTests(SynchronousTestCase):

@@ -112,6 +112,10 @@ class ListingTests(SynchronousTestCase):
         """A request for one source gets no other."""
         self.assertEqual(self.listed(WEB, WEB._replace(source="shop"), source="web"), ["web"])
 
+    def test_after(self):
+        """The next page has nothing of the destination with which the previous one has ended."""
+        self.assertEqual(self.listed(WEB, after="db"), [])
+
     def test_sourceOfPeer(self):
         """The permission for a local service does not show the calls of a peer's service with that name."""
         self.assertEqual(self.listed(WEB._replace(peer="east"), token=permitted("intention:read:web")), [])

@@ -6,6 +6,7 @@ from unittest.mock import Mock
 from tests.api.methods.acl.permitted import EndpointTestCase, permitted
 from txconsul.api.methods.history import keys
 from txconsul.door.authorizer import ALLOW_ALL
+from txconsul.language.duration import SECOND
 from txconsul.records.command import Command
 from txconsul.records.history import KEY, GapCause
 from txconsul.records.kv.keys import DirEntry, KVSRequest
@@ -129,3 +130,10 @@ class KeyTests(EndpointTestCase):
         """A large write below a key's name is no gap in the changes of that key."""
         self.lose_deletion()
         self.assertEqual(self.lost(name=b"tree"), [])
+
+    def test_clockBehindFullPage(self):
+        """A full page still has a gap if an older write shows that the clock has gone back."""
+        self.write("a", "b", "c")
+        now = self.leader.wall()
+        self.patch(keys, "noted_time", Mock(side_effect=[now - seconds * SECOND for seconds in (0, 30, 15)]))
+        self.assertEqual(self.page(limit=1, since=now - 20 * SECOND)[0], ["c", GapCause.CLOCK])
