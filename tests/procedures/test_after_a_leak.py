@@ -23,7 +23,8 @@ DATACENTERS = ("dc1", "dc2")
 MANAGEMENT = {"Policies": [{"Name": "global-management"}]}
 ANONYMOUS = "00000000-0000-0000-0000-000000000002"
 LOGIN = {"AuthMethod": "door", "BearerToken": jwt.encode({"nbf": 1, "exp": 4102444800}, KEY, "ES256")}
-SECTION = Path(__file__).parents[2].joinpath("docs/secure.md").read_text().partition("## After a leak")[2]
+PAGE = Path(__file__).parents[2].joinpath("docs/secure.md").read_text()
+SECTION = PAGE.partition("## After a leak")[2].partition("\n## ")[0]
 
 
 @long_search
@@ -122,6 +123,10 @@ class AfterALeakTests(OperatedTestCase):
             root["Fingerprint"] for dc in DATACENTERS for root in self.call("GET", "operator/authority", dc=dc)["Roots"]
         }
 
+    def secrets_that_write_acls(self):
+        """Return the fetched secrets that can still create a token in the primary datacenter."""
+        return [one for one in self.secrets if self.ask(self.at["dc1"], "PUT", "/v1/acl/token", {}, one).status == 200]
+
     def remaining_access(self):
         """Return what still works of all that was made or fetched."""
         cluster, found = self.cluster, []
@@ -186,7 +191,10 @@ class AfterALeakTests(OperatedTestCase):
 
     def follow_procedure(self, accessor):
         self.step("acl token delete", f"-accessor-id={accessor}")
-        self.replace_tokens(lambda token: "global-management" in str(token.get("Policies")))
+        self.replace_tokens(
+            lambda token: "global-management" in str(token.get("Policies")) or f"`{token['Description']}`" in SECTION
+        )
+        self.assertEqual(self.secrets_that_write_acls(), [])
         self.undo_changes_of(accessor)
         for dc in DATACENTERS:
             there, self.operator = f"-datacenter={dc}", self.at[dc]
@@ -202,11 +210,14 @@ class AfterALeakTests(OperatedTestCase):
         for agent in self.admitted[:2]:
             self.step("operator remove-agent", f"-datacenter={agent.configuration['datacenter']}", agent.node_name)
         self.step("operator datacenter forget", "dc3")
-        self.step("operator rotate-gossip-key")
+        self.cluster.advance(2)
         self.step("operator rotate-authority -distrust")
+        self.gossip_keys |= self.present_gossip_keys()  # whoever has posed as a server may know the tokens of step 1
         self.replace_tokens(lambda token: not re.match("Agent |DNS of agent ", token["Description"]))
         for agent in self.honest:
             self.invite_again(agent)
+        self.assertLess(SECTION.index("acl token clone"), SECTION.index("rotate-gossip-key"))
+        self.step("operator rotate-gossip-key")
         self.step("connect ca replace-key -distrust")
         for dc in DATACENTERS:
             self.assertEqual(self.ask(self.operator, "GET", f"/v1/snapshot?dc={dc}").status, 200)
