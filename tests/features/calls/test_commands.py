@@ -15,7 +15,7 @@ from txconsul.cli.api_client import AgentUnreachable
 from txconsul.cli.commands.calls.reading import ReadCalls
 from txconsul.cli.commands.calls.unused import unused_allows
 from txconsul.net.http_client.agent_settings import ClientSettings
-from txconsul.records.mesh.call_constants import NOT_SET, PATH
+from txconsul.records.mesh.call_constants import NO_INSTANCE, NOT_SET, PATH
 
 DAY = 86400
 NOW, RECENT, OLD = "2026-03-01T00:00:00Z", "2026-02-28T00:00:00Z", "2026-01-01T00:00:00Z"
@@ -113,6 +113,15 @@ class CommandTests(ObservingCase):
         outcome = self.command("intention", "delete", "-dry-run", "idle", "db")
         self.assertEqual(outcome.status, 3)
         self.assertIn("Calls in dc2 are not known", outcome.err)
+
+    def test_instancesInSilentDatacenter(self):
+        """A destination is not said to lack instances while a datacenter does not answer."""
+        self.start(datacenters=("dc1", "dc2"))
+        self.serve("db", "db2", at="dc2-client1")
+        self.cluster["dc2-server1"].kill()
+        outcome = self.command("intention", "create", "-dry-run", "-deny", "web", "db")
+        self.assertEqual(outcome.status, 3)
+        self.assertNotIn(NO_INSTANCE, outcome.err)
 
     def test_unused(self):
         """An allow is listed only when the record reaches back far enough."""

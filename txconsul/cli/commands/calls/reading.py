@@ -109,8 +109,9 @@ class ReadCalls:
     def _gaps_of_destinations(self) -> Iterator[tuple[str, str, str, int]]:
         """Yield the destination, the reason, the whole text and the number of instances."""
         served = {one["Name"] for one in self.destinations if one["Instances"] or "Since" in one}
-        for name in sorted({one["Name"] for one in self.destinations} - served):
-            yield name, NO_INSTANCE, NO_INSTANCE, 0
+        if not self.errors:  # otherwise the instances may be in a datacenter that has not answered
+            for name in sorted({one["Name"] for one in self.destinations} - served):
+                yield name, NO_INSTANCE, NO_INSTANCE, 0
         for one in self.destinations:
             for reason, count in one.get("GapCounts", {}).items():
                 text = next((gap for gap in one["Gaps"] if gap.endswith(reason)), reason)
