@@ -147,6 +147,20 @@ class CommandTests(ObservingCase):
         found = [self.command("intention", "observed", f"-unused={time}").out for time in ("50s", "20s")]
         self.assertEqual([b"cron" in table for table in found], [False, False])
 
+    def test_unusedAfterSilenceElsewhere(self):
+        """An allow is unused only since the last instance has left a datacenter whose record was incomplete."""
+        self.begin(datacenters=("dc1", "dc2"))
+        self.destination("db")
+        self.register("db", "silent", at="dc2-client1")
+        self.serve("db", "db2", at="dc2-client1")
+        self.wait(60)
+        del self.programs["db2"]
+        for id in "db2", "silent":
+            self.ask("PUT", f"/v1/agent/service/deregister/{id}", at="dc2-client1")
+        self.wait(30)
+        found = [self.command("intention", "observed", f"-unused={time}").out for time in ("60s", "20s")]
+        self.assertEqual([b"idle" in table for table in found], [False, True])
+
     def test_manyGaps(self):
         """Many instances without the setting are one line, and the command that follows it switches them on."""
         self.start()
