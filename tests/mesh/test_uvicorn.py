@@ -156,6 +156,18 @@ class RequestTests(UvicornTestCase):
         new = self.caller(cluster, "other")
         self.assertEventually(lambda: status(new), 200)
 
+    def test_idleAtDrop(self):
+        """A drop of old roots closes an idle connection, so that its caller loses no request to it."""
+        cluster = self.new_cluster()
+        cluster.allow("*", "web")
+        address, _ = self.serve(cluster, ECHO, "--timeout-keep-alive=3600")
+        caller, agent = self.caller(cluster), cluster.agent
+        self.assertEventually(lambda: caller.request(address, "GET /").status, 200)
+        agent.call("PUT", "/v1/connect/ca/rotation")
+        root = agent.call("GET", "/v1/connect/ca/roots")["ActiveRootID"]
+        agent.call("PUT", "/v1/connect/ca/distrust", {"RootID": root})
+        self.assertEqual(caller._connections[address].recv(1), b"")
+
     def check_older_agent(self, cluster):
         """Whole services are allowed and denied there. A caller with permissions is refused."""
         cluster.allow("other", "web")

@@ -14,7 +14,7 @@ from math import inf
 from socket import SHUT_RDWR, fromfd
 from typing import Any, NamedTuple
 from urllib.parse import quote
-from weakref import WeakKeyDictionary
+from weakref import WeakKeyDictionary, WeakSet
 
 from cryptography import x509
 
@@ -65,6 +65,12 @@ class MeshConnection:
         """Return whether the socket is open. It is so after the transport's C{close}, until all is sent."""
         return self.socket is not None and self.socket.fileno() >= 0
 
+    def shut_down(self) -> None:
+        """Make uvicorn's protocol end the connection after its present response, or now if it has none."""
+        if not self.transport.is_closing():
+            protocol: Any = self.transport.get_protocol()
+            protocol.shutdown()
+
     def abort(self) -> None:
         """End the connection, and drop what is not sent."""
         if self.is_open():
@@ -103,6 +109,7 @@ class MeshListener(ssl.SSLContext):
         self._speaks_http2, self._offers_http2 = speaks_http2, offers_http2
         self._present: tuple[MeshCredentials, ssl.SSLContext] | None = None
         self._closing_marks: WeakKeyDictionary[ssl.SSLContext, int] = WeakKeyDictionary()
+        self._connections: WeakSet[MeshConnection] = WeakSet()
         self._warned: set[str] = set()
         self._warned_since = 0.0
         self._server: asyncio.Server | None = None
@@ -184,6 +191,19 @@ class MeshListener(ssl.SSLContext):
             transport.abort()
         else:
             connection.peer = peer
+            self._connections.add(connection)
+
+    async def follow_closing_mark(self) -> None:
+        """At each drop of old roots, shut down the earlier connections, so that callers send no request over them."""
+        subscriber, last_mark = self.inbound.subscriber, 0
+        while True:
+            state = subscriber.state()
+            if (mark := self.inbound.closing_mark()) > last_mark:
+                last_mark = mark
+                for connection in [*self._connections]:
+                    if connection.closing_mark < mark and connection.is_open():
+                        connection.shut_down()
+            await subscriber.change_of(state)
 
     def warn(self, text: str) -> None:
         """Log a warning that callers can cause, unless it was logged just now."""

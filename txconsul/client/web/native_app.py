@@ -105,12 +105,14 @@ class _NativeApp(RegisteredApp):
         return self._native.is_ready()
 
     async def _run_lifespan(self, scope: Message, receive: Receive, send: Send) -> None:
-        self._native.listener.prepare(asyncio.get_running_loop())
-        warning = asyncio.get_running_loop().create_task(self._native.warn_of_loopback())
+        loop, listener = asyncio.get_running_loop(), self._native.listener
+        listener.prepare(loop)
+        tasks = [loop.create_task(self._native.warn_of_loopback()), loop.create_task(listener.follow_closing_mark())]
         try:
             await super()._run_lifespan(scope, receive, send)
         finally:
-            warning.cancel()
+            for task in tasks:
+                task.cancel()
             self._native.inbound.stop()
 
 

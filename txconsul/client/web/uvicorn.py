@@ -241,12 +241,6 @@ def _wsgi_adapter(app: Any) -> Any:
     return app
 
 
-def _shut_down(transport: Any) -> None:
-    """End a connection after its response. uvicorn asks only those that it knew at its stop, but waits for all."""
-    if not transport.is_closing():
-        transport.get_protocol().shutdown()
-
-
 def _verifying(protocol: Any) -> Any:
     """Return a subclass of a protocol that gives each request the connection by which it has come."""
     from txconsul.client.web.guarded_app import CONNECTION_KEY
@@ -256,7 +250,7 @@ def _verifying(protocol: Any) -> Any:
         def __init__(self, config: _MeshConfig, server_state: Any, app_state: dict[str, Any], **more: Any) -> None:
             connection = MeshConnection()
             super().__init__(config, server_state, {**app_state, CONNECTION_KEY: connection}, **more)
-            self._is_late = config.listener.is_closed
+            self._is_late, self._shut_down = config.listener.is_closed, connection.shut_down
             self._accept = lambda transport: config.listener.accept(
                 connection, transport, len(server_state.connections)
             )
@@ -264,8 +258,8 @@ def _verifying(protocol: Any) -> Any:
         def connection_made(self, transport: asyncio.Transport) -> None:
             self._accept(transport)
             super().connection_made(transport)
-            if self._is_late():
-                asyncio.get_running_loop().call_later(_LATE_SECONDS, _shut_down, transport)
+            if self._is_late():  # uvicorn ends only the connections that it knew at its stop, but waits for all
+                asyncio.get_running_loop().call_later(_LATE_SECONDS, self._shut_down)
 
         def on_headers_complete(self) -> None:
             """Copy the headers, to whose list httptools also adds the trailers. Only that parser calls this."""
