@@ -140,7 +140,7 @@ class _Lockout:
             self._wait("Dropping the old roots", CONFIRM_SECONDS) if renewed.old_roots or renewed.late else renewed
         )
         if not renewed.old_roots:
-            call.print("There was no old root. To lock out the present one, run txconsul connect ca replace-key.")
+            call.print("No old root was left. If the present one must go too, run txconsul connect ca replace-key.")
         if not (remaining := [*confirmed.late, *confirmed.unconfirmed]):
             call.print(f"Only the root {renewed.root_id} is trusted.")
             return 0
