@@ -1,1 +1,0 @@
-In the history, a gap has the field `Cause`, and a restore has `SnapshotIndex`.

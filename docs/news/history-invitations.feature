@@ -1,1 +1,0 @@
-The history records who has created or deleted an invitation.

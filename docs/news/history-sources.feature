@@ -1,1 +1,0 @@
-The history names the sources of changed intentions, and `history -source`, its route and the client filter by them.

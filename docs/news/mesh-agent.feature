@@ -1,1 +1,0 @@
-`txconsul.client.web.twisted.MeshAgent` calls the mesh from treq and twisted.web, and routes each request.

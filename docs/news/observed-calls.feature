@@ -1,1 +1,0 @@
-The mesh records who calls whom: `txconsul intention observed` lists the callers and the unused allows, and `-dry-run` at `intention create`, `intention delete`, `config write` and `config delete` names the callers that a change would cut off.
