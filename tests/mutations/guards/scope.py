@@ -36,6 +36,8 @@ DECIDING = (
     "agent/ca_rotation",
     "agent/cache/leaves/leaf_certificates.py",
     "client/mesh/credentials.py",
+    "client/mesh/dialing.py",
+    "client/mesh/upstream_connections.py",
     "connect/ca/root_records.py",
     "leader/mesh/ca.py",
     "leader/mesh/root_*.py",
@@ -44,6 +46,7 @@ DECIDING = (
     "connect/rbac",
     "client/mesh/admission.py",
     "client/mesh/rules.py",
+    "client/web/guarded_app.py",
     # Who may report and read observed calls.
     "api/methods/mesh/calls.py",
     "features/calls/catalog.py",
