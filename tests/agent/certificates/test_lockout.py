@@ -63,7 +63,7 @@ class OneDatacenterTests(LockoutTestCase):
         envoy = self.sidecar(self.client)
         self.ca(*LOCK_OUT)
         self.assertRegex(name := envoy.incoming, r"roots@\d+")
-        self.assertIn("There was no old root", self.ca("distrust"))
+        self.assertIn("No old root was left", self.ca("distrust"))
         self.ca("replace-key")
         self.cluster.advance(5)
         self.assertEqual((envoy.incoming, len(envoy.roots)), (name, 2))
