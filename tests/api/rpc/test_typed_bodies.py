@@ -168,11 +168,11 @@ class ForwardingTests(SynchronousTestCase):
     def start(self, follower_has_frames: bool, leader_has_frames: bool) -> None:
         """Make the agents."""
         agents: dict[str, Agent] = {}
-        leader, self.follower = datacenter(2, agents)
+        self.leader, self.follower = datacenter(2, agents)
         self.client = Agent(agents, "10.0.0.99:0", server=False)
         for caller, server, has_frames in (
             (self.client, self.follower, follower_has_frames),
-            (self.follower, leader, leader_has_frames),
+            (self.follower, self.leader, leader_has_frames),
         ):
             caller.router.lan_changed(server.known._replace(flags={FEATURE: 1} if has_frames else {}), True, 0.0)
 
@@ -192,6 +192,14 @@ class ForwardingTests(SynchronousTestCase):
         for encode, is_typed in ((row.request.encode_typed, True), (row.request.encode, False)):
             body = self.successResultOf(self.follower.serving.serve(row.wire_name, encode(request, ""), "10.0.0.99:0"))
             self.assertEqual(body == row.reply.encode(row.reply.decode(body, request), request), not is_typed)
+
+    def test_longTransaction(self) -> None:
+        """A transaction gets its reply also if its body is a view, as that of a long request is."""
+        self.start(True, True)
+        row, request = CALLED["Txn.Apply"], TxnRequest(ops=(TxnOp(kv=TxnKVOp(verb="set", dir_ent=put().dir_ent)),))
+        body = memoryview(row.request.encode(request, ""))
+        reply = self.successResultOf(self.leader.serving.serve(row.wire_name, body, "10.0.0.99:0"))
+        self.assertEqual(len(row.reply.decode(reply, request).results), 1)
 
     def test_longRequest(self) -> None:
         """A request that does not fit into a frame has Consul's format."""

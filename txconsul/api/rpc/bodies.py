@@ -210,6 +210,11 @@ def _asking_for_typed(body: bytes) -> bytes:
     return b"%c%b%b" % (body[0] + 1, ASKS_FOR_TYPED, body[1:]) if 0x80 <= body[0] < 0x8F else body
 
 
+def asks_for_typed(body: bytes | memoryview) -> bool:
+    """Return whether a request's first field is L{ASKS_FOR_TYPED}."""
+    return body[1 : 1 + len(ASKS_FOR_TYPED)] == ASKS_FOR_TYPED
+
+
 def refuse_deep_parts(request: Record) -> None:
     """Raise L{BadMessage} if a value without a declared type has more than L{DEPTH_MAX} levels."""
     if has_deep_part(to_wire(type(request))(request)):

@@ -8,7 +8,7 @@ from typing import Any
 from twisted.internet.defer import Deferred, maybeDeferred
 
 from txconsul.api.methods.acl.large_requests import authorize_large
-from txconsul.api.rpc.bodies import ASKS_FOR_TYPED, TYPED_MARK, IndexedReply, RawReply, UnmarkedReply
+from txconsul.api.rpc.bodies import TYPED_MARK, IndexedReply, RawReply, UnmarkedReply, asks_for_typed
 from txconsul.api.rpc.large_requests import (
     ADMINISTRATION,
     UNCHECKED_BYTES_MAX,
@@ -105,7 +105,7 @@ def _encode_reply(response: Any, row: RPCMethod, request: Record, context: Relay
             if context.validator and reply_form.has_chunks:
                 return encode_changes(reply_form, response, context.validator)
             return reply_form.encode_typed(response)
-        if isinstance(reply_form, UnmarkedReply) and (context.typed or context.body.startswith(ASKS_FOR_TYPED, 1)):
+        if isinstance(reply_form, UnmarkedReply) and (context.typed or asks_for_typed(context.body)):
             return reply_form.encode_typed(response)
         return reply_form.encode(response, request)
     body = response.body
