@@ -98,6 +98,7 @@ nav:
       - docs/mesh/python.md
       - docs/mesh/envoy.md
       - docs/mesh/intentions.md
+      - docs/mesh/observed-calls.md
       - docs/mesh/traffic.md
       - docs/mesh/certificates.md
       - docs/mesh/gateways.md
@@ -158,6 +159,7 @@ nav:
           - docs/internals/secure.md
           - docs/internals/secured-agents.md
           - docs/internals/mesh.md
+          - docs/internals/calls.md
           - docs/internals/client.md
           - docs/internals/simulation.md
       - Wire formats:
