@@ -155,16 +155,16 @@ class SerfQueries:
         key, raw = (repeated.l_time, repeated.id), write(repeated)
         self._running[key] = running
         self._later(running.deadline, lambda _: self._running.pop(key, None))
+        self._send_some(query, raw, missing, running.deadline, now)
 
-        def send_some(now: float) -> None:
-            is_superseded = query.name in _KEY_CHANGES and query is not self._last_key_change
-            if missing and now < running.deadline and not is_superseded:
-                for member in missing[-REPEAT_STEP_MEMBERS:]:
-                    self._send(member.address, raw, member.name)
-                del missing[-REPEAT_STEP_MEMBERS:]
-                self._later(now + _REPEAT_PAUSE, send_some)
-
-        send_some(now)
+    def _send_some(self, query: Query, raw: bytes, missing: list[Member], deadline: float, now: float) -> None:
+        """Send a repeated query to some of the missing members, and to the others after a pause."""
+        is_superseded = query.name in _KEY_CHANGES and query is not self._last_key_change
+        if missing and now < deadline and not is_superseded:
+            for member in missing[-REPEAT_STEP_MEMBERS:]:
+                self._send(member.address, raw, member.name)
+            del missing[-REPEAT_STEP_MEMBERS:]
+            self._later(now + _REPEAT_PAUSE, lambda later: self._send_some(query, raw, missing, deadline, later))
 
     def answer(self, key: tuple[int, int], payload: bytes, now: float) -> None:
         """
