@@ -24,7 +24,8 @@ class GuardedAppTests(SynchronousTestCase):
         self.set_default(allow=True)
         self.connection = Mock(peer=ConnectedService(ServiceID("trust.consul", "dc1", "shop"), 1, b""), closing_mark=0)
         self.app, self.send = AsyncMock(), AsyncMock()
-        self.guarded = GuardedApp(self.app, Mock(inbound=self.inbound), "", has_lifespan=False)
+        self.listener = Mock(inbound=self.inbound, enforced_mark=0)
+        self.guarded = GuardedApp(self.app, self.listener, "", has_lifespan=False)
 
     def set_default(self, *, allow, closing_mark=0):
         credentials = Mock(requirements=Requirements({}, {}, {"Protocol": "http"}), closing_mark=closing_mark)
@@ -65,9 +66,22 @@ class GuardedAppTests(SynchronousTestCase):
         asyncio.run(run())
 
     def test_requestAfterDrop(self):
-        """A connection from before a drop of old roots is aborted at its next request."""
+        """Once a drop of old roots is enforced, an earlier connection is aborted at its next request."""
+        self.set_default(allow=True, closing_mark=1)
+        self.listener.enforced_mark = 1
+        asyncio.run(self.request("http"))
+        self.assertEqual((self.connection.abort.called, self.app.called), (True, False))
+
+    def test_lastRequest(self):
+        """Until a drop of old roots is enforced, an earlier connection gets a response, and ends with it."""
         self.set_default(allow=True, closing_mark=1)
         asyncio.run(self.request("http"))
+        self.assertEqual((self.connection.shut_down.called, self.app.called), (True, True))
+
+    def test_noLastWebSocket(self):
+        """A connection from before a drop of old roots opens no WebSocket, even before that is enforced."""
+        self.set_default(allow=True, closing_mark=1)
+        asyncio.run(self.request("websocket"))
         self.assertEqual((self.connection.abort.called, self.app.called), (True, False))
 
     def test_webSocketAfterDrop(self):

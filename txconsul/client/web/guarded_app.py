@@ -95,8 +95,10 @@ class GuardedApp:
             raise PermissionDenied(connection.refusal)
         credentials, rules = self._inbound.present()
         if connection.closing_mark < credentials.closing_mark:
-            connection.abort()
-            raise PermissionDenied(f"Closing a connection of {peer.id}: {_DROPPED}")
+            if connection.closing_mark < self._listener.enforced_mark or scope["type"] == "websocket":
+                connection.abort()
+                raise PermissionDenied(f"Closing a connection of {peer.id}: {_DROPPED}")
+            connection.shut_down()
         if refusal := credentials.requirements.inbound_refusal:
             raise PermissionDenied(refusal)
         request = self._read(scope, peer, credentials)

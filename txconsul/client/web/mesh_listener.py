@@ -19,7 +19,7 @@ from weakref import WeakKeyDictionary, WeakSet
 from cryptography import x509
 
 from txconsul.client.mesh.credentials import MeshCredentials
-from txconsul.client.mesh.inbound import InboundState
+from txconsul.client.mesh.inbound import REVIEW_SECONDS, InboundState
 from txconsul.client.mesh.ssl_contexts import server_context
 from txconsul.connect.ca.certificate_parsing import uris_of
 from txconsul.connect.ca.spiffe import ServiceID
@@ -93,6 +93,8 @@ class MeshListener(ssl.SSLContext):
     A context for C{create_server}, which gives each handshake the newest certificate.
 
     While no caller can be admitted, each handshake fails, so that callers try another instance.
+
+    @ivar enforced_mark: a connection with a lower closing mark gets no further response.
     """
 
     def __new__(cls, inbound: InboundState, *, speaks_http2: bool, offers_http2: bool) -> MeshListener:
@@ -106,6 +108,7 @@ class MeshListener(ssl.SSLContext):
         @param offers_http2: offer it whatever the protocol is.
         """
         self.inbound = inbound
+        self.enforced_mark = 0
         self._speaks_http2, self._offers_http2 = speaks_http2, offers_http2
         self._present: tuple[MeshCredentials, ssl.SSLContext] | None = None
         self._closing_marks: WeakKeyDictionary[ssl.SSLContext, int] = WeakKeyDictionary()
@@ -194,12 +197,17 @@ class MeshListener(ssl.SSLContext):
             self._connections.add(connection)
 
     async def follow_closing_mark(self) -> None:
-        """At each drop of old roots, shut down the earlier connections, so that callers send no request over them."""
-        subscriber, last_mark = self.inbound.subscriber, 0
+        """
+        Shut down the earlier connections a second after each drop of old roots.
+
+        Until then, a busy connection ends with a response that announces it. Otherwise its next request would fail.
+        """
+        subscriber = self.inbound.subscriber
         while True:
             state = subscriber.state()
-            if (mark := self.inbound.closing_mark()) > last_mark:
-                last_mark = mark
+            if (mark := self.inbound.closing_mark()) > self.enforced_mark:
+                await asyncio.sleep(REVIEW_SECONDS)
+                self.enforced_mark = mark
                 for connection in [*self._connections]:
                     if connection.closing_mark < mark and connection.is_open():
                         connection.shut_down()
