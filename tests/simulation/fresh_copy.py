@@ -4,7 +4,7 @@ import dataclasses
 import json
 import re
 from collections import deque
-from copy import copy
+from copy import copy, deepcopy
 from functools import cached_property
 from io import BytesIO
 from random import Random
@@ -126,6 +126,8 @@ class FreshCopy:
         self._snapshot = b"".join(self._agent.server.machine.freeze())
         self._failure_times = copy(self._agent.server.store.failure_times)  # these are not replicated
         self._failure_times._times = {**self._failure_times._times}
+        self._history = history = copy(self._agent.server.machine.history)  # the store does not have it
+        history.rows, history._waiting, history._begun = deepcopy(history.rows), history._waiting.copy(), None
         self._primary = primary or self
         self._apis = {}
         self._answers = {}
@@ -144,6 +146,7 @@ class FreshCopy:
         context = copy(self._agent.server.context)
         context.store, context.slices, context.metrics, context.rng = self.store, _AtOnce(), Metrics(), Random(0)
         context.agent = dataclasses.replace(self._agent.server.context.agent, cache=None)
+        context.history = self._history
         context.budget = budget = Budget(0)
         context.selections = Selections(budget)
         context.consensus = _LeadingConsensus(context.consensus)
