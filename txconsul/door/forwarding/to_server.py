@@ -13,17 +13,17 @@ from twisted.python.failure import Failure
 
 from txconsul.door.door_context import DoorContext, NextHop
 from txconsul.door.forwarding.to_other_datacenter import for_other_datacenter, name_local_token
-from txconsul.door.method_registry import AnyMethod, Read
+from txconsul.door.method_registry import AnyMethod, Read, Rule
 from txconsul.door.read_responses import ReadResponse
 from txconsul.door.retries import Hold, Retry, blocking_seconds, is_read, may_repeat
 from txconsul.errors import CallLost, NoKnownServers, NoPathToDatacenter, TxconsulError
 from txconsul.records.acl.builtin_policies import ANONYMOUS_SECRET
 from txconsul.records.base import Record
 from txconsul.records.member import PoolMembers
-from txconsul.records.query import Context, FromAgent
+from txconsul.records.query import Context, FromAgent, not_relayed
 
 # Enum members that each request needs: looking them up in their class is slow.
-_DATACENTER, _NOWHERE = NextHop.DATACENTER, NextHop.NOWHERE
+_DATACENTER, _LEADER, _NOWHERE, _READ = NextHop.DATACENTER, NextHop.LEADER, NextHop.NOWHERE, Rule.READ
 
 #: The source in the context of the agent cache's fetches.
 CACHE_SOURCE = "cache"
@@ -61,6 +61,10 @@ class Forwarding:
                 # it is not known yet whether the token exists only here
                 return self._hold(method, request, context, retry, None)
             sent_request, sent_context, after = for_other_datacenter(self._agent, method, request, context)
+        elif where is _LEADER and method.rule is _READ and method.reads_state and request.options.allow_stale:
+            # This server has not caught up. A leader that is new or deposed may have an older state than it once had.
+            sent_request = replace(request, options=replace(request.options, allow_stale=False))
+            sent_context = not_relayed(context, context.token)
         is_query = type(method) is Read and (request.options.min_query_index or context.source in WATCHING_SOURCES)
         if is_query and self._agent.query_forwarder is not None:
             forwarder = self._agent.query_forwarder
