@@ -20,7 +20,7 @@ Consul, built anew in Python on Twisted. This is where its parts are; docs/inter
 __version__ = "0.17.0"
 
 #: The date of the last release.
-RELEASE_DATE = "2027-01-09T19:05:00Z"
+RELEASE_DATE = "2027-01-10T00:00:00Z"
 
 #: The release of Consul whose clients, tools and bytes this program works with.
 CONSUL_VERSION = "1.21.4"
