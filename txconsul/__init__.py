@@ -17,7 +17,7 @@ Consul, built anew in Python on Twisted. This is where its parts are; docs/inter
 """
 
 #: Between releases, the next one with C{.dev0}.
-__version__ = "0.17.0"
+__version__ = "0.18.0.dev0"
 
 #: The date of the last release.
 RELEASE_DATE = "2027-01-10T00:00:00Z"

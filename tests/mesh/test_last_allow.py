@@ -69,7 +69,7 @@ class LastAllowTests(MeshTestCase):
     def test_upgradeStep(self):
         """The upgrade step's command finds the intentions that change, and its permission opens the other paths."""
         needs("jq")
-        text = (ROOT / "docs" / "upgrading.md").read_text()
+        text = (ROOT / "docs" / "upgrading-older.md").read_text()
         program = re.search(r"intention list -format=json \| jq -r '(.*?)'", text, re.DOTALL)[1]
         self.open.service("api")
         self.callers = {"web": self.open.service("web", upstreams=["api"]).upstreams["api"]}
