@@ -18,7 +18,7 @@ from txconsul.client.mesh.request_matchers import JudgedRequest, Matcher, any_ma
 from txconsul.connect.ca.spiffe import DEFAULT, ServiceID
 from txconsul.connect.rbac.jwt_requirements import providers_of
 from txconsul.connect.rbac.permission_matchers import other_requests
-from txconsul.connect.rbac.policies import passes_on, rbac_rules
+from txconsul.connect.rbac.policies import judging, rbac_rules
 from txconsul.connect.rbac.restricted_paths import HAS_DOT_SEGMENT
 from txconsul.errors import InvalidRequest
 from txconsul.language.regexp.syntax import BadRegexp
@@ -170,8 +170,8 @@ class _RequestChecker:
     ) -> None:
         self._first, self._caller = intentions[:1], caller
         self._default_allow, self._for_decoded_path = default_allow, for_decoded_path
-        has_next = default_allow and len(intentions) > 1 and passes_on(intentions[0])
-        self._next = _RequestChecker(intentions[1:], caller, default_allow, for_decoded_path) if has_next else None
+        later = judging(intentions, default_allows=default_allow)[1:]
+        self._next = _RequestChecker(later, caller, default_allow, for_decoded_path) if later else None
 
     def allows(self, request: JudgedRequest) -> bool:
         """Return whether a request without a JWT is allowed. It may raise one of L{PATTERN_ERRORS}."""

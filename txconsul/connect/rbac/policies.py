@@ -24,6 +24,7 @@ import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import cache, partial
 from itertools import takewhile
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -126,6 +127,19 @@ def passes_on(intention: Intention) -> bool:
     return [one.action for one in permissions_of(intention)[-1:]] == ["allow"] and not denial_reason(intention)
 
 
+def judging[T](
+    matching: Sequence[T], *, default_allows: bool, passes: Callable[[Any], bool] = passes_on
+) -> Sequence[T]:
+    """
+    Return the intentions that may judge a caller's requests: its first, and the next after each one that passes on.
+
+    @param matching: all intentions that match the caller and the destination, by precedence.
+    @param passes: for a list of something else than L{Intention}s: calls L{passes_on} for one of its items.
+    """
+    passed = [*takewhile(passes, matching[:-1])] if default_allows else []
+    return matching[: len(passed) + 1]
+
+
 def later_restrictions(intentions: Sequence[Intention]) -> Iterator[Intention]:
     """Yield each intention that can deny requests which an earlier one passes on, once for each such caller."""
     for _, _, _, position in _steps(intentions):
@@ -184,9 +198,8 @@ def _steps(intentions: Sequence[Intention]) -> Iterator[tuple[str, str, list[int
     for peer, positions in _positions(intentions).items():
         for name in positions:
             matching = sorted({*positions[name], *positions.get(_EVERYBODY, ())})
-            passed = [*takewhile(goes_on, matching[:-1])]
-            for count in range(1, len(passed) + 1):
-                yield peer, name, passed[:count], matching[count]
+            for count in range(1, len(judging(matching, default_allows=True, passes=goes_on))):
+                yield peer, name, matching[:count], matching[count]
 
 
 def _is_denied_next(passed: Sequence[int], later: Intention) -> bool:

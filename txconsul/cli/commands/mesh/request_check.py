@@ -17,7 +17,7 @@ from txconsul.client.mesh.request_matchers import JudgedRequest
 from txconsul.client.mesh.request_paths import RedirectedPath, normalized, path_of_target, without_underscores
 from txconsul.client.mesh.rules import CANNOT_APPLY, HIDDEN_DOT_SEGMENT, PATTERN_ERRORS, IntentionRules
 from txconsul.connect.ca.spiffe import ServiceID
-from txconsul.connect.rbac.policies import denial_reason, passes_on
+from txconsul.connect.rbac.policies import denial_reason, judging
 from txconsul.errors import BadRequest
 from txconsul.records.codec.json import from_json
 from txconsul.records.config_entry.mesh import MeshConfigEntry, RequestNormalizationMeshConfig
@@ -116,11 +116,12 @@ class _Check:
         """Return the verdict of the caller's intentions, or else of the default policy."""
         passed: list[_Fields] = []
         verdict = None
-        for intention in matching:
+        records = [from_json(Intention, intention) for intention in matching]
+        for intention in matching[: len(judging(records, default_allows=True))]:
             if (verdict := self._by_intention(intention)) is not None:
                 break
             passed.append(intention)
-            if not passes_on(from_json(Intention, intention)) or (self._default and not self._default.allows):
+            if self._default and not self._default.allows:  # it is read only if the first intention does not decide
                 break
         judges = passed if verdict is None else matching[: len(passed) + 1]
         cause = f"No permission of {' or '.join(map(_pair, passed))} matches" if passed else "No intention matches"
