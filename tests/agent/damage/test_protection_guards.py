@@ -122,11 +122,28 @@ class ProtectionTests(ConfigurationTestCase):
         self.assertTrue(file.is_deleted())
 
     def test_implied(self):
-        """Intentions follow the default of ACLs, and gossip is verified only where it has a key."""
+        """ACLs deny only while they are on, and gossip is verified only where it has a key."""
         for hcl, denies in (("enabled = true", True), ("enabled = false", False)):
             found = protections(self.load(hcl=f'acl {{ {hcl} default_policy = "deny" }}'), {"LAN": denies})
-            implied = found[WEAKER_ACLS]["intentions that deny by default"], *found[WEAKER_GOSSIP].values()
+            implied = found[WEAKER_ACLS]["acl.default_policy = deny"], *found[WEAKER_GOSSIP].values()
             self.assertEqual(set(implied), {denies})
+
+    def test_intentions(self):
+        """Intentions follow C{acl.default_policy} also while ACLs are off, unless they have their own default."""
+        for hcl, denies in (
+            ("", False),
+            ('acl { enabled = true default_policy = "deny" }', True),
+            ('acl { enabled = false default_policy = "deny" }', True),
+            ('acl { enabled = true default_policy = "deny" } default_intention_policy = "allow"', False),
+            ('default_intention_policy = "deny"', True),
+        ):
+            found = protections(self.load(hcl=hcl), {})
+            self.assertEqual(found[WEAKER_ACLS]["intentions that deny by default"], denies, hcl)
+
+    def test_lostDefaultWithoutACLs(self):
+        """An agent without ACLs that loses C{acl.default_policy = "deny"} warns with C{WEAKER_ACLS}."""
+        self.assertEqual(self.warnings_at_start('acl { enabled = false default_policy = "deny" }'), ())
+        self.assertEqual(self.warnings_at_start("acl { enabled = false }"), (WEAKER_ACLS,))
 
     def test_lostKey(self):
         """An agent that had a key for LAN gossip and starts without one warns with C{WEAKER_GOSSIP}."""

@@ -39,7 +39,7 @@ def own_settings(configuration: AgentConfiguration, has_key: bool) -> dict[str, 
     """
     acl, tls, snapshots = configuration.acl, configuration.tls.internal_rpc, configuration.snapshot_agent
     settings = {
-        _INTENTIONS: (configuration.default_intention_policy or acl.default_policy) == "deny",
+        _INTENTIONS: configuration.effective_intention_policy == "deny",
         "tls.internal_rpc.verify_incoming": tls.verify_incoming,
         "tls.internal_rpc.verify_outgoing": tls.verify_outgoing,
         "tls.internal_rpc.verify_server_hostname": tls.verify_server_hostname,

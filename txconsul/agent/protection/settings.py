@@ -21,15 +21,13 @@ def protections(configuration: AgentConfiguration, encrypted: dict[str, bool]) -
     @param encrypted: by the name of each gossip pool, whether it has a key.
     """
     acl, tls = configuration.acl, configuration.tls
-    denies = acl.enabled and acl.default_policy == "deny"
-    intentions = configuration.default_intention_policy or ("deny" if denies else "allow")
     has_key = any(encrypted.values())
     return {
         WEAKER_ACLS: {
             "acl.enabled": acl.enabled,
-            "acl.default_policy = deny": denies,
+            "acl.default_policy = deny": acl.enabled and acl.default_policy == "deny",
             "an acl.down_policy other than allow": acl.enabled and acl.down_policy != "allow",
-            "intentions that deny by default": intentions == "deny",
+            "intentions that deny by default": configuration.effective_intention_policy == "deny",
         },
         WEAKER_TLS: {
             "tls.internal_rpc.verify_incoming": tls.internal_rpc.verify_incoming,

@@ -35,7 +35,7 @@ class CallObservation:
             basic.clock,
             context.rng,
             partial(deliver, context, routing.router, routing.forwarder, lambda: basic.tokens.agent),
-            denies=(configuration.default_intention_policy or configuration.acl.default_policy) != "allow",
+            denies=configuration.effective_intention_policy == "deny",
         )
         sender.setName(_SENDER)
         sender.setServiceParent(basic.parent)

@@ -52,9 +52,7 @@ def problems_of_state(store: Store, configuration: AgentConfiguration | None, pr
         datacenter=datacenter,
         is_primary=_is_primary(configuration, datacenter),
         default_allow=configuration is not None and configuration.acl.default_policy == "allow",
-        intention_policy=(configuration.default_intention_policy or configuration.acl.default_policy)
-        if configuration
-        else "",
+        intention_policy=configuration.effective_intention_policy if configuration else "",
         auth_methods=AuthMethods(network, time.time, worker),
         ca_plugins=CAPlugins(network, worker, environment=os.environ),
         now=time.time,
