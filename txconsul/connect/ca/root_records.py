@@ -14,6 +14,7 @@ Source: the roots that Consul's leaders write.
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from itertools import takewhile
 
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature
@@ -39,6 +40,23 @@ from txconsul.records.raft.log import NO_TIME
 _YEAR_SECONDS = 365 * 86400.0
 #: A generated root is replaced so long before its end. That is twice the longest lifetime of leaf certificates.
 REPLACE_SECONDS = 2 * _YEAR_SECONDS
+#: A root keeps the cross-signed certificates of so many earlier roots.
+EARLIER_ROOTS_MAX = 8
+
+
+def with_cross_signed(root: CARoot, pem: str, predecessor: CARoot) -> CARoot:
+    """Return a new root with its certificate from its predecessor, and with those that lead on to older roots."""
+    key = read_certificate(predecessor.root_cert).public_key()
+    own = [one for one in predecessor.intermediate_certs or () if read_certificate(one).public_key() == key]
+    earlier = (own[0], *(predecessor.earlier_certs or ()))[:EARLIER_ROOTS_MAX] if own else None
+    return replace(root, intermediate_certs=(pem,), earlier_certs=earlier)
+
+
+def valid_earlier_certs(root: CARoot, now: float) -> list[str]:
+    """Return the cross-signed certificates of earlier roots, up to the first one that has expired."""
+    return list(
+        takewhile(lambda pem: now < read_certificate(pem).not_valid_after_utc.timestamp(), root.earlier_certs or ())
+    )
 
 
 def with_active(roots: Sequence[CARoot], root: CARoot, now: float) -> tuple[CARoot, ...]:
@@ -50,7 +68,8 @@ def with_active(roots: Sequence[CARoot], root: CARoot, now: float) -> tuple[CARo
     packed_now = pack_time(int(now * SECOND))
     others = [other for other in roots if other.id != root.id]
     inactive = [
-        _unannounced(replace(one, active=False, rotated_out_at=packed_now)) if one.active else one for one in others
+        _unannounced(replace(one, active=False, earlier_certs=None, rotated_out_at=packed_now)) if one.active else one
+        for one in others
     ]
     return (*inactive, replace(root, name=with_closing_mark(root.name, active_closing_mark(roots))))
 
@@ -64,7 +83,7 @@ def without_old(active: CARoot, lowest_mark: int) -> tuple[CARoot, ...]:
     """
     Return the roots that remain after a drop: the active one, with a higher closing mark.
 
-    It keeps its cross-signed certificate. That leads only from its key to the old root, for peers that were away.
+    It keeps its cross-signed certificates. They lead only from its key to the old roots, for peers that were away.
     """
     mark = max(lowest_mark, closing_mark(active.name) + 1)
     return (replace(active, name=with_closing_mark(active.name, mark)),)
@@ -164,7 +183,7 @@ def with_trusted(roots: Iterable[CARoot], listed: Iterable[CARoot], now: float) 
 
 def _without_signer(root: CARoot) -> CARoot:
     key = signing_key_id(read_certificate(root.root_cert))
-    return _unannounced(replace(root, active=False, intermediate_certs=None, signing_key_id=key))
+    return _unannounced(replace(root, active=False, earlier_certs=None, intermediate_certs=None, signing_key_id=key))
 
 
 def is_of_secondary(root: CARoot) -> bool:

@@ -347,7 +347,7 @@ class CertificateAuthority(Service):
         has_new_key = active is None or _public_key(active) != _public_key(root)
         try:
             if active is not None and not requested.force_without_cross_signing:
-                root = replace(root, intermediate_certs=(await self._cross_sign(present, root),))
+                root = root_records.with_cross_signed(root, await self._cross_sign(present, root), active)
             await self._activate(await self._with_signer(root, requested), requested, present)
         except InvalidRequest, CAUnavailable:
             if is_built_in or (has_new_key and not is_external):

@@ -49,7 +49,8 @@ async def replace_root(state: CAState, provider: BuiltinCA, now: float) -> None:
     root = root_record(next_root.certificate, configuration.provider, configuration.cluster_id)
     if (state.configuration(), state.roots()) != (configuration, roots):
         raise Unavailable("the CA was changed in the meantime")
-    await state.store_roots([*roots, replace(root, active=False, intermediate_certs=(next_root.cross_signed,))])
+    root = root_records.with_cross_signed(root, next_root.cross_signed, active)
+    await state.store_roots([*roots, replace(root, active=False)])
     if (stored := root_records.successor(state.roots())) is None or stored.id != root.id:
         raise Unavailable("the roots were changed in the meantime")
     await provider.replace_root(next_root)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Annotated, Any
 
-from txconsul.records.base import HIDE_JSON, OMIT_JSON, Record, Time, Uint
+from txconsul.records.base import HIDE_JSON, OMIT_JSON, OMIT_WIRE, Record, Time, Uint
 from txconsul.records.query import WriteRequest
 from txconsul.records.raft.log import NO_TIME
 
@@ -19,12 +19,15 @@ class CARoot(Record, frozen=True):
 
     @ivar id: its fingerprint.
     @ivar active: whether it signs. Exactly one does.
+    @ivar earlier_certs: the cross-signed certificates of the roots before it, the newest first. Consul has none. They
+        are not among C{intermediate_certs}, since proxies trust the keys of those, also after a lockout.
     @ivar external_trust_domain: the first part of the trust domain.
     @ivar rotated_out_at: when it was replaced as the active one; zero before that.
     """
 
     active: bool = False
     create_index: Uint = 0
+    earlier_certs: Annotated[tuple[str, ...] | None, HIDE_JSON, OMIT_WIRE] = None
     external_trust_domain: str = ""
     id: str = ""
     intermediate_certs: tuple[str, ...] | None = None
