@@ -210,6 +210,9 @@ class LocalServices(typing.Protocol):
     def service(self, id: str) -> NodeService | None:
         """One service; None if there is none with this id."""
 
+    def token_of(self, service_id: str) -> str:
+        """The token that a service is registered with; empty if there is no such service."""
+
     def checks(self) -> dict[str, HealthCheck]:
         """All checks, by id."""
 

@@ -130,6 +130,11 @@ class Registrations(PeriodicService):
         """Return a service, or None."""
         return self._local.service(id)
 
+    def token_of(self, service_id: str) -> str:
+        """Return the token that a service is registered with; nothing if there is no such service."""
+        entry = self._local.services.get(service_id)
+        return "" if entry is None else entry.token
+
     def unmerged_service(self, service_id: str) -> NodeService | None:
         """Return a proxy without the values of config entries; None if no entries apply to it."""
         return self._entries.unmerged_service(service_id)

@@ -38,15 +38,16 @@ class ProgramCalls:
         sender.change(watch, (name,))
         if request.lost:
             sender.lose(id, "it has had no room for some callers")
+        token = self._local.token_of(id)
         for call in filter(None, request.calls or ()):
-            sender.add(id, name, call.caller_uri, call.allowed, max(call.count, 0))
+            sender.add(id, token, name, call.caller_uri, call.allowed, max(call.count, 0))
         return True
 
     def authorized(self, service: str, caller: str, is_allowed: bool) -> None:
         """Note a call of C{/v1/agent/connect/authorize}. It names no instance, and open connections cause no more."""
         for instance in self._instances(name := service.lower()):
             if instance.id not in self._watches:  # the others count their calls themselves
-                self._sender.add(instance.id, name, caller, is_allowed, 1)
+                self._sender.add(instance.id, self._local.token_of(instance.id), name, caller, is_allowed, 1)
                 break
 
     def _id_of(self, request: ProgramCallsRequest, instances: list[NodeService]) -> str:

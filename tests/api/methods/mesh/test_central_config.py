@@ -39,6 +39,16 @@ class CentralConfigTests(SynchronousTestCase):
         request = RegisterRequest(datacenter="dc1", node="n", address="10.0.0.1", service=service)
         self.successResultOf(self.served.call("Catalog.Register", request))
 
+    def test_false(self) -> None:
+        """A default replaces a proxy's false, as in Consul, but not in a setting of txconsul."""
+        keys = "txconsul_observe_calls", "envoy_gateway_no_default_bind"
+        self.put("proxy-defaults", "global", Config=dict.fromkeys(keys, True))
+        proxy = ConnectProxyConfig(destination_service_name="web", config=dict.fromkeys(keys, False))
+        self.register(NodeService(kind="connect-proxy", id="p", service="p", port=1, proxy=proxy))
+        request = ServiceSpecificRequest(datacenter="dc1", service_name="p", merge_central_config=True)
+        (merged,) = self.served.call("Health.ServiceNodes", request).value
+        self.assertEqual([merged.service.proxy.config[key] for key in keys], [False, True])
+
     def test_proxiesWake(self) -> None:
         """A blocking query for merged proxies is answered after a change of their config entries, and of no others."""
         upstream = Upstream(destination_name="db", local_bind_port=1)

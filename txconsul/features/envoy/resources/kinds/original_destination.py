@@ -40,6 +40,11 @@ def prefix_ranges(addresses: Iterable[str]) -> list[Message]:
     return [{"address_prefix": address, "prefix_len": 128 if ":" in address else 32} for address in addresses]
 
 
+def is_permissive(config: ConnectProxyConfig) -> bool:
+    """Return whether a sidecar is set to accept connections without TLS."""
+    return config.mutual_tls_mode == "permissive" and config.mode == TRANSPARENT
+
+
 def permissive_chains(
     out: Output, config: ConnectProxyConfig, public_port: int, cluster: str, idle_timeout: int | None
 ) -> list[Message]:
