@@ -260,6 +260,7 @@ class Read[Query: ReadRequest = ReadRequest](Declaration[Query]):
     writes: ClassVar[bool] = False
     #: See L{ServerMethod}.
     reads_state: ClassVar[Literal[True]] = True
+    for_outages: ClassVar[Literal[False]] = False
 
     watch: Callable[[Query], Iterable[Key]]
     absent: Callable[[Any], bool] | None = None
@@ -313,6 +314,7 @@ class Write[Declared: Record = Record, Outcome = object](Declaration[Declared]):
 
     writes: ClassVar[bool] = True
     reads_state: ClassVar[Literal[False]] = False
+    for_outages: ClassVar[Literal[False]] = False
 
     command: Command
     _: KW_ONLY
@@ -343,6 +345,8 @@ class ServerMethod[Declared: Record = Record](Declaration[Declared]):
         not known.
     @ivar changes: whether it counts as a write for rate limits; None if that follows from the rule.
     @ivar reads_state: with L{Rule.READ}: it needs only the replicated state, so that a follower may serve it.
+    @ivar for_outages: with L{Rule.READ}: operators need it while the leader has no majority. So a server that has not
+        caught up passes a stale request on as it is, although the response may be older than an earlier one.
     @ivar needs_lease: with L{Rule.WRITE}: as for a read, the leader first makes sure that no other has been elected.
     @ivar waits_for: C{(store, request) -> keys}: with these watch keys, such a read can be a blocking query. It must
         return a L{ReadResponse} at once.
@@ -353,6 +357,7 @@ class ServerMethod[Declared: Record = Record](Declaration[Declared]):
     _: KW_ONLY
     changes: bool | None = None
     reads_state: bool = False
+    for_outages: bool = False
     needs_lease: bool = False
     waits_for: Callable[[Store, Declared], Iterable[Key]] | None = None
 

@@ -21,7 +21,7 @@ from twisted.python.failure import Failure
 from txconsul.basics.backoff import Backoff
 from txconsul.door.blocking_query import JITTER_SHARE, bounded_seconds
 from txconsul.door.door_context import NextHop
-from txconsul.door.method_registry import AnyMethod, Read, ServerMethod
+from txconsul.door.method_registry import AnyMethod, Read, Rule, ServerMethod
 from txconsul.door.read_responses import ReadResponse
 from txconsul.errors import (
     CallLost,
@@ -92,6 +92,11 @@ def is_read(method: AnyMethod, request: Record) -> bool:
     if isinstance(method, ServerMethod):
         return method.name in _IDEMPOTENT or (hasattr(request, "options") and not method.writes)
     return isinstance(method, Read)
+
+
+def is_stale_read(method: AnyMethod, request: Any) -> bool:
+    """Whether any server that has caught up may serve a request."""
+    return method.rule is Rule.READ and request.options.allow_stale
 
 
 def may_repeat(error: Exception, where: NextHop, reads: bool) -> bool:

@@ -124,8 +124,8 @@ class HealthSubscriptions:
         subject = message.NamedSubject if message.HasField("NamedSubject") else message
         if not subject.Key:
             raise BadRequest("the name of a service is missing")
-        if message.HasField("Digest") and self._is_leaderless():
-            raise NoLeader()
+        if message.HasField("Digest") and (self._is_leaderless() or self.server.status.lacks_state):
+            raise NoLeader()  # an agent of txconsul tries the other servers, and then waits in a blocking query
         is_local = message.Datacenter in ("", self.server.status.datacenter)
         request = ServiceSpecificRequest(
             datacenter="" if is_local else message.Datacenter,

@@ -13,17 +13,17 @@ from twisted.python.failure import Failure
 
 from txconsul.door.door_context import DoorContext, NextHop
 from txconsul.door.forwarding.to_other_datacenter import for_other_datacenter, name_local_token
-from txconsul.door.method_registry import AnyMethod, Read, Rule
+from txconsul.door.method_registry import AnyMethod, Read
 from txconsul.door.read_responses import ReadResponse
-from txconsul.door.retries import Hold, Retry, blocking_seconds, is_read, may_repeat
-from txconsul.errors import CallLost, NoKnownServers, NoPathToDatacenter, TxconsulError
+from txconsul.door.retries import Hold, Retry, blocking_seconds, is_read, is_stale_read, may_repeat
+from txconsul.errors import CallLost, NoKnownServers, NoLeader, NoPathToDatacenter, TxconsulError
 from txconsul.records.acl.builtin_policies import ANONYMOUS_SECRET
 from txconsul.records.base import Record
 from txconsul.records.member import PoolMembers
 from txconsul.records.query import Context, FromAgent, not_relayed
 
 # Enum members that each request needs: looking them up in their class is slow.
-_DATACENTER, _LEADER, _NOWHERE, _READ = NextHop.DATACENTER, NextHop.LEADER, NextHop.NOWHERE, Rule.READ
+_DATACENTER, _LEADER, _NOWHERE = NextHop.DATACENTER, NextHop.LEADER, NextHop.NOWHERE
 
 #: The source in the context of the agent cache's fetches.
 CACHE_SOURCE = "cache"
@@ -61,7 +61,7 @@ class Forwarding:
                 # it is not known yet whether the token exists only here
                 return self._hold(method, request, context, retry, None)
             sent_request, sent_context, after = for_other_datacenter(self._agent, method, request, context)
-        elif where is _LEADER and method.rule is _READ and method.reads_state and request.options.allow_stale:
+        elif where is _LEADER and is_stale_read(method, request) and not method.for_outages:
             # This server has not caught up. A leader that is new or deposed may have an older state than it once had.
             sent_request = replace(request, options=replace(request.options, allow_stale=False))
             sent_context = not_relayed(context, context.token)
@@ -106,9 +106,10 @@ class Forwarding:
             retry = retry or Retry(server.searching_until, server.hold_timeout)
             return self._hold(method, request, context, retry, failure)
         options = getattr(request, "options", None)
-        if not isinstance(failure.value, TxconsulError) or not may_repeat(
-            failure.value, where, is_read(method, request)
-        ):
+        error = failure.value
+        # Servers that are starting refuse a stale read instead of holding it, so it waits here.
+        is_early = isinstance(error, NoLeader) and is_stale_read(method, request)
+        if not (is_early or (isinstance(error, TxconsulError) and may_repeat(error, where, is_read(method, request)))):
             return server.on_forwarded_error(failure, context)
         longest = blocking_seconds(options, server.default_query_time, server.max_query_time)
         if retry is None or (longest and not retry.includes_wait):

@@ -116,7 +116,7 @@ def _without_details(error: PermissionDenied) -> PermissionDenied:
     return PermissionDenied() if PermissionDenied.text in str(error) else error
 
 
-@server("Internal.EventFire", EventFireRequest, Rule.READ, changes=True, reply=EventFireResponse)
+@server("Internal.EventFire", EventFireRequest, Rule.READ, changes=True, reply=EventFireResponse, for_outages=True)
 def event_fire(
     server: DoorContext, request: EventFireRequest, authorizer: Authorizer
 ) -> ReadResponse[EventFireResponse]:

@@ -68,7 +68,9 @@ _STARTING = "The agent is still starting"
 UNKNOWN_NODE = "(unknown)"
 
 
-@server("Operator.RaftGetConfiguration", DCSpecificRequest, Rule.READ, reply=RaftConfigurationResponse)
+@server(
+    "Operator.RaftGetConfiguration", DCSpecificRequest, Rule.READ, reply=RaftConfigurationResponse, for_outages=True
+)
 def raft_configuration(
     server: ServerContext, request: DCSpecificRequest, authorizer: Authorizer
 ) -> RaftConfigurationResponse:
@@ -155,7 +157,7 @@ def _current_autopilot_state(server: ServerContext) -> AutopilotState:
     return state
 
 
-@server("Operator.ServerHealth", DCSpecificRequest, Rule.READ, reply=AutopilotHealthReply)
+@server("Operator.ServerHealth", DCSpecificRequest, Rule.READ, reply=AutopilotHealthReply, for_outages=True)
 def server_health(server: ServerContext, request: DCSpecificRequest, authorizer: Authorizer) -> AutopilotHealthReply:
     """The health of all servers."""
     authorizer.require("read", "operator")
@@ -163,7 +165,7 @@ def server_health(server: ServerContext, request: DCSpecificRequest, authorizer:
     return server.autopilot.reply()
 
 
-@server("Operator.AutopilotState", DCSpecificRequest, Rule.READ)
+@server("Operator.AutopilotState", DCSpecificRequest, Rule.READ, for_outages=True)
 def autopilot_state(server: ServerContext, request: DCSpecificRequest, authorizer: Authorizer) -> AutopilotState:
     """Autopilot's state of each server."""
     authorizer.require("read", "operator")

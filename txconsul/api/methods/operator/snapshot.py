@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from txconsul.door.server_context import ServerContext, SnapshotDownload
 
 
-@server("Snapshot.Save", SnapshotRequest, Rule.READ)
+@server("Snapshot.Save", SnapshotRequest, Rule.READ, for_outages=True)
 def save(server: ServerContext, request: SnapshotRequest, authorizer: Authorizer) -> Deferred[SnapshotDownload]:
     """Take a snapshot of the leader's state; with C{?stale}, of this server's state, even without a leader."""
     authorizer.require("write", "acl")
