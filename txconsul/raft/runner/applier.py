@@ -41,6 +41,19 @@ _COMMAND = EntryType.COMMAND.value
 _Proposal = tuple[int, int, bytes | None, object, Waiter]
 
 
+class _NoWaiter:
+    """Gets the outcome of a proposal whose caller has already got an error."""
+
+    def callback(self, result: object) -> None:
+        """Ignore the result."""
+
+    def errback(self, error: Exception) -> None:
+        """Ignore the error."""
+
+
+_NO_WAITER = _NoWaiter()
+
+
 class Applier:
     """
     Applies committed entries.
@@ -126,6 +139,16 @@ class Applier:
         while pending and pending[-1][0] > after:
             waiters.append(pending.pop()[4])
         for waiter in reversed(waiters):
+            waiter.errback(error())
+
+    def fail_waiters(self, error: Callable[[], Exception]) -> None:
+        """Fail the callers of the uncommitted proposals. Those may still be applied, so L{unapplied} keeps them."""
+        pending = self._pending
+        failed: deque[_Proposal] = deque()
+        while pending and pending[-1][0] > self.committed and pending[-1][4] is not _NO_WAITER:
+            failed.appendleft(pending.pop())
+        pending.extend((index, kind, data, record, _NO_WAITER) for index, kind, data, record, _ in failed)
+        for *_, waiter in failed:
             waiter.errback(error())
 
     def commit(self, index: int) -> None:

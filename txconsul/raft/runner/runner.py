@@ -450,7 +450,7 @@ class RaftRunner(ConsensusStatus):
         """
         self._durability.drained()
         if self.core.no_space:
-            self._applier.give_up(self._applier.committed, NoSpaceAtOthers)
+            self._applier.fail_waiters(NoSpaceAtOthers)
         if not self._caught_up and self.core.has_caught_up():
             self._caught_up = True
             # This Deferred fails only when the server stops, so its error is ignored.
