@@ -48,7 +48,8 @@ DURATION_INPUT = _Mark("DURATION_INPUT")
 #: Omit the field from msgpack when it is empty.
 OMIT_WIRE = _Mark("OMIT_WIRE")
 #: A field of a config entry that Consul 1.21 lacks. While it is empty, the entry has the same JSON, msgpack and hash
-#: as there. Other values are accepted only while all servers know the field.
+#: as there. Other values are accepted only while all servers know the field. In a request, it is OMIT_WIRE for an
+#: optional number whose 0 must be sent.
 NEWER = _Mark("NEWER")
 #: The field exists only in JSON.
 HIDE_WIRE = _Mark("HIDE_WIRE")

@@ -46,6 +46,29 @@ def _deleted_ids(command: object) -> Iterable[str]:
     return ()
 
 
+def is_acl_object_written(leader: LeaderContext, *ids: str) -> bool:
+    """Return whether a proposal writes or deletes an ACL object, of any kind, with one of these IDs or names."""
+    keys = {digits(id) for id in ids}
+    return any(digits(id) in keys for command in leader.unapplied() or () for id in _written_acl_ids(command))
+
+
+def _written_acl_ids(command: object) -> Iterable[str]:
+    match command:
+        case acl.ACLTokenBatchSetRequest():
+            return [token.accessor_id for token in command.tokens or ()]
+        case (
+            acl.ACLPolicyBatchSetRequest(policies=rows)
+            | acl.ACLRoleBatchSetRequest(roles=rows)
+            | acl.ACLBindingRuleBatchSetRequest(binding_rules=rows)
+        ):
+            return [row.id for row in rows or ()]
+        case acl.ACLAuthMethodBatchSetRequest():
+            return [method.name for method in command.auth_methods or ()]
+        case acl.ACLAuthMethodBatchDeleteRequest():
+            return command.auth_method_names or ()
+    return _deleted_ids(command)
+
+
 def is_proposed_token(leader: LeaderContext, id: str) -> bool:
     """Return whether a proposal writes a token with this accessor ID or secret."""
     writes = [command for command in leader.unapplied() or () if isinstance(command, acl.ACLTokenBatchSetRequest)]

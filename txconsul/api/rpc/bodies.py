@@ -130,15 +130,15 @@ class RequestForm:
         if self.has_options or "Token" in fields:
             fields["Token"] = (_STRING, "t")
         encode = compile_map_encoder(fields, "r, t")
-        omitted_if_empty = {field.wire for field in fields_of(self.record) if field.omit_wire}
+        omitted_if_empty = [field for field in fields_of(self.record) if field.omit_wire]
         if not omitted_if_empty:
             return encode
 
         def encode_without_empty(request: Record, token: str) -> dict[str, object]:
             values: dict[str, object] = encode(request, token)
-            for name in omitted_if_empty:
-                if not values[name]:
-                    del values[name]
+            for field in omitted_if_empty:
+                if field.is_empty(getattr(request, field.attribute)) if field.newer else not values[field.wire]:
+                    del values[field.wire]
             return values
 
         return encode_without_empty

@@ -8,6 +8,7 @@ Source: docs/internals/wire/rpc.md, section 5.
 from __future__ import annotations
 
 from txconsul import errors
+from txconsul.api.methods.acl.check_and_set import ACLObjectChanged
 from txconsul.api.methods.catalog.prepared_queries import QueryNotFound
 from txconsul.api.methods.mesh.ca import SigningTooOften, StateReadOnly
 from txconsul.api.methods.mesh.ca_rotation import KeyNotReplaced, RootsNotDropped
@@ -69,6 +70,7 @@ _BEGINNINGS: dict[type[errors.TxconsulError], tuple[str, ...]] = {
     errors.InvalidRequest: ("Failed to parse ACL rules: ",),
     errors.NotFound: ("The servers have no timeline",),
     errors.TokenUnchecked: (errors.TokenUnchecked.text,),
+    ACLObjectChanged: (ACLObjectChanged.text,),
 }
 
 #: The errors of a lost connection between two other servers.

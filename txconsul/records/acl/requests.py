@@ -16,7 +16,7 @@ from txconsul.records.acl.objects import (
     ACLTemplatedPolicyVariables,
     ACLToken,
 )
-from txconsul.records.base import HIDE_JSON, HIDE_WIRE, OMIT_JSON, OMIT_WIRE, Record, Time, Uint
+from txconsul.records.base import HIDE_JSON, HIDE_WIRE, NEWER, OMIT_JSON, OMIT_WIRE, UINT, Record, Time, Uint
 from txconsul.records.query import QueryMeta, ReadRequest, WriteRequest
 from txconsul.records.raft.log import NO_TIME
 
@@ -24,6 +24,17 @@ from txconsul.records.raft.log import NO_TIME
 HIDDEN = "<hidden>"
 #: The two types of ids in L{ACLTokenGetRequest}.
 BY_ACCESSOR, BY_SECRET = "accessor", "secret"
+
+
+class ACLWriteRequest(WriteRequest, frozen=True):
+    """
+    The base of requests that write or delete an ACL object.
+
+    @ivar cas: the C{ModifyIndex} that the object must have, or 0 if it must not exist; None for no condition. Servers
+        of Consul and of 0.17.0 ignore it.
+    """
+
+    cas: Annotated[int | None, NEWER, UINT] = None
 
 
 # ---- tokens ----
@@ -124,7 +135,7 @@ class ACLTokenListStub(ACLToken, frozen=True):
     expiration_ttl: Annotated[int, HIDE_JSON, OMIT_WIRE] = 0
 
 
-class ACLTokenSetRequest(WriteRequest, frozen=True):
+class ACLTokenSetRequest(ACLWriteRequest, frozen=True):
     """
     Write or clone a token.
 
@@ -137,7 +148,7 @@ class ACLTokenSetRequest(WriteRequest, frozen=True):
     undelete: Annotated[bool, OMIT_WIRE] = False
 
 
-class ACLTokenDeleteRequest(WriteRequest, frozen=True):
+class ACLTokenDeleteRequest(ACLWriteRequest, frozen=True):
     """
     Delete a token.
 
@@ -179,14 +190,14 @@ class ACLPolicyListStub(ACLPolicy, frozen=True):
     rules: Annotated[str, HIDE_JSON, OMIT_WIRE] = ""
 
 
-class ACLPolicySetRequest(WriteRequest, frozen=True):
+class ACLPolicySetRequest(ACLWriteRequest, frozen=True):
     """Write a policy. @ivar undelete: create it with its former ID, so that the links to it count again."""
 
     policy: ACLPolicy = ACLPolicy()
     undelete: Annotated[bool, OMIT_WIRE] = False
 
 
-class ACLPolicyDeleteRequest(WriteRequest, frozen=True):
+class ACLPolicyDeleteRequest(ACLWriteRequest, frozen=True):
     """Delete a policy."""
 
     policy_id: str = ""
@@ -216,14 +227,14 @@ class ACLRoleListRequest(ReadRequest, frozen=True):
     policy: str = ""
 
 
-class ACLRoleSetRequest(WriteRequest, frozen=True):
+class ACLRoleSetRequest(ACLWriteRequest, frozen=True):
     """Write a role. @ivar undelete: as in both L{ACLPolicySetRequest} and L{ACLTokenSetRequest}."""
 
     role: ACLRole = ACLRole()
     undelete: Annotated[bool, OMIT_WIRE] = False
 
 
-class ACLRoleDeleteRequest(WriteRequest, frozen=True):
+class ACLRoleDeleteRequest(ACLWriteRequest, frozen=True):
     """Delete a role."""
 
     role_id: str = ""
@@ -244,14 +255,14 @@ class ACLBindingRuleListRequest(ReadRequest, frozen=True):
     auth_method: str = ""
 
 
-class ACLBindingRuleSetRequest(WriteRequest, frozen=True):
+class ACLBindingRuleSetRequest(ACLWriteRequest, frozen=True):
     """Write a binding rule. @ivar undelete: create it with its former ID."""
 
     binding_rule: ACLBindingRule = ACLBindingRule()
     undelete: Annotated[bool, OMIT_WIRE] = False
 
 
-class ACLBindingRuleDeleteRequest(WriteRequest, frozen=True):
+class ACLBindingRuleDeleteRequest(ACLWriteRequest, frozen=True):
     """Delete a binding rule."""
 
     binding_rule_id: str = ""
@@ -273,13 +284,13 @@ class ACLAuthMethodListStub(ACLAuthMethod, frozen=True):
     config: Annotated[dict[str, Any] | None, HIDE_JSON, HIDE_WIRE] = None
 
 
-class ACLAuthMethodSetRequest(WriteRequest, frozen=True):
+class ACLAuthMethodSetRequest(ACLWriteRequest, frozen=True):
     """Write an auth method."""
 
     auth_method: ACLAuthMethod = ACLAuthMethod()
 
 
-class ACLAuthMethodDeleteRequest(WriteRequest, frozen=True):
+class ACLAuthMethodDeleteRequest(ACLWriteRequest, frozen=True):
     """Delete an auth method."""
 
     auth_method_name: str = ""

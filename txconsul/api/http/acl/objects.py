@@ -13,7 +13,7 @@ from urllib.parse import unquote_plus
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 
-from txconsul.api.http.acl.tokens import IGNORED_HASH, delete_action, read_acl_body, render_or_404
+from txconsul.api.http.acl.tokens import IGNORED_HASH, cas_of, delete_action, read_acl_body, render_or_404
 from txconsul.api.http.actions import API, Action, Build, Prepare, RouteCall
 from txconsul.api.http.request_target import RequestTarget
 from txconsul.api.http.route_definition import Route, calls, datacenter, decode_path, options_of, reads, required_name
@@ -67,7 +67,7 @@ def _set_request_builder(kind: ACLObject, request_type: type[Record], creates: b
         if kind is AUTH_METHOD:
             check_leeways(record)
         record = replace(record, **{attribute: from_path or from_body})
-        fields = {kind.set_field: record}
+        fields = {kind.set_field: record, "cas": cas_of(call.target)}
         if kind is not AUTH_METHOD:
             fields["undelete"] = call.target.get("undelete") == "true"
         return request_type(datacenter=_write_datacenter(kind, api, call.target), **fields)
@@ -126,9 +126,8 @@ def _routes(
         return list_request(datacenter=datacenter(api, target), options=options_of(api, target), **selected)
 
     def delete(api: API, call: RouteCall) -> Record:
-        return delete_request(
-            datacenter=_write_datacenter(kind, api, call.target), **{kind.key: required_name(call.path_suffix, missing)}
-        )
+        fields: dict[str, Any] = {kind.key: required_name(call.path_suffix, missing), "cas": cas_of(call.target)}
+        return delete_request(datacenter=_write_datacenter(kind, api, call.target), **fields)
 
     def get_action(prepare: Prepare[Record]) -> dict[str, Action]:
         return {"GET": reads(methods.read_one, prepare, render, meta_on_error=True)}

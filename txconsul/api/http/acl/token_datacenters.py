@@ -59,7 +59,7 @@ async def _require_token(api: API, call: RouteCall, accessor: str, dc: str) -> N
         raise ACLNotFound("token does not exist: ACL not found")
 
 
-async def clone(api: API, call: RouteCall, token: ACLToken) -> ACLToken:
+async def clone(api: API, call: RouteCall, token: ACLToken, cas: int | None = None) -> ACLToken:
     """
     Clone a global token, or a local one of the datacenter that the request names.
 
@@ -72,23 +72,26 @@ async def clone(api: API, call: RouteCall, token: ACLToken) -> ACLToken:
             dc = own_dc
         else:
             await _require_token(api, call, token.accessor_id, dc)
-    request = ACLTokenSetRequest(datacenter=dc, acl_token=token, create=True, token=call.context.token)
+    request = ACLTokenSetRequest(datacenter=dc, acl_token=token, create=True, cas=cas, token=call.context.token)
     return await call_method(api.door.call, tokens.clone_token, request, call.context)
 
 
-async def delete(api: API, call: RouteCall, accessor: str) -> str:
+async def delete(api: API, call: RouteCall, accessor: str, cas: int | None = None) -> str:
     """
     Delete a token in the datacenter that the request names, or else in the agent's own. Consul creates a local token
     there, whichever datacenter is named.
 
+    @param cas: the request's condition. It is an index of one datacenter, so no second one is tried.
     @return: a warning for the user; empty for none.
     """
     own, named_dc = api.settings.datacenter, datacenter(api, call.target)
     if named_dc == own:
-        return await _delete_in(api, call, accessor, own)
+        return await _delete_in(api, call, accessor, own, cas)
     token_here = await _find_here(api, call, accessor)
     if token_here is not None and not token_here.local:
-        return await _delete_in(api, call, accessor, own)
+        return await _delete_in(api, call, accessor, own, cas)
+    if cas is not None:
+        return await _delete_in(api, call, accessor, named_dc, cas)
     try:
         return await _delete_in(api, call, accessor, named_dc)
     except TxconsulError as error:
@@ -105,8 +108,8 @@ async def delete(api: API, call: RouteCall, accessor: str) -> str:
     return f"The deleted token was local to {own}. The named datacenter has refused the request, or was not reached."
 
 
-async def _delete_in(api: API, call: RouteCall, accessor: str, dc: str) -> str:
+async def _delete_in(api: API, call: RouteCall, accessor: str, dc: str, cas: int | None = None) -> str:
     """Delete a token, and return a warning if it may be created again."""
-    request = ACLTokenDeleteRequest(datacenter=dc, token_id=accessor, token=call.context.token)
+    request = ACLTokenDeleteRequest(datacenter=dc, token_id=accessor, cas=cas, token=call.context.token)
     reply = await call_method(api.door.call, tokens.delete_token, request, call.context)
     return _RETURN_WARNING if reply.endswith(tokens.MAY_RETURN) else ""

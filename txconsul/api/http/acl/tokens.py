@@ -38,6 +38,7 @@ from txconsul.api.methods.acl.tokens import BOOTSTRAP_REFUSED
 from txconsul.door.method_registry import Method, call_method
 from txconsul.door.read_responses import ReadResponse
 from txconsul.errors import BadRequest, NotFound, PermissionDenied, TxconsulError, is_acl_not_found
+from txconsul.language.go.strconv import parse_decimal_uint
 from txconsul.net.http_server.request import Request
 from txconsul.net.http_server.response import HTTPResponse
 from txconsul.records.acl import requests as acl_requests
@@ -66,6 +67,14 @@ def read_acl_body[R: Record](record: type[R], what: str, body: bytes, ignored: t
         return {name: value for name, value in fields.items() if name.lower() not in ignored}
 
     return read_body(record, body, what, without_ignored, explains_namespaces=True)
+
+
+def cas_of(target: RequestTarget) -> int | None:
+    """Return the index of C{?cas}; None without that parameter. @raise BadRequest: it is empty or no index."""
+    try:
+        return parse_decimal_uint(target.get("cas")) if target.has("cas") else None
+    except ValueError as error:
+        raise BadRequest(f"Invalid cas index: {error}") from None
 
 
 def _not_found_response(api: API, call: RouteCall, result: ReadResponse, description: str) -> HTTPResponse:
@@ -207,7 +216,9 @@ def _decode_token(request: Request) -> ACLToken:
 def _set_request(api: API, call: RouteCall, token: ACLToken, *, create: bool) -> acl_requests.ACLTokenSetRequest:
     """Return the request that writes a token. Only a local token needs the datacenter that C{?dc} names."""
     dc = datacenter(api, call.target) if token.local else api.settings.datacenter
-    return acl_requests.ACLTokenSetRequest(datacenter=dc, acl_token=token, create=create, token=call.context.token)
+    return acl_requests.ACLTokenSetRequest(
+        datacenter=dc, acl_token=token, create=create, cas=cas_of(call.target), token=call.context.token
+    )
 
 
 def _create_token(api: API, call: RouteCall, request: Request) -> acl_requests.ACLTokenSetRequest:
@@ -218,7 +229,7 @@ def _set_token(api: API, call: RouteCall, request: Request) -> HTTPResponse | De
     accessor, token = decode_path(call.path_suffix), _decode_token(request)
     if accessor.endswith(_CLONE):
         token = replace(token, accessor_id=accessor.removesuffix(_CLONE))
-        clone = token_datacenters.clone(api, call, token)
+        clone = token_datacenters.clone(api, call, token, cas_of(call.target))
         return render_result(api, Deferred.fromCoroutine(clone), call, render_value)
     if token.accessor_id not in ("", accessor):
         raise BadRequest("Token Accessor ID in URL and payload do not match")
@@ -228,7 +239,8 @@ def _set_token(api: API, call: RouteCall, request: Request) -> HTTPResponse | De
 
 
 def _delete_token(api: API, call: RouteCall, request: Request) -> Deferred[HTTPResponse]:
-    deletion = token_datacenters.delete(api, call, required_name(call.path_suffix, "token AccessorID"))
+    accessor = required_name(call.path_suffix, "token AccessorID")
+    deletion = token_datacenters.delete(api, call, accessor, cas_of(call.target))
     return Deferred.fromCoroutine(deletion).addCallbacks(
         partial(_render_deletion, api, call), partial(_translate_missing, "token")
     )

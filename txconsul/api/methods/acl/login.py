@@ -23,6 +23,8 @@ from txconsul.api.methods.acl.auth_method_validation import (
     check_token_settings,
     format_token_name,
 )
+from txconsul.api.methods.acl.check_and_set import require_unchanged, wait_and_require_unchanged
+from txconsul.api.methods.acl.objects import AUTH_METHOD, BINDING_RULE
 from txconsul.api.methods.acl.oidc_metadata import ensure_key
 from txconsul.api.methods.acl.redirects import redirect_to_tokens, require_tokens
 from txconsul.api.methods.acl.token_preparation import fresh_token_id, prepare_create
@@ -75,6 +77,7 @@ async def set_rule(server: ServerContext, request: ACLBindingRuleSetRequest, aut
 
     authorizer.require("write", "acl")
     rule, logins, term = request.binding_rule, server.store.acl_logins, server.present_term()
+    require_unchanged(request.cas, BINDING_RULE.find, rule.id, server.store, server.leader)
     if not rule.id:
         rule = replace(rule, id=server.leader.fresh_id(lambda id: logins.rule(id)[1] is not None))
     else:
@@ -92,6 +95,7 @@ async def set_rule(server: ServerContext, request: ACLBindingRuleSetRequest, aut
     if method is None:
         raise InvalidRequest(f"cannot find auth method with name {quote(rule.auth_method)}")
     validate_binding_rule(rule, await server.acl.methods.empty_identity(method))
+    await wait_and_require_unchanged(request.cas, BINDING_RULE.find, rule.id, server)
     term.hold_for_restore()
     is_gone = server.store.acl_logins.rule(rule.id)[1] is None or is_being_deleted(server.leader, rule.id)
     if request.binding_rule.id and is_gone and not request.undelete:
@@ -121,6 +125,7 @@ async def set_method(server: ServerContext, request: ACLAuthMethodSetRequest, au
     method, term = request.auth_method, server.present_term()
     term.hold_for_restore()
     check_method_name(method.name)
+    require_unchanged(request.cas, AUTH_METHOD.find, method.name, server.store, server.leader)
     existing = server.store.acl_logins.method(method.name)[1]
     if existing is not None:
         if method.type not in ("", existing.type):
@@ -139,6 +144,7 @@ async def set_method(server: ServerContext, request: ACLAuthMethodSetRequest, au
         check_token_name_format(method, (await auth_methods.empty_identity(method)).variables)
     if method.type == OIDC:
         await ensure_key(server)
+    await wait_and_require_unchanged(request.cas, AUTH_METHOD.find, method.name, server)
     term.hold_for_restore()
     command = ACLAuthMethodBatchSetRequest(auth_methods=(method,))
     action = "auth method upsert"

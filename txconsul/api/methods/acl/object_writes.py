@@ -14,6 +14,8 @@ from msgspec.structs import replace
 from txconsul.acl.name_validation import check_policy_name, is_role
 from txconsul.acl.resource_types import Policy
 from txconsul.acl.rules import read_rules
+from txconsul.api.methods.acl.check_and_set import require_unchanged
+from txconsul.api.methods.acl.objects import POLICY, ROLE
 from txconsul.api.methods.acl.redirects import require_acls
 from txconsul.api.methods.acl.validation import Find, failure_prefix, first_of, normalize_role, resolve_links
 from txconsul.api.methods.unapplied_writes import is_being_deleted
@@ -84,6 +86,7 @@ def set_policy(
     """Write a policy: a new one, if it has no id."""
     authorizer.require("write", "acl")
     policy = request.policy
+    require_unchanged(request.cas, POLICY.find, policy.id, store, leader)
     if not policy.name:
         raise InvalidRequest("Invalid Policy: no Name is set")
     check_policy_name(policy.name)
@@ -127,6 +130,7 @@ def set_role(
     """Write a role: a new one, if it has no id."""
     authorizer.require("write", "acl")
     role = request.role
+    require_unchanged(request.cas, ROLE.find, role.id, store, leader)
     if not role.name:
         raise InvalidRequest("Invalid Role: no Name is set")
     if not is_role(role.name):

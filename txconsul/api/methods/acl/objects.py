@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from msgspec.structs import astuple, replace
 
+from txconsul.api.methods.acl.check_and_set import FindObject, require_unchanged
 from txconsul.api.methods.acl.redirects import require_acls, require_tokens
 from txconsul.api.methods.acl.validation import failure_prefix
 from txconsul.door import long_reads
@@ -50,7 +51,7 @@ class ACLObject(NamedTuple):
     @ivar set_field: the field of a write's request that has the object.
     @ivar tables: those that responses depend on.
     @ivar requests: to read one, to list them, and to delete one.
-    @ivar find: C{(store, key) -> (index, object)}.
+    @ivar find: finds one by its key.
     @ivar rows: C{(store, request) -> (index, objects)}.
     @ivar command: the one that deletes, with its record.
     @ivar redirect: see L{txconsul.door.method_registry.Redirect}.
@@ -69,8 +70,8 @@ class ACLObject(NamedTuple):
     keys_field: str
     set_field: str
     tables: tuple[str, ...]
-    requests: tuple[type[ReadRequest], type[ReadRequest], type[Record]]
-    find: Callable[[Store, str], tuple[int, Any]]
+    requests: tuple[type[ReadRequest], type[ReadRequest], type[acl_requests.ACLWriteRequest]]
+    find: FindObject
     rows: Callable[[Store, Any], tuple[int, Iterable[Record]]]
     command: tuple[Command, type[Record]]
     redirect: Redirect[Any] = require_tokens
@@ -246,10 +247,13 @@ def _declare(kind: ACLObject, read_name: str, list_name: str, delete_name: str) 
         timer=f"acl.{kind.name.lower()}.delete",
         reply=str if kind.is_global else bool,
     )
-    def delete(store: Store, request: Record, authorizer: Authorizer, leader: LeaderContext) -> Record:
+    def delete(
+        store: Store, request: acl_requests.ACLWriteRequest, authorizer: Authorizer, leader: LeaderContext
+    ) -> Record:
         """Delete an ACL object. An auth method's binding rules and tokens are deleted with it."""
         authorizer.require("write", "acl")
         key = getattr(request, kind.key)
+        require_unchanged(request.cas, kind.find, key, store, leader)
         record = kind.find(store, key)[1]
         if record is None:
             raise ACLNotFound(f"{kind.words} does not exist: ACL not found")

@@ -11,10 +11,11 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import Deferred, gatherResults
 
 from txconsul.acl.token_policies import synthetic_policy, templated_policies
 from txconsul.api.methods.acl.acl_writers import ACLWriters
+from txconsul.api.methods.acl.check_and_set import require_unchanged, wait_and_require_unchanged
 from txconsul.api.methods.acl.objects import stubs_of
 from txconsul.api.methods.acl.redirects import is_for_here, redirect_resolution, redirect_to_tokens, require_acls
 from txconsul.api.methods.acl.token_preparation import fresh_token_id, has_expired, prepare_create, prepare_update
@@ -272,6 +273,10 @@ def list_tokens(
 # ---- writing ----
 
 
+def _by_accessor(store: Store, accessor: str) -> tuple[int, ACLToken | None]:
+    return store.acl_tokens.of(accessor)
+
+
 def _redirect_token_write(request: ACLTokenSetRequest, server: ServerContext) -> ACLTokenSetRequest:
     """Address the write of a global token to the primary datacenter; refuse a local one if those are disabled."""
     require_acls(request, server)
@@ -298,6 +303,7 @@ def set_token(
 ) -> ACLTokenBatchSetRequest:
     """Create a token, or change one."""
     authorizer.require("write", "acl")
+    require_unchanged(request.cas, _by_accessor, request.acl_token.accessor_id, store, leader)
     if request.create or not request.acl_token.accessor_id:
         return prepare_create(request.acl_token, store, leader)
     return prepare_update(request.acl_token, store, leader, keeps_deleted_links=request.undelete)
@@ -312,13 +318,14 @@ def set_token(
     reply=ACLToken,
 )
 async def clone_token(server: ServerContext, request: ACLTokenSetRequest, authorizer: Authorizer) -> ACLToken:
-    """Create a copy of the token whose accessor ID C{request.acl_token} has."""
+    """Create a copy of the token whose accessor ID C{request.acl_token} has. C{cas} is for the original."""
     authorizer.require("write", "acl")
     original = server.store.acl_tokens.of(request.acl_token.accessor_id)[1]
     if original is None or not original.local:
         server.check_shared_write()
     if server.primary and (original is None or not original.local):  # a new global token may not be replicated yet
         return await call_in_primary(server, clone_token, request)
+    require_unchanged(request.cas, _by_accessor, request.acl_token.accessor_id, server.store, server.leader)
     if original is None:
         raise ACLNotFound("token does not exist: ACL not found")
     if has_expired(original, server.leader):
@@ -364,11 +371,12 @@ async def delete_token(server: ServerContext, request: ACLTokenDeleteRequest, au
         server.check_shared_write()
     if server.primary and (stored is None or not stored.local):
         return await call_in_primary(server, delete_token, request)
+    require_unchanged(request.cas, _by_accessor, accessor, server.store, server.leader)
     if stored is None:
         raise ACLNotFound("token does not exist: ACL not found")
     if server.secure is not None:
         _refuse_token_of_agent(server.store, stored)
-    await propose_deletion(server, stored, authorizer.author)
+    await propose_deletion(server, stored, authorizer.author, request.cas)
     return accessor + MAY_RETURN if _may_return(server, stored) else accessor
 
 
@@ -377,8 +385,14 @@ def needs_note(store: Store, token: ACLToken) -> bool:
     return token in ACLWriters(store.tables.acl.roles.rows, store.tables.acl.policies.rows)
 
 
-async def propose_deletion(server: ServerContext, token: ACLToken, author: ChangeAuthor = LEADER) -> None:
-    """Delete a token through Raft. A secured cluster first notes one with C{acl:write}, so that it stays deleted."""
+async def propose_deletion(
+    server: ServerContext, token: ACLToken, author: ChangeAuthor = LEADER, cas: int | None = None
+) -> None:
+    """
+    Delete a token through Raft. A secured cluster first notes one with C{acl:write}, so that it stays deleted.
+
+    @param cas: the condition that the caller has just checked. It is checked again after the wait for other writers.
+    """
     command = ACLTokenBatchDeleteRequest(token_ids=(token.accessor_id,))
     if server.secure is None or not needs_note(server.store, token):
         await propose(server, Command.ACL_TOKEN_DELETE, command, "token delete", author)
@@ -386,10 +400,13 @@ async def propose_deletion(server: ServerContext, token: ACLToken, author: Chang
     term = server.present_term()  # a restore that comes first may have dropped the caller's token, the last other one
 
     async def note_and_delete() -> None:
+        await wait_and_require_unchanged(cas, _by_accessor, token.accessor_id, server)
         term.hold_for_restore()
-        for request in note_writes(server.store.tables.metadata.rows, token, server.leader.wall()):
-            await term.propose(Command.SYSTEM_METADATA, request)
-        await term.propose(Command.ACL_TOKEN_DELETE, command, author)
+        # All are proposed in one turn, so that no update of the token comes between the check and the deletion.
+        notes = [*note_writes(server.store.tables.metadata.rows, token, server.leader.wall())]
+        proposals = [term.propose(Command.SYSTEM_METADATA, request) for request in notes]
+        proposals.append(term.propose(Command.ACL_TOKEN_DELETE, command, author))
+        await gatherResults(proposals, consumeErrors=True).addErrback(lambda failure: failure.value.subFailure)
 
     await server.secure.exclusively(note_and_delete)
 
