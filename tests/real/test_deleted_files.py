@@ -1,5 +1,6 @@
-"""Commands that run for long, after an upgrade has deleted the files of txconsul and its libraries."""
+"""Agents and commands that run for long, after an upgrade has deleted their files."""
 
+import json
 import os
 import shutil
 import signal
@@ -123,3 +124,17 @@ class DeletedFilesTests(ProcessTestCase):
         self.delete_files()
         self.agent.kill()
         self.assertEnds(0, signal.SIGTERM)
+
+
+class DeletedPackageTests(ProcessTestCase):
+    """An agent whose own package has been deleted."""
+
+    def test_agent(self):
+        """An agent serves its UI, and loads the modules for its first auth method."""
+        (link := self.directory / "installed").symlink_to(ROOT)
+        acl = {"enabled": True, "tokens": {"initial_management": "root", "default": "root"}}
+        self.started(ui_config={"enabled": True}, acl=acl, env={"PYTHONPATH": str(link), "PYTHONSAFEPATH": "1"})
+        link.unlink()
+        self.assertEqual(self.ask("GET", "/ui/").status, 200)
+        method = {"Name": "company", "Type": "jwt", "Config": {"JWTValidationPubKeys": ["no key"]}}
+        self.assertIn(b"public key", self.ask("PUT", "/v1/acl/auth-method", json.dumps(method)).body)

@@ -26,6 +26,7 @@ from txconsul.agent.pools.pools import check_keyrings
 from txconsul.agent.protection.secured_raft_data import refuse_secured_raft_data
 from txconsul.agent.server.last_seen import check_last_seen
 from txconsul.agent.server.stores import Stores, on_disk, volatile
+from txconsul.api.ui.own_files import own_files
 from txconsul.assembly.features import FEATURES
 from txconsul.assembly.start_remedies import add_remedy, agent_facts
 from txconsul.configuration import AgentConfiguration
@@ -36,6 +37,7 @@ from txconsul.net.direct import DirectNetwork
 from txconsul.system.host import ID_FILES, machine_id
 from txconsul.system.memory import map_large_blocks
 from txconsul.system.owners import chown_command, explain_denial, other_owner
+from txconsul.system.process.own_code import keep_own_code
 from txconsul.system.process.own_process import stop_once
 from txconsul.system.reactor_types import IReactor
 
@@ -255,9 +257,24 @@ def assemble(
     if not configuration.server:  # the large tables of a server can reuse the free pages of its heap
         map_large_blocks()
     network = DirectNetwork(reactor, early=early)
-    return open_agent(
+    agent = open_agent(
         configuration, reactor, network, this_process(), on_failure, on_left, on_made, reread, change_log_level
     )
+    _keep_own_files(configuration)
+    return agent
+
+
+def _keep_own_files(configuration: AgentConfiguration) -> None:
+    """Copy the files that the agent would otherwise read at their first use, when an upgrade may have replaced them."""
+    try:
+        if configuration.ui.is_served and not configuration.ui.dir:
+            own_files()
+        keep_own_code()
+    except OSError as error:
+        _log.warn(
+            "txconsul's files cannot be copied, so restart this agent right after an upgrade: error={error}",
+            error=error,
+        )
 
 
 def log_failure(reason: Failure) -> None:

@@ -284,6 +284,7 @@ class WholeProcessTests(OneAgentTestCase):
         self.freeze, self.map_large_blocks = Mock(), Mock()  # this process belongs to the tests
         self.patch(startup.PeriodicFreezer, "on_work", self.freeze)
         self.patch(startup, "map_large_blocks", self.map_large_blocks)
+        self.patch(startup, "keep_own_code", Mock())
 
     def assemble(self, configuration, clock, network, environment, failed, ended, made, reread):
         self.patch(startup, "DirectNetwork", lambda reactor, early: network)
@@ -343,6 +344,12 @@ class WholeProcessTests(OneAgentTestCase):
         self.patch(installation, "_identify", lambda path: None)
         self.cluster.advance(installation.CHECK_SECONDS)
         self.assertEqual(self.host.warnings, (installation.NEEDS_RESTART,))
+
+    def test_noRoomForCopies(self):
+        """An agent that cannot copy its modules starts with a warning."""
+        startup.keep_own_code.side_effect = OSError("No space left on device")
+        self.begin()
+        self.assertTrue(self.lines("files cannot be copied"))
 
     def test_failure(self):
         """An agent that cannot continue logs the cause, and ends the process with a failure."""

@@ -14,6 +14,7 @@ from txconsul.api.http.responses import UI_DISABLED
 from txconsul.api.http.route_table import ROUTES
 from txconsul.api.ui import files as routes_ui_files
 from txconsul.api.ui.files import disabled_routes, web_routes
+from txconsul.api.ui.own_files import read_files
 from txconsul.net.http_server.response import HTTPResponse
 
 WEB = Path(routes_ui_files.__file__).parent / "web"
@@ -52,14 +53,14 @@ class WebTests(SynchronousTestCase):
 
     def test_upgrade(self) -> None:
         """
-        The UI's files under a version's URL are marked as immutable and keep their content. After a file changes, the
-        page names a new version, and the old version's URLs give 404.
+        The UI's files under a version's URL are marked as immutable. An agent that has started with other files names
+        a new version in its page, and gives 404 for the old version's URLs.
         """
         root = Path(self.mktemp()).resolve()
         root.mkdir()
         (root / "index.html").write_text("{{version}}")
         (root / "app.js").write_text("old")
-        self.patch(routes_ui_files, "_OWN", root)
+        self.patch(routes_ui_files, "own_files", lambda: read_files(root))
         asking = self.serve()
         page = asking.ask("GET", "/panel/")
         self.assertIn(b"Cache-Control: no-cache\r\n", page.head)
@@ -68,6 +69,7 @@ class WebTests(SynchronousTestCase):
         module = asking.ask("GET", f"/panel/assets/{old}/app.js")
         self.assertEqual(module.body, b"old")
         self.assertIn(b"immutable", module.head)
+        asking = self.serve()
         new = self.page(asking.ask("GET", "/panel/"))
         for agent in (asking, self.serve()):  # also one that has not been asked for the page
             self.assertEqual(agent.ask("GET", f"/panel/assets/{new}/app.js").body, b"newer")

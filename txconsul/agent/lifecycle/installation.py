@@ -1,4 +1,4 @@
-"""Notice that other code was installed under a running agent. Modules that it loads later are of that code."""
+"""Notice that other code was installed under a running agent, which goes on with its former code."""
 
 from __future__ import annotations
 
@@ -87,5 +87,5 @@ class InstallationCheck(PeriodicService):
         if is_same:
             self._warnings.remove(NEEDS_RESTART)
         else:
-            text = "txconsul's installation has changed, and this agent needs a restart. Until then, requests may fail"
+            text = "txconsul's installation has changed, and this agent needs a restart to use it"
             self._warnings.add(NEEDS_RESTART, text)

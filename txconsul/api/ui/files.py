@@ -27,12 +27,10 @@ from txconsul.api.http.request_resolver import NotAPath
 from txconsul.api.http.request_target import Redirected
 from txconsul.api.http.responses import UI_DISABLED, json_value
 from txconsul.api.http.route_definition import Route, decode_path
-from txconsul.api.ui.own_files import VERSION_LENGTH, UIFiles, read_files
+from txconsul.api.ui.own_files import VERSION_LENGTH, UIFiles, own_files
 from txconsul.net.http_server.request import Request
 from txconsul.net.http_server.response import HTTPResponse
 
-#: The files of this program.
-_OWN = Path(__file__).parent / "web"
 _INDEX = "index.html"
 _NOT_FOUND = "404 page not found\n"
 #: The path of a file of one version.
@@ -80,7 +78,7 @@ def _as_not_found(failure: Failure) -> HTTPResponse:
 
 
 class _OwnUI:
-    """Serves the program's files. They are read again when the page is requested, if they have changed."""
+    """Serves the program's files."""
 
     def __init__(self, placeholders: Mapping[str, str], run_blocking: RunBlocking) -> None:
         self._placeholders = placeholders
@@ -90,7 +88,7 @@ class _OwnUI:
     def serve(self, api: API, call: RouteCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
         """A file, or the page."""
         path = "start.js" if call.target.has(_START) else decode_path(call.path_suffix)
-        if self._files is not None and (path == "start.js" or _VERSIONED.fullmatch(path)):
+        if self._files is not None:
             return self._respond(self._files, api, path)
         return self._read().addCallback(self._respond, api, path).addErrback(_as_not_found)
 
@@ -111,7 +109,7 @@ class _OwnUI:
             self._files = files
             return files
 
-        return self._run_blocking(lambda: read_files(_OWN, self._files)).addCallback(keep)
+        return self._run_blocking(own_files).addCallback(keep)
 
     def _respond(self, files: UIFiles, api: API, path: str) -> HTTPResponse:
         versioned = _VERSIONED.fullmatch(path)

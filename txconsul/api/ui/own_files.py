@@ -7,7 +7,7 @@ upgrade cannot mix old and new modules.
 
 from __future__ import annotations
 
-import os
+from functools import cache
 from hashlib import sha256
 from pathlib import Path
 from typing import NamedTuple
@@ -20,26 +20,29 @@ class UIFiles(NamedTuple):
     """
     @ivar version: follows from the names and contents, so it is the same at all agents of a release.
     @ivar contents: by path below the directory.
-    @ivar stats: the name, size and time of each file when it was read.
     """
 
     version: str
     contents: dict[str, bytes]
-    stats: list[tuple[str, int, int]]
 
 
-def read_files(root: Path, earlier: UIFiles | None) -> UIFiles:
+def read_files(root: Path) -> UIFiles:
     """
-    Read a directory, unless it is unchanged since an earlier result. This waits for the disk.
+    Read a directory. This waits for the disk.
 
     @raise OSError: a file cannot be read.
     """
-    stat_by_name = {path.relative_to(root).as_posix(): path.stat() for path in root.rglob("*") if os.path.isfile(path)}
-    stats = sorted([(name, stat.st_size, stat.st_mtime_ns) for name, stat in stat_by_name.items()])
-    if earlier is not None and earlier.stats == stats:
-        return earlier
-    contents = {name: (root / name).read_bytes() for name, _, _ in stats}
+    paths = (directory / name for directory, _, names in root.walk() for name in names)
+    contents = {path.as_posix().removeprefix(f"{root.as_posix()}/"): path.read_bytes() for path in paths}
+    if not contents:
+        raise FileNotFoundError(f"{root} has no files")
     digest = sha256()
-    for name, data in contents.items():
+    for name, data in sorted(contents.items()):
         digest.update(b"%b %d\n%b" % (name.encode(), len(data), data))
-    return UIFiles(digest.hexdigest()[:VERSION_LENGTH], contents, stats)
+    return UIFiles(digest.hexdigest()[:VERSION_LENGTH], contents)
+
+
+@cache
+def own_files() -> UIFiles:
+    """Return the files of this program. They are read once, so an upgrade changes nothing until the next start."""
+    return read_files(Path(__file__).parent / "web")

@@ -66,7 +66,8 @@ WARNINGS: Mapping[str, WarningWords] = {
     ),
     codes.NEEDS_RESTART: WarningWords(
         "The installation of {} has changed",
-        "txconsul was installed anew or removed under {}. An agent loads some modules late, so requests may fail.",
+        "txconsul was installed anew or removed under {}. An agent keeps the code with which it has started. But it "
+        "loads some libraries late, so requests may fail if those have changed too.",
         "Restart the agent.",
     ),
     codes.UNAPPLIED_SETTINGS: WarningWords(
