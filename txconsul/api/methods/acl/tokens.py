@@ -11,11 +11,11 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
-from twisted.internet.defer import Deferred, gatherResults
+from twisted.internet.defer import Deferred
 
 from txconsul.acl.token_policies import synthetic_policy, templated_policies
-from txconsul.api.methods.acl.acl_writers import ACLWriters
-from txconsul.api.methods.acl.check_and_set import require_unchanged, wait_and_require_unchanged
+from txconsul.api.methods.acl.check_and_set import require_unchanged
+from txconsul.api.methods.acl.deletion_notes import propose_note
 from txconsul.api.methods.acl.objects import stubs_of
 from txconsul.api.methods.acl.redirects import is_for_here, redirect_resolution, redirect_to_tokens, require_acls
 from txconsul.api.methods.acl.token_preparation import fresh_token_id, has_expired, prepare_create, prepare_update
@@ -57,7 +57,6 @@ from txconsul.records.integer_ranges import check_integers_and_times
 from txconsul.records.query import Context, WriteRequest
 from txconsul.records.secrets import same_secret
 from txconsul.remedies.membership import removal_command
-from txconsul.state.acl.deletion_notes import note_writes
 from txconsul.state.acl.hashes import policy_hash, token_hash
 from txconsul.state.db.uuid_keys import digits
 from txconsul.state.db.watches import GLOBAL_TOKENS, LINKED_NAMES, Key, acl_token_key, table
@@ -376,39 +375,16 @@ async def delete_token(server: ServerContext, request: ACLTokenDeleteRequest, au
         raise ACLNotFound("token does not exist: ACL not found")
     if server.secure is not None:
         _refuse_token_of_agent(server.store, stored)
-    await propose_deletion(server, stored, authorizer.author, request.cas)
+    await propose_deletion(server, stored, authorizer.author)
     return accessor + MAY_RETURN if _may_return(server, stored) else accessor
 
 
-def needs_note(store: Store, token: ACLToken) -> bool:
-    """Return whether a token has C{acl:write}."""
-    return token in ACLWriters(store.tables.acl.roles.rows, store.tables.acl.policies.rows)
-
-
-async def propose_deletion(
-    server: ServerContext, token: ACLToken, author: ChangeAuthor = LEADER, cas: int | None = None
-) -> None:
-    """
-    Delete a token through Raft. A secured cluster first notes one with C{acl:write}, so that it stays deleted.
-
-    @param cas: the condition that the caller has just checked. It is checked again after the wait for other writers.
-    """
+async def propose_deletion(server: ServerContext, token: ACLToken, author: ChangeAuthor = LEADER) -> None:
+    """Delete a token through Raft. A secured cluster notes that, so that no restore gives the token C{acl:write}."""
+    if server.secure is not None:
+        propose_note(server, token)
     command = ACLTokenBatchDeleteRequest(token_ids=(token.accessor_id,))
-    if server.secure is None or not needs_note(server.store, token):
-        await propose(server, Command.ACL_TOKEN_DELETE, command, "token delete", author)
-        return
-    term = server.present_term()  # a restore that comes first may have dropped the caller's token, the last other one
-
-    async def note_and_delete() -> None:
-        await wait_and_require_unchanged(cas, _by_accessor, token.accessor_id, server)
-        term.hold_for_restore()
-        # All are proposed in one turn, so that no update of the token comes between the check and the deletion.
-        notes = [*note_writes(server.store.tables.metadata.rows, token, server.leader.wall())]
-        proposals = [term.propose(Command.SYSTEM_METADATA, request) for request in notes]
-        proposals.append(term.propose(Command.ACL_TOKEN_DELETE, command, author))
-        await gatherResults(proposals, consumeErrors=True).addErrback(lambda failure: failure.value.subFailure)
-
-    await server.secure.exclusively(note_and_delete)
+    await propose(server, Command.ACL_TOKEN_DELETE, command, "token delete", author)
 
 
 def _refuse_token_of_agent(store: Store, token: ACLToken) -> None:
