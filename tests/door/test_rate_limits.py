@@ -64,7 +64,8 @@ class GateTests(SynchronousTestCase):
 
     def counted(self, name: str) -> list[tuple[int, dict[str, str]]]:
         """The values and labels of a counter."""
-        rows = self.metrics.roll(0.0)["Counters"]
+        self.metrics.roll(0.0)
+        rows = self.metrics.document()["Counters"]
         return [(row["Count"], row["Labels"]) for row in rows if row["Name"].endswith(name)]
 
     def test_withoutLimits(self) -> None:

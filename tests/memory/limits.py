@@ -62,7 +62,9 @@ _CLEANED_LATER = {
     "Broadcasts._newest_own": NEWEST,
     "CallDeadlines._heap": 1000,  # twice the calls that were pending, and 64
     "LockDelays._until": 64,
-    "Metrics._finished[]": 5 * LABELS_MAX,  # the series that were used in the last ten seconds
+    "Metrics._document[]": 5 * LABELS_MAX,  # the series that were used in the last ten seconds
+    "_Interval.counters": 5 * LABELS_MAX,
+    "_Interval.samples": 5 * LABELS_MAX,
     "PingedMembers._pings._results": 100,  # those that had not expired at the last use
     "PortProbes._probes._results": 100,
     "ServerService._postponed": 1000,  # those that were not yet due at the last one

@@ -15,6 +15,12 @@ from txconsul.metrics.metrics import IDLE_INTERVALS_MIN, Gauge, Metrics
 from txconsul.metrics.prefix_filter import PrefixRules
 
 
+def finished(metrics: Metrics, now: float) -> dict[str, Any]:
+    """End an interval, and return its document."""
+    metrics.roll(now)
+    return metrics.document()
+
+
 class SampleTests(SynchronousTestCase):
     """Samples of measured values."""
 
@@ -118,10 +124,19 @@ class IntervalTests(SynchronousTestCase):
         asked.add()
         asked.add()
         self.assertEqual(self.rows(metrics.document(), "Counters"), [("consul.asked", 1)])
-        self.assertEqual(self.rows(metrics.roll(20.0), "Counters"), [("consul.asked", 2)])
+        self.assertEqual(self.rows(finished(metrics, 20.0), "Counters"), [("consul.asked", 2)])
         metrics.roll(30.0)
         self.assertEqual(metrics.document()["Timestamp"], "1970-01-01 00:00:20 +0000 UTC")
         self.assertEqual(self.rows(metrics.document(), "Counters"), [])
+
+    def test_gaugesOnRequest(self) -> None:
+        """Gauges are read once for an interval that is requested, and never for the others."""
+        metrics = Metrics()
+        values = iter(range(1, 10))
+        metrics.gauges(lambda: [Gauge("reads", next(values))])
+        metrics.roll(10.0)
+        documents = [finished(metrics, 20.0), metrics.document(), finished(metrics, 30.0)]
+        self.assertEqual([document["Gauges"][0]["Value"] for document in documents], [1, 1, 2])
 
     def test_sameInstrument(self) -> None:
         """The same name and labels return the same instrument."""
@@ -135,11 +150,11 @@ class IntervalTests(SynchronousTestCase):
         """
         metrics, count = Metrics(), [5]
         metrics.counted("asked", lambda: count[0])
-        self.assertEqual(self.rows(metrics.roll(10.0), "Counters"), [("consul.asked", 5)])
-        self.assertEqual(self.rows(metrics.roll(20.0), "Counters"), [])
+        self.assertEqual(self.rows(finished(metrics, 10.0), "Counters"), [("consul.asked", 5)])
+        self.assertEqual(self.rows(finished(metrics, 20.0), "Counters"), [])
         count[0] = 7
         self.assertEqual([one.value for one in metrics.prometheus_metrics()], [7])
-        self.assertEqual(self.rows(metrics.roll(30.0), "Counters"), [("consul.asked", 2)])
+        self.assertEqual(self.rows(finished(metrics, 30.0), "Counters"), [("consul.asked", 2)])
         self.assertEqual([one.value for one in metrics.prometheus_metrics()], [7])
 
     def test_together(self) -> None:
@@ -149,7 +164,7 @@ class IntervalTests(SynchronousTestCase):
         metrics.together("both", [first, second])
         first.add(1.0)
         second.add(5.0)
-        row = metrics.roll(10.0)["Samples"][-1]
+        row = finished(metrics, 10.0)["Samples"][-1]
         self.assertEqual((row["Name"], row["Count"], row["Min"], row["Max"]), ("consul.both", 2, 1.0, 5.0))
         second.add(2.0)
         (both,) = [one for one in metrics.prometheus_metrics() if one.name == "consul.both"]

@@ -118,11 +118,6 @@ class ExternalCounter(Counter):
         """See L{Counter.refresh}."""
         self.count = self._read() - self.total
 
-    def end_interval(self) -> None:
-        """See L{Counter.end_interval}."""
-        self.count = 0
-        self.total = self._read()
-
 
 class Level:
     """

@@ -70,7 +70,8 @@ class TurnTimerTests(SynchronousTestCase):
 
     def counted(self) -> Any:
         """The value of the metric."""
-        return sum(row["Count"] for row in self.metrics.roll(0.0)["Counters"] if row["Name"].endswith("long_turns"))
+        self.metrics.roll(0.0)
+        return sum(row["Count"] for row in self.metrics.document()["Counters"] if row["Name"].endswith("long_turns"))
 
     def test_long(self) -> None:
         """A long turn is counted, and logged with its times and the stack that most samples had."""

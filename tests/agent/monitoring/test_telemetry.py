@@ -72,6 +72,7 @@ class TelemetryTests(ConfigurationTestCase):
             raise ZeroDivisionError
 
         self.telemetry.metrics.gauges(failing)
+        self.telemetry.follow()
         for _ in range(2):
             self.assertRaises(ZeroDivisionError, self.clock.advance, 10.0)
 

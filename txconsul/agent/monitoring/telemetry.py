@@ -136,9 +136,9 @@ class Telemetry(Service):
                 sink.send(reported)
         for listener in self._listeners:
             listener(next_start)
-        finished_interval = self.metrics.roll(next_start)
+        self.metrics.roll(next_start)
         if self._followers:
-            text = (json.indent(json.encode(finished_interval)) + b"\n").decode()
+            text = (json.indent(json.encode(self.metrics.document())) + b"\n").decode()
             for follower in list(self._followers):
                 follower.put(lambda: text)
 
