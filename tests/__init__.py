@@ -12,6 +12,7 @@ from pathlib import Path
 
 from hypothesis import HealthCheck, core, settings
 from hypothesis.internal.conjecture import providers
+from twisted.logger import globalLogPublisher
 from twisted.trial import _synctest, util
 
 from simulation.reads.read_check import check_reads
@@ -77,9 +78,10 @@ settings.register_profile(
 )
 settings.load_profile("txconsul")
 core.global_force_seed = SEED_BASE or None
-# Hypothesis takes constants from the modules that are loaded, so its examples would depend on the earlier tests of this
-# process. It has no setting for that.
+# Hypothesis would parse the modules that are loaded or imported, and use their constants. That takes seconds in each
+# process, and its examples would change with the earlier tests and with each edit. It has no setting for that.
 providers._get_local_constants = providers.Constants
+core.pin_local_constants = lambda *arguments: None
 
 # Trial does not print the notes of an exception, where Hypothesis puts the failing example.
 core.add_note = lambda error, note: setattr(error, "args", (f"{error}\n{note}",))
@@ -88,9 +90,11 @@ core.add_note = lambda error, note: setattr(error, "args", (f"{error}\n{note}",)
 # tests. Python does that itself when trial then changes the filters.
 _synctest._setWarningRegistryToNone = lambda modules: None
 
-# A worker of trial sends each log line to its manager, and reads each acknowledgment byte by byte only to discard it.
-if _commands := sys.modules.get("twisted.trial._dist.managercommands"):
-    _commands.TestWrite.requiresAnswer = False
+# A worker of trial would format each log line and send it to its manager. For a test's log, run the test without -j.
+if _observer := getattr(sys.modules["__main__"], "WorkerLogObserver", None):
+    for _wrapper in list(globalLogPublisher._observers):
+        if isinstance(getattr(getattr(_wrapper, "legacyObserver", None), "__self__", None), _observer):
+            globalLogPublisher.removeObserver(_wrapper)
 
 # With Python's thresholds, collections take a sixth of the CPU time of tests with clusters.
 gc.set_threshold(50_000, 5, 10)

@@ -27,19 +27,15 @@ from txconsul.state.schema.tables import Tables
 
 Planting = Callable[[], AbstractContextManager[object]]
 
-#: By name: how it is planted, what is wrong, and whether it takes a long search to find it.
-MISTAKES: dict[str, tuple[Planting, str, bool]] = {}
+#: By name: how it is planted, and what is wrong.
+MISTAKES: dict[str, tuple[Planting, str]] = {}
 
 
-def mistake(text: str, rare: bool = False) -> Callable[[Callable[[], Any]], Callable[[], Any]]:
-    """
-    Note a function which plants a mistake, under its own name.
-
-    @param rare: it takes more than ten sequences of commands to find it.
-    """
+def mistake(text: str) -> Callable[[Callable[[], Any]], Callable[[], Any]]:
+    """Note a function which plants a mistake, under its own name."""
 
     def note(plant: Callable[[], Any]) -> Callable[[], Any]:
-        MISTAKES[plant.__name__] = (plant, text, rare)
+        MISTAKES[plant.__name__] = (plant, text)
         return plant
 
     return note
@@ -55,7 +51,7 @@ def declared(method: str, **changes: Any) -> Any:
 # ---- waking ----
 
 
-@mistake("the health of a service is not touched by its checks: a wake-up is lost", rare=True)
+@mistake("the health of a service is not touched by its checks: a wake-up is lost")
 def deaf_to_checks() -> Any:
     touched = Tables._check_watch_keys
 
@@ -65,7 +61,7 @@ def deaf_to_checks() -> Any:
     return patch.object(Tables, "_check_watch_keys", without)
 
 
-@mistake("who waits for a node by the beginning of its id is not woken", rare=True)
+@mistake("who waits for a node by the beginning of its id is not woken")
 def deaf_to_ids() -> Any:
     return declared("Catalog.NodeServices", watch=lambda request: (watches.node_services(request.node),))
 
@@ -127,7 +123,7 @@ def unknown_first() -> Any:
 # ---- indexes ----
 
 
-@mistake("of a service's last instance nothing is remembered: the index goes back", rare=True)
+@mistake("of a service's last instance nothing is remembered: the index goes back")
 def no_extinction() -> Any:
     raise_index = Tables.raise_index
 
@@ -137,7 +133,7 @@ def no_extinction() -> Any:
     return patch.object(Tables, "raise_index", without)
 
 
-@mistake("a missing service has the index of the whole catalog", rare=True)
+@mistake("a missing service has the index of the whole catalog")
 def coarse_extinction() -> Any:
     return patch.object(
         Catalog,
@@ -148,17 +144,17 @@ def coarse_extinction() -> Any:
     )
 
 
-@mistake("an instance that gets another name is not missed under its old one", rare=True)
+@mistake("an instance that gets another name is not missed under its old one")
 def renamed_unnoticed() -> Any:
     return _within(CatalogWriter, "ensure_service", "_on_instance_removed")
 
 
-@mistake("a check that moves to another service is not missed by the old one", rare=True)
+@mistake("a check that moves to another service is not missed by the old one")
 def moved_check_unnoticed() -> Any:
     return patch.object(CatalogWriter, "_on_check_moved", lambda self, index, check: None)
 
 
-@mistake("of the last proxy of a service nothing is remembered: the index goes back", rare=True)
+@mistake("of the last proxy of a service nothing is remembered: the index goes back")
 def no_mesh_extinction() -> Any:
     return patch.object(CatalogWriter, "_on_mesh_instance_removed", lambda self, index, service: None)
 
@@ -201,7 +197,7 @@ def queries_survive_sessions() -> Any:
     return patch.object(PreparedQueries, "delete_of_session", lambda self, index, session: None)
 
 
-@mistake("a node's coordinates stay when it goes", rare=True)
+@mistake("a node's coordinates stay when it goes")
 def places_survive_nodes() -> Any:
     def delete_node(self: Any, index: int, name: str) -> None:
         tables = self._tables
@@ -214,7 +210,7 @@ def places_survive_nodes() -> Any:
     return patch.object(CatalogWriter, "delete_node", delete_node)
 
 
-@mistake("a service goes without its checks", rare=True)
+@mistake("a service goes without its checks")
 def checks_survive_services() -> Any:
     return _within(CatalogWriter, "delete_service", "delete_check")
 
@@ -222,17 +218,17 @@ def checks_survive_services() -> Any:
 # ---- transactions ----
 
 
-@mistake("a failed transaction keeps what went before the failure", rare=True)
+@mistake("a failed transaction keeps what went before the failure")
 def no_rollback() -> Any:
     return patch.object(Tables, "rollback", lambda self, mark: None)
 
 
-@mistake("a transaction's comparisons always hold", rare=True)
+@mistake("a transaction's comparisons always hold")
 def nothing_compared() -> Any:
     return patch.object(txn, "_comparison_holds", lambda compared, present: True)
 
 
-@mistake("a transaction deletes services whatever the index", rare=True)
+@mistake("a transaction deletes services whatever the index")
 def careless_deletion() -> Any:
     def compare(verb: str, kind: str, *more: Any) -> None:
         if (verb, kind) != ("delete-cas", "Service"):
@@ -242,7 +238,7 @@ def careless_deletion() -> Any:
     return patch.object(txn, "_compare", compare)
 
 
-@mistake("a transaction reports the first failure only", rare=True)
+@mistake("a transaction reports the first failure only")
 def one_failure_told() -> Any:
     transact = txn.transact
 

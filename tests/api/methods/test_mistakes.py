@@ -6,7 +6,7 @@ from hypothesis import HealthCheck, Phase, given, settings
 from twisted.trial.unittest import FailTest, SynchronousTestCase
 
 from simulation.reads import read_check
-from tests import long_search, slow, tries
+from tests import planted_error, slow, tries
 from tests.api.methods.mistakes import MISTAKES
 from tests.api.methods.model_comparison import hold
 from tests.state.sequences import COMMANDS
@@ -54,15 +54,14 @@ class MistakeTests(SynchronousTestCase):
         return None
 
 
-def _add(name: str, text: str, rare: bool) -> None:
+def _add(name: str, text: str) -> None:
     def test(self: MistakeTests) -> None:
         self.assertIsNotNone(self.find(name), f"{name} was not found by {SEQUENCES} sequences")
 
     test.__doc__ = f"Found: {text}."
     words = name.split("_")
-    added = long_search(test) if rare else test
-    setattr(MistakeTests, "test_" + words[0] + "".join(word.title() for word in words[1:]), added)
+    setattr(MistakeTests, "test_" + words[0] + "".join(word.title() for word in words[1:]), planted_error(test))
 
 
-for _name, (_, _text, _rare) in MISTAKES.items():
-    _add(_name, _text, _rare)
+for _name, (_, _text) in MISTAKES.items():
+    _add(_name, _text)
