@@ -65,12 +65,12 @@ class SourceTests(QueriesTestCase):
             self.assertEqual(mesh_gateways(self.queries, "dc2"), expected)
 
     def test_listedDatacenters(self):
-        """A datacenter without gateways is listed only if it has a federation state."""
+        """A datacenter without gateways is listed if it is in the WAN pool, or has a federation state."""
         remote_mesh_gateways(self.queries)
-        self.respond(reads.datacenters, "dc1", ["dc1", "dc2", "dc3", "dc4"])
+        self.respond(reads.datacenters, "dc1", ["dc1", "dc2", "dc4"])
         self.catalog(LISTED)
         self.states(dc3=())
-        self.assertEqual(remote_mesh_gateways(self.queries), {"dc2": LISTED, "dc3": ()})
+        self.assertEqual(remote_mesh_gateways(self.queries), {"dc2": LISTED, "dc3": (), "dc4": ()})
 
     def test_lacking(self):
         """

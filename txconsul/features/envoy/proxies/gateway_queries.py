@@ -55,10 +55,15 @@ def mesh_gateways(queries: Queries, datacenter: str) -> tuple[CheckServiceNode, 
 
 
 def remote_mesh_gateways(queries: Queries) -> dict[str, Sequence[CheckServiceNode]]:
-    """Return the mesh gateways of the other datacenters that have any, in their catalog or their federation state."""
+    """
+    Return the mesh gateways of all other known datacenters.
+
+    One without gateways is listed too. Its only gateway may run on while it is missing from the catalog, as during a
+    restart of its agent, and Envoy would close the connections of a route that is removed.
+    """
     states = _watch_states(queries).value or {}
     others = sorted({*states, *_datacenters(queries)} - {queries.datacenter})
-    return {name: found or () for name in others if (found := mesh_gateways(queries, name)) or name in states}
+    return {name: mesh_gateways(queries, name) or () for name in others}
 
 
 def lacks_mesh_gateways(queries: Queries, datacenter: str) -> bool:
