@@ -34,6 +34,7 @@ from txconsul.agent.watches.watch_definitions import configured_watches
 from txconsul.api.dns.message import make_name
 from txconsul.api.methods.new_capitals import new_capital_problem
 from txconsul.configuration import AgentConfiguration, HostInfo, load
+from txconsul.configuration.datacenter_validation import validate_with_learned_names
 from txconsul.configuration.flags import AgentFlags
 from txconsul.configuration.merged_values import MergedValues
 from txconsul.configuration.own_files import log_path
@@ -88,6 +89,10 @@ def _find_warnings(configuration: AgentConfiguration, reactor: Any, here: bool) 
     configuration, network = check(configuration), ReactorNetwork(reactor)
     warnings = [*configuration.warnings]
     apply_rules(configuration, network, _RULES, warnings.append)
+    if configuration.is_secured and not {"datacenter", "primary_datacenter"} <= configuration.origins.keys():
+        from txconsul.agent.secure.identity import learned_names
+
+        warnings += validate_with_learned_names(configuration, learned_names(configuration, os.environ))
     try:
         _validate_transports(configuration, network, warnings.append)
     except TransportFileError as error:

@@ -8,6 +8,7 @@ from collections.abc import Mapping
 
 from txconsul.agent.secure.agent_file import AgentFile, CannotSetUp
 from txconsul.configuration.agent_configuration import AgentConfiguration
+from txconsul.configuration.datacenter_validation import DatacenterNames
 from txconsul.connect.ca.agents_authority import fingerprint
 from txconsul.errors import mask_secrets
 from txconsul.records.secure.cluster import CLIENT, DATACENTER
@@ -102,8 +103,14 @@ def check_invitation(invitation: Invitation, configuration: AgentConfiguration) 
             f"the invitation is from the primary datacenter {invitation.datacenter}, but primary_datacenter is set to"
             f" {primary} ({configuration.origins['primary_datacenter']}). Remove that setting"
         )
-    datacenter = invitation.new_datacenter if is_founder else invitation.datacenter
-    check_names(configuration, datacenter, invitation.domain, "the invitation")
+    check_names(configuration, datacenters_of(invitation).own, invitation.domain, "the invitation")
+
+
+def datacenters_of(invitation: Invitation) -> DatacenterNames:
+    """Return the names for an agent with this invitation. Only that of a new datacenter names the primary one."""
+    if invitation.role == DATACENTER:
+        return DatacenterNames(invitation.new_datacenter, invitation.datacenter)
+    return DatacenterNames(invitation.datacenter)
 
 
 def check_names(configuration: AgentConfiguration, datacenter: str, domain: str, source: str) -> None:

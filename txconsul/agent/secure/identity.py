@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
 
 from txconsul.agent.secure.agent_file import AgentFile, CannotSetUp, read_agent_file
-from txconsul.agent.secure.given_invitation import check_names
+from txconsul.agent.secure.given_invitation import check_names, datacenters_of, read_invitation
 from txconsul.configuration.agent_configuration import AgentConfiguration
+from txconsul.configuration.datacenter_validation import DatacenterNames
 from txconsul.configuration.own_files import PROTECTION_FILE, SECURED_AGENT_FILE
 from txconsul.configuration.protection_file import decode_record
-from txconsul.errors import Corrupt
+from txconsul.errors import Corrupt, TxconsulError
 from txconsul.records.secure.cluster import CLIENT, SERVER
 from txconsul.remedies import invitations
 from txconsul.storage.directory import load_node_id
@@ -40,6 +43,24 @@ def admitted_node_id(configuration: AgentConfiguration) -> str:
         stored_id = None
     check_identity(file, configuration, configuration.node_id.lower() or stored_id or file.node_id)
     return file.node_id
+
+
+def learned_names(configuration: AgentConfiguration, variables: Mapping[str, str]) -> DatacenterNames:
+    """
+    Return the datacenters that the agent's file names, or else its invitation. This function blocks.
+
+    The names are unknown if that cannot be read, which other checks report.
+
+    @param variables: the environment variables.
+    """
+    with suppress(TxconsulError, OSError):
+        file = read_agent_file(FilesInDirectory(configuration.data_dir), configuration.data_dir)
+        if file is not None and file.credentials is not None:
+            own = file.credentials.authority.datacenter
+            return DatacenterNames(own, file.credentials.primary_datacenter or own)
+        if (invitation := read_invitation(configuration, variables)) is not None:
+            return datacenters_of(invitation)
+    return DatacenterNames()
 
 
 def check_identity(file: AgentFile, configuration: AgentConfiguration, node_id: str) -> None:

@@ -18,7 +18,7 @@ from txconsul.agent.certificates.internal_tls import InternalTLS
 from txconsul.agent.environment import Environment
 from txconsul.agent.links import make_links
 from txconsul.agent.secure.agent_file import AgentFile, CannotSetUp, read_agent_file
-from txconsul.agent.secure.given_invitation import check_invitation, read_invitation
+from txconsul.agent.secure.given_invitation import check_invitation, datacenters_of, read_invitation
 from txconsul.agent.secure.identity import check_identity
 from txconsul.agent.secure.running_servers import find_secured_servers
 from txconsul.agent.secure.secured_agent import SecuredAgent
@@ -26,6 +26,7 @@ from txconsul.agent.secure.server_calls import SetupCalls, configured_servers, w
 from txconsul.agent.server.stores import Stores
 from txconsul.basics.backoff import Backoff
 from txconsul.configuration.agent_configuration import AgentConfiguration
+from txconsul.configuration.datacenter_validation import validate_with_learned_names
 from txconsul.configuration.own_files import FOUND_SERVERS_FILE, SECURED_AGENT_FILE
 from txconsul.connect.ca.agents_authority import credentials_for, new_founding, new_private_key
 from txconsul.connect.ca.known_datacenters import as_secondary
@@ -128,6 +129,8 @@ class SecuredStart:
             raise CannotSetUp(f"{problem}. Set another with -node")
         if invitation is not None:
             check_invitation(invitation, configuration)
+            with configuration.references.explaining_errors():  # before it is used up; a pipe was not read earlier
+                validate_with_learned_names(configuration, datacenters_of(invitation))
         elif file is not None:
             raise CannotSetUp(
                 "this agent was started with an invitation, and is not yet admitted: give one with -invitation-file."
