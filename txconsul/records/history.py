@@ -35,6 +35,7 @@ class GapCause(StrEnum):
     EVENTS_BEGIN = "events-begin"
     LARGE_WRITE = "large-write"
     CLOCK = "clock"
+    UNKNOWN_AUTHOR = "unknown-author"
 
 
 #: The causes for people. Nothing stores or compares these texts.
@@ -47,6 +48,7 @@ GAP_TEXTS: dict[str, str] = {
     GapCause.LARGE_WRITE: "a write had too many events; memory keeps only the newest 64 MiB of such writes, until a"
     " restart",
     GapCause.CLOCK: "a leader's clock has gone back, so only an index tells which changes of keys are older",
+    GapCause.UNKNOWN_AUTHOR: "their authors are unknown, since the leader had no kv_events or kept no history",
 }
 
 
@@ -124,11 +126,12 @@ class ShownChange(TypedDict):
 
 
 class HistoryChanges(TypedDict):
-    """The JSON of a page of the history."""
+    """The JSON of a page of the history. @ivar Now: the server's time of day, if the request has the caller's."""
 
     Changes: list[ShownChange]
     Next: int
     Filtered: bool
+    Now: NotRequired[str]
 
 
 def next_page(params: dict[str, str], page: HistoryChanges) -> dict[str, str] | None:

@@ -3,6 +3,7 @@
 import json
 import re
 import shlex
+import time
 from datetime import UTC, datetime
 from io import BytesIO
 from pathlib import Path
@@ -135,6 +136,7 @@ class ListingTests(HistoryTestCase):
 class KeyRestoreTests(HistoryTestCase):
     def setUp(self):
         self.start(1, 0, kv_events=EVENTS)
+        self.patch(time, "time_ns", lambda: int((BEGAN_UTC + self.cluster.clock.now) * 1e9))
         self.write("kv/shop/a?flags=7", b"old")
         self.cluster.advance(5)
         self.at = f"-at={datetime.fromtimestamp(BEGAN_UTC + self.cluster.clock.now, UTC).isoformat()}"

@@ -245,13 +245,18 @@ class ClockTests(IncidentTestCase):
         Carry out some steps, restore, and return the key's value or the refusal.
 
         @param steps: a number sets the error of the leader's clock, C{AT} is the requested time, C{RESTART} restarts
-            the server, C{SNAPSHOT} saves and restores one, and any other word is written to the key.
+            the server, C{SNAPSHOT} saves and restores one, C{PAUSE} waits, C{OTHER} writes another key, and any other
+            word is written to the key.
         """
         for step in steps.split():
             if step == "AT":
                 at = self.now()
             elif step == "RESTART":
                 self.restart(self.server, 600)
+            elif step == "PAUSE":
+                self.cluster.advance(12)
+            elif step == "OTHER":
+                self.write("kv/other", b"1")
             elif step == "SNAPSHOT":
                 self.write("snapshot", self.ask("GET", "snapshot").body)
             elif step.lstrip("-").isdigit():
@@ -300,6 +305,22 @@ class ClockTests(IncidentTestCase):
     def test_correctedAndRestarted(self):
         """A restart does not bring up a clock that was corrected before the last right write."""
         self.assertEqual(self.restore_after("old -3600 older 0 good AT bad RESTART worse"), "good")
+
+    def test_aheadWithChange(self):
+        """A clock that stays ahead causes a refusal if the key has changed between the two meanings of the time."""
+        self.assertEqual(self.restore_after("30 old good AT bad worse"), "use -before")
+
+    def test_behindWithChange(self):
+        """A clock that stays behind causes a refusal if the key has changed between the two meanings of the time."""
+        self.assertEqual(self.restore_after("-10 good PAUSE AT bad PAUSE worse"), "use -before")
+
+    def test_aheadWithoutChange(self):
+        """A clock that stays ahead does no harm if only other keys have changed around the requested time."""
+        self.assertEqual(self.restore_after("10 good PAUSE OTHER AT OTHER bad worse"), "good")
+
+    def test_behindWithoutChange(self):
+        """A clock that stays behind does no harm if only other keys have changed around the requested time."""
+        self.assertEqual(self.restore_after("-10 old PAUSE good AT OTHER PAUSE bad worse"), "good")
 
     def test_before(self):
         """The advised flag restores the key although the clock has gone back."""

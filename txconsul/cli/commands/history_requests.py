@@ -38,16 +38,21 @@ def read_changes(client: APIClient, **params: str) -> Iterator[Row]:
     while query:
         if "since" in query:
             query["now"] = format_time(pack_time(time.time_ns()))
-        try:
-            page = cast(HistoryChanges, client.call("GET", "/v1/txconsul/history", query).fields())
-        except StatusError as error:
-            if error.status != 404:
-                raise
-            raise Failed(_UNSUPPORTED) from None
+        page = read_page(client, query)
         if page["Filtered"]:
             client.note_hidden_results(query)
         yield from page["Changes"]
         query = next_page(query, page)
+
+
+def read_page(client: APIClient, query: dict[str, str]) -> HistoryChanges:
+    """Return one page of the history. @raise ApiError: it cannot be read."""
+    try:
+        return cast(HistoryChanges, client.call("GET", "/v1/txconsul/history", query).fields())
+    except StatusError as error:
+        if error.status != 404:
+            raise
+        raise Failed(_UNSUPPORTED) from None
 
 
 def read_later_changes(client: APIClient, row: Row, **params: str) -> Iterator[Row]:

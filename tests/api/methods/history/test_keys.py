@@ -10,6 +10,7 @@ from txconsul.language.duration import SECOND
 from txconsul.records.command import Command
 from txconsul.records.history import KEY, GapCause
 from txconsul.records.kv.keys import DirEntry, KVSRequest
+from txconsul.state.history.authors import LEADER, UNKNOWN, token_author
 from txconsul.state.kv_events import changes, history, large_writes
 
 RECEIPT = "txconsul/sets/mesh/receipt"
@@ -20,9 +21,10 @@ class KeyTests(EndpointTestCase):
         super().setUp()
         self.served.keep_events()
 
-    def write(self, *names, op="set"):
+    def write(self, *names, op="set", author=LEADER):
         for name in names:
-            self.served.write(Command.KVS, KVSRequest(op=op, dir_ent=DirEntry(key=name.encode(), value=b"1")))
+            request = KVSRequest(op=op, dir_ent=DirEntry(key=name.encode(), value=b"1"))
+            self.successResultOf(self.served.context.propose(Command.KVS, request, author))
 
     def lose_deletion(self):
         """Delete the keys below C{tree/} in one write whose events are not kept."""
@@ -71,6 +73,23 @@ class KeyTests(EndpointTestCase):
         """Return the keys and the causes of gaps on a page of all keys, and its C{Next}."""
         page = json.loads(self.call("History.List", kind=KEY, is_prefix=True, **fields).body)
         return [row.get("Cause") or row["ID"] for row in page["Changes"]], page["Next"]
+
+    def test_unknownAuthors(self):
+        """The writes of unknown authors are one gap in a search by author, and that gap does not fill the page."""
+        self.write("a", author=token_author("beef", "", ""))
+        self.write("b", "c", author=UNKNOWN)
+        self.write("d")
+        self.assertEqual(self.page(by="beef", limit=1)[0][:2], [GapCause.UNKNOWN_AUTHOR, "a"])
+
+    def test_unknownAuthorOfOtherKey(self):
+        """A write of an unknown author is no gap in the changes of another key."""
+        self.write("ab", author=UNKNOWN)
+        self.assertEqual([row["Cause"] for row in self.rows(name=b"a", by="beef")], [GapCause.EVENTS_BEGIN])
+
+    def test_unknownAuthorWithoutSearch(self):
+        """The writes of unknown authors are listed like others if no author is requested."""
+        self.write("a", "b", author=UNKNOWN)
+        self.assertEqual(self.names(is_prefix=True), ["b", "a"])
 
     def test_withoutKeyLists(self):
         """Without C{enable_key_list_policy}, a token gets the keys that it may only read."""

@@ -82,7 +82,7 @@ class KeyChangeReader(EventWalker):
         return self._page.is_full and not self._since.has_passed
 
     def _wants(self, entry: Entry) -> bool:
-        return not self._since.has_passed and self._page.wants_author(decode_note(entry).author)
+        return not self._since.has_passed and self._page.wants_author(decode_note(entry).author, KEY)
 
     def _add_gap(self, entry: Entry) -> None:
         note = decode_note(entry)

@@ -30,7 +30,7 @@ async def list_changes(server: ServerContext, request: HistoryRequest, authorize
         raise EventsDisabled()
     else:
         await KeyChangeReader(page, server.kv_events, server.leader.wall()).read(server.slices)
-    return page.finish()
+    return page.finish(server.leader.wall())
 
 
 def _require_permissions(request: HistoryRequest, authorizer: Authorizer) -> None:

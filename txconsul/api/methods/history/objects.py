@@ -78,7 +78,8 @@ def _is_wanted(page: PageBuilder, row: RecordedChange, ids: set[str] | None) -> 
         return False
     if row.action == "gap":
         return True
-    return page.wants_author(row.author) and (ids is None or row.kind == CLUSTER or row.id.lower() in ids)
+    is_of_object = ids is None or row.kind == CLUSTER or row.id.lower() in ids
+    return is_of_object and page.wants_author(row.author, row.kind)
 
 
 def may_read_source(authorizer: Authorizer, source: str) -> bool:

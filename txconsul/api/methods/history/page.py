@@ -8,8 +8,8 @@ import msgspec
 
 from txconsul.door.authorizer import Authorizer
 from txconsul.language.go.time import format_time, pack_time
-from txconsul.records.history import GAP_TEXTS, HistoryPage, HistoryRequest, ShownAuthor, ShownChange
-from txconsul.state.history.authors import ChangeAuthor
+from txconsul.records.history import GAP_TEXTS, GapCause, HistoryPage, HistoryRequest, ShownAuthor, ShownChange
+from txconsul.state.history.authors import UNKNOWN, ChangeAuthor
 from txconsul.state.history.rows import RecordedChange
 
 #: A page ends after the log entry with which it has so many rows, or bytes.
@@ -31,14 +31,19 @@ class PageBuilder:
         self._reads_tokens = authorizer.may("read", "acl")
         self._rows: list[bytes] = []
         self._bytes = 0
+        #: The kinds that have a gap for unknown authors. It stands for all older changes, and does not fill the page.
+        self._kinds_with_gap: set[str] = set()
 
     @property
     def is_full(self) -> bool:
         """Whether it ends with the present log entry."""
-        return len(self._rows) >= max(1, min(self.request.limit, ROWS_MAX)) or self._bytes >= BYTES_MAX
+        count = len(self._rows) - len(self._kinds_with_gap)
+        return count >= max(1, min(self.request.limit, ROWS_MAX)) or self._bytes >= BYTES_MAX
 
-    def wants_author(self, author: ChangeAuthor) -> bool:
-        """Return whether the request asks for an author's changes."""
+    def wants_author(self, author: ChangeAuthor, kind: str) -> bool:
+        """Return whether the request asks for an author's changes of a kind. An unknown author may be anyone."""
+        if author == UNKNOWN:
+            return kind not in self._kinds_with_gap
         return not self.request.by or self._visible(author).accessor.lower().startswith(self.request.by)
 
     def _visible(self, author: ChangeAuthor) -> ChangeAuthor:
@@ -46,7 +51,19 @@ class PageBuilder:
         return author if is_visible else ChangeAuthor(author.type)
 
     def add(self, row: RecordedChange, before: Any = None, after: Any = None, omitted: str = "") -> None:
-        """Add a row. Its contents may be encoded already. @param omitted: why it has none."""
+        """
+        Add a row. In a search by author, a change of an unknown author becomes a gap.
+
+        @param before: and C{after}: its contents, which may be encoded already.
+        @param omitted: why it has none.
+        """
+        if not (self.request.by and row.author == UNKNOWN and row.action != "gap"):
+            self._append(row, before, after, omitted)
+        elif row.kind not in self._kinds_with_gap:
+            self._kinds_with_gap.add(row.kind)
+            self._append(RecordedChange(row.index, row.time, row.kind, "gap", cause=GapCause.UNKNOWN_AUTHOR))
+
+    def _append(self, row: RecordedChange, before: Any = None, after: Any = None, omitted: str = "") -> None:
         author = self._visible(row.author)
         fields = ShownChange(
             Index=row.index,
@@ -76,9 +93,10 @@ class PageBuilder:
         self._rows.append(encoded := msgspec.json.encode(fields))
         self._bytes += len(encoded)
 
-    def finish(self) -> HistoryPage:
-        """Return the page."""
+    def finish(self, now: int) -> HistoryPage:
+        """Return the page. @param now: the time of day, in ns."""
         filtered = b"true" if self.is_filtered and self.authorizer.reports_filtered else b"false"
+        time = b',"Now":"%b"' % format_time(pack_time(now)).encode() if self.request.now else b""
         return HistoryPage(
-            body=b'{"Changes":[%b],"Next":%d,"Filtered":%b}' % (b",".join(self._rows), self.next, filtered)
+            body=b'{"Changes":[%b],"Next":%d,"Filtered":%b%b}' % (b",".join(self._rows), self.next, filtered, time)
         )

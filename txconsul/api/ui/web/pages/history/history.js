@@ -43,7 +43,7 @@ async function readPage(dc, { kind, name, source, by, author, since }, previous,
   const isByAuthor = ({ Name, AccessorID }) => Name.toLowerCase().includes(wanted) || AccessorID.startsWith(wanted);
   return {
     ...page,
-    Changes: page.Changes.filter((row) => row.Action === "gap" || isByAuthor(row.Author)),
+    Changes: page.Changes.filter((row) => row.Action === "gap" || row.Author.Type === "unknown" || isByAuthor(row.Author)),
     hidesAuthors: page.Changes.some(({ Author }) => Author.Type === "token" && !Author.AccessorID),
   };
 }
