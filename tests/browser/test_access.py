@@ -16,6 +16,19 @@ NO_UPDATES = "localStorage.setItem('consul:client', JSON.stringify({blocking: fa
 
 #: The last use of tokens is read again after a short time.
 FAST_REFRESH = "const every = setInterval; window.setInterval = (run, ms) => every(run, ms === 15000 ? 300 : ms)"
+#: Just before the next write with a condition, somebody else writes these fields of its object.
+CHANGE_BEFORE_WRITE = """
+const [fields, ask] = [arguments[0], fetch];
+window.fetch = async (path, options) => {
+  if (String(path).includes("&cas=")) {
+    window.fetch = ask;
+    const [plain, { headers }] = [path.split("?")[0], options];
+    const stored = await (await ask(plain, { headers })).json();
+    await ask(plain, { method: "PUT", headers, body: JSON.stringify({ ...stored, ...fields }) });
+  }
+  return ask(path, options);
+};
+"""
 COUNT_LOGOUTS = """
 const ask = fetch;
 window.logouts = 0;
@@ -228,6 +241,26 @@ class AccessTests(BrowserTestCase):
         self.confirm()
         self.sees("Deleted reader")
         self.assertIsNone(self.acl(path))
+
+    def test_changeAtSameMoment(self) -> None:
+        """A change that arrives just before a form's write is kept, and one just before its deletion prevents that."""
+        id, deny = self.acl("policy", {"Name": "racing"})["ID"], 'keyring = "deny"'
+        self.open(f"dc1/acls/policies/{id}")
+        self.log_in()
+        self.fill("Description", "mine")
+        self.click("Save…")
+        self.browser.execute_script(CHANGE_BEFORE_WRITE, {"Rules": deny})
+        self.confirm()
+        self.sees("Saved racing")
+        saved = self.acl(f"policy/{id}")
+        self.assertEqual((saved["Description"], saved["Rules"]), ("mine", deny))
+
+        self.open(f"dc1/acls/policies/{id}")
+        self.click("Delete")
+        self.browser.execute_script(CHANGE_BEFORE_WRITE, {"Description": "theirs"})
+        self.confirm()
+        self.sees("Not deleted")
+        self.api("DELETE", f"/v1/acl/policy/{id}")
 
     def test_initialTokenWarns(self) -> None:
         """The deletion of the initial management token names the setting that brings it back."""

@@ -58,6 +58,18 @@ class AdministrationMixin:
                 self.assertIsNone(do(part.get(made.id)))
         self.assertRaises(ValueError, lambda: do(acl.tokens.create(ttl=0)))
 
+    def test_aclConflict(self: Any) -> None:
+        """An ACL object can be updated twice, but not from an earlier read, or after its deletion."""
+        do, policies = self.result, self.client.acl.policies
+        mine = do(policies.create("shop", RULES))
+        theirs = do(policies.get(mine.id))
+        for mine.description in ("first", "second"):
+            do(policies.update(mine))
+        self.assertEqual(self.assertRaises(Refused, lambda: do(policies.update(theirs))).status, 409)
+        self.assertEqual(do(policies.get(mine.id)).description, "second")
+        do(policies.delete(mine.id, cas=mine.modify_index))
+        self.assertEqual(self.assertRaises(Refused, lambda: do(policies.update(mine))).status, 409)
+
     def test_login(self: Any) -> None:
         """A JWT gives a token, until the logout."""
         do, key = self.result, ec.generate_private_key(ec.SECP256R1())

@@ -12,7 +12,7 @@ from txconsul.client.administration.objects import APIObject, decode, decode_lis
 from txconsul.client.connection import Connection
 from txconsul.client.errors import Refused
 from txconsul.client.operations import Asynchronous, Part, operation
-from txconsul.client.reads import ResultList, datacenter_params
+from txconsul.client.reads import ResultList, cas_params, datacenter_params
 from txconsul.errors import is_missing_token
 from txconsul.records.codec.apipath import api_path
 
@@ -113,22 +113,56 @@ class ACLObjectsAPI[Info: TokenInfo | PolicyInfo | RoleInfo, Mode = Asynchronous
     @operation
     async def update(self, changed: Info, *, datacenter: str = "") -> Info:
         """
-        Write an object that was read and changed, and return it as it is stored. The last write wins.
+        Write an object that was read and changed, and return it as it is stored. C{changed} gets the new
+        C{modify_index}, so that it can be written again. With a C{modify_index} of 0, any version is replaced.
 
+        @raise Refused: with status 409, if the stored object has changed since it was read.
         @raise ValueError: it is a policy from L{get_all}, which would lose its rules.
         """
         if not isinstance(changed, self._kind):
             raise TypeError(f"update(): argument 'changed' must be {self._kind.__name__}, not {type(changed).__name__}")
         if isinstance(changed, PolicyInfo) and changed.rules is None:
             raise ValueError(f"policy {changed.name!r} would lose its rules: read it with get(), not get_all()")
-        return await self._write(self._path_of(changed.id), changed, datacenter)
+        path = self._path_of(changed.id)
+        cas = await self._index_at_owner(changed, datacenter) if changed.modify_index else None
+        stored = await self._write(path, changed, datacenter, cas)
+        if cas is not None:
+            changed.modify_index = stored.modify_index
+            changed.other = changed.other | {"Hash": stored.other.get("Hash")}
+        return stored
+
+    async def _index_at_owner(self, seen: Info, datacenter: str) -> int:
+        """
+        Return the index that an object has in the datacenter that owns it. Its copies have other indexes.
+
+        @raise Refused: it is no longer the version that was read. Agents of Consul and of 0.17.0 would not notice that.
+        """
+        path, primary = self._path_of(seen.id), ""
+        if not (isinstance(seen, TokenInfo) and seen.local):
+            response = await self._connection.request("GET", "/v1/acl/replication", datacenter_params(datacenter))
+            primary = decode(response, lambda status: status.get("SourceDatacenter", ""))
+        current = await self._read(path, primary or datacenter)
+        if current is None:
+            raise Refused(409, "The ACL object has changed since it was read: it does not exist")
+        if _is_version_of(seen, current):
+            return current.modify_index
+        copy = await self._read(path, datacenter) if primary else None
+        if copy is not None and _is_version_of(seen, copy) and _content(copy) == _content(current):
+            return current.modify_index
+        place = f" in the primary datacenter, {primary}" if primary else ""
+        raise Refused(409, f"The ACL object has changed since it was read: read it again{place}")
 
     @operation
-    async def delete(self, id: str, *, datacenter: str = "") -> None:
-        """Delete the object with this ID. It is no error if there is none."""
+    async def delete(self, id: str, *, cas: int | None = None, datacenter: str = "") -> None:
+        """
+        Delete the object with this ID. Without C{cas}, it is no error if there is none.
+
+        @param cas: the C{modify_index} that it must have: that of the primary datacenter, unless it is a local token.
+        @raise Refused: with status 409, if it has another one.
+        """
         path = self._path_of(id)
         try:
-            await self._connection.request("DELETE", path, datacenter_params(datacenter))
+            await self._connection.request("DELETE", path, datacenter_params(datacenter) | cas_params(cas))
         except Refused as error:
             # The status is also 404 if the caller's own token is unknown. A read tells the difference.
             if error.status != 404 or await self._read(path, datacenter) is not None:
@@ -151,9 +185,19 @@ class ACLObjectsAPI[Info: TokenInfo | PolicyInfo | RoleInfo, Mode = Asynchronous
             raise
         return None if response.status == 404 else decode(response, self._convert)
 
-    async def _write(self, path: str, value: APIObject, datacenter: str) -> Info:
-        response = await self._connection.request("PUT", path, datacenter_params(datacenter), encode(value))
-        return decode(response, self._convert)
+    async def _write(self, path: str, value: APIObject, datacenter: str, cas: int | None = None) -> Info:
+        params = datacenter_params(datacenter) | cas_params(cas)
+        return decode(await self._connection.request("PUT", path, params, encode(value)), self._convert)
+
+
+def _is_version_of(seen: TokenInfo | PolicyInfo | RoleInfo, stored: TokenInfo | PolicyInfo | RoleInfo) -> bool:
+    """Return whether an object was read from a stored version. The index alone may be another datacenter's."""
+    return seen.modify_index == stored.modify_index and seen.other.get("Hash") in (None, stored.other.get("Hash"))
+
+
+def _content(info: TokenInfo | PolicyInfo | RoleInfo) -> APIObject:
+    """Return an object without the indexes, which each datacenter has for itself."""
+    return msgspec.structs.replace(info, modify_index=0, other=info.other | {"CreateIndex": 0})
 
 
 class PolicyAPI[Mode = Asynchronous](ACLObjectsAPI[PolicyInfo, Mode]):

@@ -159,10 +159,8 @@ def update(call: Call) -> None:
         "max-token-ttl": ("MaxTokenTTL", flags["max-token-ttl"]),
     }
     fixed_fields = {"Name": current["Name"], "Type": current["Type"]}
-    show_auth_method(
-        call,
-        AUTH_METHOD.update(client, name, {**old, **changed_fields(call, changes), **fixed_fields, "Config": config}),
-    )
+    fields = {**old, **changed_fields(call, changes), **fixed_fields, "Config": config}
+    show_auth_method(call, AUTH_METHOD.update(client, name, fields, current))
 
 
 @command(_NAME, *HTTP_WRITE_FLAGS)

@@ -101,7 +101,7 @@ def update(call: Call) -> None:
     if fields["BindType"] != "templated-policy":
         call.warn_ignored("unless the bind type is templated-policy", "bind-vars")
         fields["BindVars"] = None
-    show(call, BINDING_RULE.update(client, id, fields), binding_rule_lines)
+    show(call, BINDING_RULE.update(client, id, fields, current), binding_rule_lines)
 
 
 @command(_ID, *HTTP_WRITE_FLAGS)

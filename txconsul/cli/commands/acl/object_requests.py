@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
-from txconsul.cli.api_client import APIClient, RequestBody
+from txconsul.cli.api_client import APIClient, RequestBody, StatusError
 from txconsul.cli.command_call import Call, Failed
 from txconsul.cli.go_error_messages import go_quoted
 from txconsul.records.codec.apipath import api_path
@@ -40,6 +40,26 @@ def get_optional(client: APIClient, path: str, error_prefix: str) -> Item | None
     """
     response = client.call("GET", path, allowed=(200, 404), error_prefix=error_prefix)
     return None if response.status == 404 else response.fields()
+
+
+def change_if_unchanged(
+    client: APIClient, method: str, path: str, error_prefix: str, read: Item, body: Item | None = None
+) -> Any:
+    """
+    Write or delete an ACL object by check-and-set, and return the agent's response as JSON.
+
+    @param read: the object as it was read in the datacenter that owns it.
+    @raise Failed: it has changed since, or as L{call_api}.
+    """
+    try:
+        return call_api(client, method, path, error_prefix, body, cas=str(read["ModifyIndex"]))
+    except StatusError as error:
+        if error.status != 409:
+            raise
+        raise Failed(
+            f"{error_prefix}: somebody else has changed it just now, so nothing was written."
+            " Read it, and run the command again"
+        ) from None
 
 
 class UnknownPrefix(Failed):
@@ -119,16 +139,19 @@ class ACLObjectKind(NamedTuple):
         created: Item = call_api(client, "PUT", self.path, f"Failed to create new {self.name}", fields)
         return created
 
-    def update(self, client: APIClient, id: str, fields: Item) -> Item:
-        """Replace an object's fields, and return it as the agent does."""
+    def update(self, client: APIClient, id: str, fields: Item, read: Item) -> Item:
+        """Replace an object's fields if it is still as it was C{read}, and return it as the agent does."""
         error_prefix = f"Error updating {self.name} {go_quoted(id)}"
-        changed: Item = call_api(client, "PUT", api_path(self.path, id), error_prefix, fields)
+        changed: Item = change_if_unchanged(client, "PUT", api_path(self.path, id), error_prefix, read, fields)
         return changed
 
-    def delete(self, call: Call, client: APIClient, id: str) -> None:
-        """Delete an object, and print a message."""
+    def delete(self, call: Call, client: APIClient, id: str, read: Item | None = None) -> None:
+        """Delete an object, and print a message. @param read: if given, it must still be like that."""
         error_prefix = f"Error deleting {self.name} {go_quoted(id)}"
-        client.call("DELETE", api_path(self.path, id), error_prefix=error_prefix).json()
+        if read is None:
+            call_api(client, "DELETE", api_path(self.path, id), error_prefix)
+        else:
+            change_if_unchanged(client, "DELETE", api_path(self.path, id), error_prefix, read)
         call.print(f"{self.name.capitalize()} {go_quoted(id)} deleted successfully")
 
 

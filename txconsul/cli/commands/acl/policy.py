@@ -5,7 +5,7 @@ from __future__ import annotations
 from txconsul.cli.api_client import APIClient
 from txconsul.cli.command_call import FORMAT_FLAG, Call, Failed, command
 from txconsul.cli.commands.acl.format import META, policy_lines, show_all, show_policy
-from txconsul.cli.commands.acl.object_requests import POLICY, call_api, changed_fields, get_optional, id_or_name
+from txconsul.cli.commands.acl.object_requests import POLICY, Item, call_api, changed_fields, get_optional, id_or_name
 from txconsul.cli.go_error_messages import go_quoted
 from txconsul.cli.http_flags import HTTP_FLAGS, HTTP_WRITE_FLAGS
 from txconsul.cli.input_data import load_text
@@ -40,20 +40,14 @@ def _load_rules(call: Call) -> str:
     return text
 
 
-def _full_id(client: APIClient, id: str, name: str) -> str:
-    """
-    The ID of the policy with an ID or a name.
-
-    @raise Failed: there is none, or several.
-    """
-    if id:
-        return POLICY.full_id(client, id)
+def _named(client: APIClient, name: str) -> Item:
+    """Return the policy with a name. @raise Failed: there is none."""
     error_prefix = "Error determining policy ID"
     path = api_path("/v1/acl/policy/name", name)
     policy = get_optional(client, path, f"{error_prefix}: Failed to find policy with name {name}")
     if policy is None:
         raise Failed(f"{error_prefix}: No such policy with name: {name}")
-    return str(policy["ID"])
+    return policy
 
 
 @command(FORMAT_FLAG, META, *HTTP_FLAGS)
@@ -125,17 +119,22 @@ def update(call: Call) -> None:
     flags = call.flags
     id, name = id_or_name(call, renames=True)
     client = call.client()
-    id = _full_id(client, id, name)
+    rules = _load_rules(call)  # first, since standard input may take long
+    client.use_primary()
+    if id:
+        id = POLICY.full_id(client, id)
+        current = call_api(client, "GET", api_path(POLICY.path, id), f"Error reading policy {go_quoted(id)}")
+    else:
+        current = _named(client, name)
+        id = current["ID"]
     changes = {
         "name": ("Name", name),
         "description": ("Description", flags["description"]),
         "valid-datacenter": ("Datacenters", [datacenter for datacenter in flags["valid-datacenter"] if datacenter]),
-        "rules": ("Rules", _load_rules(call)),
+        "rules": ("Rules", rules),
     }
-    current = {}
-    if not flags["no-merge"]:
-        current = call_api(client, "GET", api_path(POLICY.path, id), f"Error reading policy {go_quoted(id)}")
-    show_policy(call, POLICY.update(client, id, {**current, **changed_fields(call, changes), "ID": id}))
+    kept_fields = {} if flags["no-merge"] else current
+    show_policy(call, POLICY.update(client, id, {**kept_fields, **changed_fields(call, changes), "ID": id}, current))
 
 
 @command(_ID, _NAME, *HTTP_WRITE_FLAGS)
@@ -149,4 +148,9 @@ def delete(call: Call) -> None:
     """
     id, name = id_or_name(call)
     client = call.client()
-    POLICY.delete(call, client, _full_id(client, id, name))
+    if id:
+        POLICY.delete(call, client, POLICY.full_id(client, id))
+    else:
+        client.use_primary()
+        policy = _named(client, name)
+        POLICY.delete(call, client, policy["ID"], policy)

@@ -29,10 +29,12 @@ from txconsul.cli.commands.acl.object_requests import (
     Item,
     UnknownPrefix,
     call_api,
+    change_if_unchanged,
     changed_fields,
 )
 from txconsul.cli.go_error_messages import go_quoted
 from txconsul.cli.http_flags import HTTP_FLAGS, HTTP_WRITE_FLAGS
+from txconsul.errors import is_missing_token
 from txconsul.language.go.flags import BOOL, DURATION, STRING, Flag
 from txconsul.records.codec.apipath import api_path
 lazy from txconsul.cli.commands.acl.token_expanded import expanded_token_lines
@@ -203,8 +205,8 @@ def update(call: Call) -> None:
     flags = call.flags
     client = call.client()
     id = _accessor_id(call, client, _MISSING_UPDATE, "Error determining token Accessor ID")
-    fields: Item = call_api(client, "GET", api_path(TOKEN.path, id), "Error when retrieving current token")
-    fields |= changed_fields(
+    current = _read_at_owner(client, id)
+    fields = current | changed_fields(
         call, {"description": ("Description", flags["description"]), "name": ("Name", flags["name"])}
     )
     fields["Policies"] = _links_after_update(call, client, POLICY, fields.get("Policies"))
@@ -215,7 +217,24 @@ def update(call: Call) -> None:
     if added and (replacements or flags["replace-templated-policy-file"]):
         raise Failed("Cannot combine the use of -append-templated-policy flags with replace-templated-policy")
     fields["TemplatedPolicies"] = templates_after_update(call, fields, added, replacements)
-    show(call, call_api(client, "PUT", api_path(TOKEN.path, id), f"Failed to update token {id}", fields), token_lines)
+    path, error_prefix = api_path(TOKEN.path, id), f"Failed to update token {id}"
+    show(call, change_if_unchanged(client, "PUT", path, error_prefix, current, fields), token_lines)
+
+
+def _read_at_owner(client: APIClient, id: str) -> Item:
+    """Read a token in order to change it. Unless it is local, the client uses the primary datacenter from now on."""
+
+    def read_token() -> Item:
+        token: Item = call_api(client, "GET", api_path(TOKEN.path, id), "Error when retrieving current token")
+        return token
+
+    try:
+        token = read_token()
+    except StatusError as error:
+        if is_missing_token(error) and client.use_primary() and not (token := read_token()).get("Local"):
+            return token  # it is not replicated yet
+        raise
+    return read_token() if not token.get("Local") and client.use_primary() else token
 
 
 def _links_after_update(

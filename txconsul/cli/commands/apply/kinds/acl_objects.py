@@ -6,12 +6,29 @@ from abc import abstractmethod
 from collections.abc import Iterable, Iterator
 from typing import Any
 
+from txconsul.cli.api_client import RequestBody
 from txconsul.cli.command_call import Failed
 from txconsul.cli.commands.apply.findings import ProblemKind, RunStopped
 from txconsul.cli.commands.apply.marks import SetMark, make_mark, read_mark, split_mark, with_mark
 from txconsul.cli.commands.apply.objects import CHANGED_MEANWHILE, SetChange, SetKind, SetObject, Unreadable
 from txconsul.cli.objects.datacenter_client import ClusterClient, DatacenterClient, NeededPermission
 from txconsul.records.codec.apipath import api_path
+
+
+def write_if_unchanged(
+    datacenter: DatacenterClient, method: str, path: str, stored: dict[str, Any] | None, body: RequestBody = None
+) -> Any:
+    """
+    Write or delete an ACL object by check-and-set, and return the response's JSON.
+
+    @param stored: the object as this run has read or written it; None for a new one.
+    @raise RunStopped: it has changed since.
+    """
+    response = datacenter.request(method, path, body, (200, 409), cas=str(stored["ModifyIndex"] if stored else 0))
+    if response.status == 409:
+        response.read()
+        raise RunStopped(ProblemKind.CONFLICT, CHANGED_MEANWHILE)
+    return response.json()
 
 
 class ACLSetKind(SetKind):
@@ -94,10 +111,10 @@ class ACLSetKind(SetKind):
         datacenter = self.datacenter(cluster)
         for change in changes:
             self.check(cluster, change)  # a token may have got the object meanwhile
-            if not self.is_as_read(datacenter, change):  # ACL objects have no check-and-set
+            if not self.is_as_read(datacenter, change):  # agents of Consul and of 0.17.0 ignore the check-and-set
                 raise RunStopped(ProblemKind.CONFLICT, CHANGED_MEANWHILE)
             if change.is_deletion:
-                datacenter.request("DELETE", self.path(change.old)).read()
+                write_if_unchanged(datacenter, "DELETE", self.path(change.old), change.target.stored)
             else:
                 self.put(datacenter, owner, change.target, change.old)
             yield change

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from txconsul.cli.command_call import Failed
 from txconsul.cli.commands.apply.fields import content_of, in_order, with_hidden_values
-from txconsul.cli.commands.apply.kinds.acl_objects import ACLSetKind
+from txconsul.cli.commands.apply.kinds.acl_objects import ACLSetKind, write_if_unchanged
 from txconsul.cli.commands.apply.kinds.text_files import decode_fields, json_file, parsed, take_field
 from txconsul.cli.commands.apply.marks import SetMark, make_mark, read_mark, split_mark, with_mark
 from txconsul.cli.commands.apply.objects import ObjectID, SetChange, SetFile, SetObject, SetScope, Unreadable
@@ -115,22 +115,26 @@ class AuthMethodKind(ACLSetKind):
     def put(self, datacenter: DatacenterClient, owner: str, new: SetObject, old: SetObject | None) -> None:
         name = (old or new).name
         missing, replaced, surplus = _compare_rules(owner, name, new, old)
+        method = old.stored if old else None
+        rules = {rule["ID"]: rule for rule in old.stored[_RULES]} if old else {}
 
         def put_method(content: dict[str, Any]) -> None:
+            nonlocal method
             fields = self.marked(owner, name, content)
             fields.pop(_RULES, None)
-            datacenter.request("PUT", self.path(None), fields).read()
+            method = write_if_unchanged(datacenter, "PUT", self.path(None), method, fields)
 
         if old is not None and surplus:  # they go first, so that they never apply to the logins of a new Config
             put_method(_unfinished(old.content))
             for id in surplus:
-                datacenter.request("DELETE", api_path(_RULE_PATH, id)).read()
+                write_if_unchanged(datacenter, "DELETE", api_path(_RULE_PATH, id), rules[id])
         if missing:
             put_method(_unfinished(new.content))
             for rule, id in zip_longest(missing, replaced):
                 description = with_mark(rule.get("Description", ""), make_mark(owner, _RULE_TYPE, name, rule))
                 path = api_path(_RULE_PATH, id) if id else _RULE_PATH
-                datacenter.request("PUT", path, rule | {"AuthMethod": name, "Description": description}).read()
+                fields = rule | {"AuthMethod": name, "Description": description}
+                write_if_unchanged(datacenter, "PUT", path, rules.get(id), fields)
         put_method(new.content)
 
 

@@ -13,7 +13,7 @@ from txconsul.acl.rule_warnings import ineffective_parts
 from txconsul.acl.rules import read_rules
 from txconsul.basics.credentials import without_passwords
 from txconsul.cli.command_call import Failed
-from txconsul.cli.commands.apply.kinds.acl_objects import ACLSetKind
+from txconsul.cli.commands.apply.kinds.acl_objects import ACLSetKind, write_if_unchanged
 from txconsul.cli.commands.apply.kinds.text_files import name_and_text
 from txconsul.cli.commands.apply.marks import make_mark, split_mark, with_mark
 from txconsul.cli.commands.apply.objects import OF_THE_CLUSTER, SetFile, SetObject, SetScope
@@ -75,7 +75,7 @@ class PolicyKind(ACLSetKind):
             "Datacenters": kept.get("Datacenters"),
             "Rules": new.content,
         }
-        datacenter.request("PUT", self.path(old), fields).read()
+        write_if_unchanged(datacenter, "PUT", self.path(old), old.stored if old else None, fields)
 
     def differences(self, old: SetObject | None, new: SetObject) -> Iterable[str]:
         return map(

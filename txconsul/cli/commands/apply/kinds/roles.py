@@ -11,7 +11,7 @@ from txconsul.acl.name_validation import is_role
 from txconsul.api.methods.acl.validation import merge_service_identities, normalize_role
 from txconsul.cli.command_call import Failed
 from txconsul.cli.commands.apply.fields import content_of, in_order
-from txconsul.cli.commands.apply.kinds.acl_objects import ACLSetKind
+from txconsul.cli.commands.apply.kinds.acl_objects import ACLSetKind, write_if_unchanged
 from txconsul.cli.commands.apply.kinds.text_files import decode_fields, json_file, parsed, take_field
 from txconsul.cli.commands.apply.marks import split_mark
 from txconsul.cli.commands.apply.objects import ObjectID, SetFile, SetObject, SetScope
@@ -54,7 +54,7 @@ class RoleKind(ACLSetKind):
     def put(self, datacenter: DatacenterClient, owner: str, new: SetObject, old: SetObject | None) -> None:
         fields = self.marked(owner, (old or new).name, new.content)  # servers refuse another letter case
         fields["Policies"] = [{"Name": name} for _, name in self.requires(new)]
-        datacenter.request("PUT", self.path(old), fields).read()
+        write_if_unchanged(datacenter, "PUT", self.path(old), old.stored if old else None, fields)
 
 
 def _as_list(value: object) -> list[Any]:

@@ -47,14 +47,22 @@ class _ACLTarget(UndoTarget):
 
     def write(self, wanted: Content | None) -> bool:
         if wanted is None:
-            self.datacenter.request("DELETE", self.path).read()
-            return True
+            return self._check_and_set("DELETE")
         body, params = dict(wanted), {} if self.stored else {"undelete": "true"}
         for name, deleted in DELETED_LINKS.items():
             if deleted in body:
                 body[name], params["undelete"] = [*body.get(name, ()), *body.pop(deleted)], "true"
-        self.datacenter.request("PUT", self.path, body, (200,), **params).read()
-        return True
+        return self._check_and_set("PUT", body, **params)
+
+    def _check_and_set(self, method: str, body: Content | None = None, /, **params: str) -> bool:
+        response = self.datacenter.request(method, self.path, body, (200, 409), cas=str(self.modify_index), **params)
+        response.read()
+        return response.status == 200
+
+    def _read_at_primary(self) -> Content | None:
+        """Read a global object. A former primary datacenter still has its changes, but only a copy of the object."""
+        fields: Content | None = DatacenterClient(self.client, self.client.other_primary()).read(self.path)
+        return fields
 
 
 class _LinkHolder(_ACLTarget):
@@ -77,6 +85,9 @@ class _LinkHolder(_ACLTarget):
 
 class _LinkedTarget(_ACLTarget):
     """A policy or a role."""
+
+    def read(self) -> Content | None:
+        return self._read_at_primary()
 
     def check(self, wanted: Content | None) -> Iterable[str]:
         super().check(wanted)
@@ -161,7 +172,8 @@ class _RoleTarget(_LinkHolder, _LinkedTarget):
 class _TokenTarget(_LinkHolder):
     def read(self) -> Content | None:
         try:
-            return super().read()
+            is_local = (self.row["After"] or self.row["Before"]).get("Local")
+            return super().read() if is_local else self._read_at_primary()
         except StatusError as error:
             if is_missing_token(error):
                 return None

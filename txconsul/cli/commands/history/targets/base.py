@@ -81,4 +81,4 @@ class UndoTarget(ABC):
 
     @abstractmethod
     def write(self, wanted: Content | None) -> bool:
-        """Write the object, or delete it. Return False if it has changed since it was read; only entries can tell."""
+        """Write the object, or delete it. Return False if it has changed since it was read."""

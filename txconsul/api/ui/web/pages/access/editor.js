@@ -1,7 +1,7 @@
 // The form of a token, policy, role or binding rule.
 //
-// The API has no check-and-set for them, and a write replaces the whole object. So saving reads the object again, and
-// writes it with only the edited fields replaced. If somebody else has changed one of these, the user decides.
+// A write replaces the whole object. So saving reads the object again, and writes it by check-and-set with only the
+// edited fields replaced. If somebody else has changed one of these, the user decides.
 import { html, useEffect, useRef, useState } from "../../vendor/preact-htm.js";
 import { Action } from "../../action.js";
 import { APIError, read, send, url, write } from "../../data/api.js";
@@ -22,6 +22,8 @@ import { ACL_WRITE, isMissingToken } from "./lists.js";
 import { warningForOwnToken } from "./own_management.js";
 import { inPlainWords } from "./rule_errors.js";
 
+const ATTEMPTS = 3;
+
 const pick = (object, fields) => Object.fromEntries(fields.map((field) => [field, object[field] ?? null]));
 
 // The object as the leader has it. Global ones are written in the primary datacenter, and other datacenters lag.
@@ -33,6 +35,17 @@ async function readCurrent({ dc, what, id, isGlobal }) {
     if (error.status !== 404 && !isMissingToken(error)) throw error;
     tryNow(); // the form then offers to create it again
     throw new APIError(error.status, `This ${what.replace("-", " ")} no longer exists. Nothing was changed.`);
+  }
+}
+
+// Write or delete an object by check-and-set. request: gets the address. Resolves to its result, or to null if the
+// object is no longer the one of readCurrent.
+async function changeIfUnchanged({ dc, what, id }, current, request) {
+  try {
+    return await request(url`/v1/acl/${what}/${id}?dc=${dc}&cas=${current.ModifyIndex}`);
+  } catch (error) {
+    if (error.status !== 409) throw error;
+    return null;
   }
 }
 
@@ -68,12 +81,17 @@ export function useEditor(target, live) {
 
   // Resolves to the written object, or to null after a conflict.
   async function update() {
-    const current = await readCurrent(target);
-    if (conflictsWith(withoutMark(current)).length) {
-      setNewer({ since: live.ModifyIndex, object: current });
-      return null;
+    for (let tried = 0; tried < ATTEMPTS; tried++) {
+      const current = await readCurrent(target);
+      if (conflictsWith(withoutMark(current)).length) {
+        setNewer({ since: live.ModifyIndex, object: current });
+        return null;
+      }
+      const edited = withMarkOf(current, { ...current, ...changes });
+      const saved = await changeIfUnchanged(target, current, (path) => write("PUT", path, edited));
+      if (saved) return saved;
     }
-    return write("PUT", url`/v1/acl/${what}/${id}?dc=${dc}`, withMarkOf(current, { ...current, ...changes }));
+    throw new APIError(409, `Nothing was saved: others keep changing this ${what.replace("-", " ")}. Try again.`);
   }
 
   const fields = { ...stored, ...changes };
@@ -187,15 +205,18 @@ export function Form({ editor, name, back, after, readOnly, actions, children })
 
 // text: what follows from deleting the object. Only the version that was shown before the question is deleted.
 export function Delete({ editor, name, back, text, unavailable }) {
-  const { dc, what, id, draft, stored } = editor;
+  const { dc, what, draft, stored } = editor;
   const run = async () => {
     const warnings = `${await warningForOwnToken(editor, {})} ${await warningForSet(dc, what, editor.marked)}`;
     if (!(await askToConfirm(`Delete ${name}?`, `${text} ${warnings}`, "Delete"))) return;
-    if (textOf(withoutMark(await readCurrent(editor))) !== textOf(stored)) {
+    const current = await readCurrent(editor);
+    const isAsShown = textOf(withoutMark(current)) === textOf(stored);
+    const response =
+      isAsShown && (await changeIfUnchanged(editor, current, (path) => send(path, { method: "DELETE" })));
+    if (!response) {
       tryNow();
       return notify(`Not deleted: the ${what.replace("-", " ")} was changed meanwhile.`, "warning");
     }
-    const response = await send(url`/v1/acl/${what}/${id}?dc=${dc}`, { method: "DELETE" });
     const warning = response.headers.get("X-Consul-Warning");
     draft.done();
     if (warning) leave(back, `Deleted ${name}. ${warning}`, "warning");
