@@ -70,6 +70,8 @@ class RPCMethod:
 
 
 _VALUES: dict[type, ReplyForm] = {str: replies.STRING, bool: replies.DONE, NoneType: replies.NOTHING}
+#: The replies that have their declared structure, but other values for Consul's replication.
+_REPLICATED: dict[str, ReplyForm] = {"ACL.RoleList": replies.ROLES, "ACL.TokenBatchRead": replies.TOKEN_BATCH}
 
 
 @cache
@@ -100,7 +102,8 @@ def _row(
 def _rows_from_declarations() -> Iterator[RPCMethod]:
     for method in DECLARED.values():
         if method.reply is not None:
-            yield RPCMethod(method.name, _request_form(method.request), _reply_form(method.reply), method.name)
+            reply = _REPLICATED.get(method.name) or _reply_form(method.reply)
+            yield RPCMethod(method.name, _request_form(method.request), reply, method.name)
 
 
 #: Every row.

@@ -16,6 +16,8 @@ from txconsul.api.methods.ui import ServiceRows, merge_services, node_rows, topo
 from txconsul.api.rpc.bodies import TYPED_MARK, EmptyReply, IndexedReply, RecordReply, ValueReply
 from txconsul.basics.steps import Steps, finish
 from txconsul.door.read_responses import ReadResponse
+from txconsul.records.acl.objects import ACLRole, ACLTemplatedPolicyVariables, ACLToken
+from txconsul.records.acl.requests import ACLTokenBatchResponse
 from txconsul.records.base import Record
 from txconsul.records.catalog.nodes import CheckServiceNode, Node, NodeServices
 from txconsul.records.catalog.services import NodeService
@@ -287,6 +289,39 @@ ALL_INTENTIONS = rows("Intentions", Intention, DataOrigin="config")
 INTENTION_MATCHES = IndexedReply(
     "Matches", Shape(Kind.LIST, _list_of(Intention), False), inward=lambda matches: [*map(_without_nil, matches)]
 )
+
+
+def _with_variables[R: (ACLToken, ACLRole)](record: R) -> R:
+    """
+    Give empty variables to the templated policies that have none. The hash stays the same.
+
+    Without them, a secondary datacenter's leader that runs Consul crashes when it replicates the record. Its reads are
+    stale, and their replies are never typed, so other readers need no change.
+    """
+    if not record.templated_policies:
+        return record
+    empty = ACLTemplatedPolicyVariables()
+    filled = [replace(one, template_variables=one.template_variables or empty) for one in record.templated_policies]
+    return replace(record, templated_policies=tuple(filled))
+
+
+class _Roles(IndexedReply):
+    def encode(self, response: ReadResponse, request: Any) -> Body:
+        if request.options.allow_stale:
+            response = response.with_value([*map(_with_variables, response.value)])
+        return super().encode(response, request)
+
+
+class _TokenBatch(RecordReply):
+    def encode(self, response: Any, request: Any) -> Body:
+        if request.options.allow_stale and response.value.tokens:
+            tokens = tuple(map(_with_variables, response.value.tokens))
+            response = response.with_value(replace(response.value, tokens=tokens))
+        return super().encode(response, request)
+
+
+ROLES = _Roles("Roles", _list_of(ACLRole), lambda roles: roles or None, _without_nil, by_items=True)
+TOKEN_BATCH = _TokenBatch(ACLTokenBatchResponse)
 
 FEDERATION_STATE = row("State", FederationState)
 FEDERATION_STATES = rows("States", FederationState)
