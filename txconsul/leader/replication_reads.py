@@ -44,13 +44,14 @@ class RoundToken:
     The token that L{call_datacenter} uses at the start of a round. It may be replaced or deleted during the query.
 
     @ivar is_anonymous: the source takes it for the anonymous token, whose lists do not say whether something is hidden.
+    @ivar stored: None if this datacenter has no copy of it yet.
     """
 
     def __init__(self, server: ServerContext, token: str = "") -> None:
         self._present = lambda: token or server.acl.replication_token()
         self._secret = self._present()
-        stored = server.store.tables.acl.tokens.rows.get(self._secret)
-        self._is_local = stored is not None and stored.local
+        self.stored = server.store.tables.acl.tokens.rows.get(self._secret)
+        self._is_local = self.stored is not None and self.stored.local
         self.is_anonymous = self._is_local or self._secret in ("", ANONYMOUS_SECRET)
 
     def is_replaced(self) -> bool:

@@ -168,6 +168,15 @@ class CommandTests(SynchronousTestCase):
             outcome = invoke("lock", *words)
             self.assertEqual((outcome.status, outcome.out, outcome.err), (1, b"", text + "\n"))
 
+    def test_missingNode(self) -> None:
+        """A session that is refused for its node gets advice, which depends on whether a datacenter was named."""
+        refusal = (500, "apply failed: Missing node registration")
+        for flags, query, advice in ([], "", "not registered yet"), (["-datacenter=dc2"], "?dc=dc2", "machine of dc2"):
+            agent = agent_with({f"GET /v1/agent/self{query}": [{}], f"{CREATE}{query}": [refusal]})
+            outcome = invoke("lock", *flags, "p", "x", agent=agent)
+            self.assertEqual(outcome.status, 1)
+            self.assertIn(advice, outcome.err)
+
     def test_noAgent(self) -> None:
         """
         C{lock} fails with the cause if the agent refuses its first request or the session, or if a semaphore's prefix

@@ -2,6 +2,7 @@
 
 from functools import partial
 from typing import Any
+from unittest.mock import Mock
 
 from msgspec.structs import replace
 from twisted.internet.defer import fail, maybeDeferred, succeed
@@ -11,7 +12,7 @@ from tests import slow
 from tests.api.methods.serving import Served
 from tests.leader.restricting import restrict
 from txconsul.acl.shared_rate import TokenBucket
-from txconsul.errors import InvalidRequest, NoPathToDatacenter, RetryElsewhere
+from txconsul.errors import InvalidRequest, NoPathToDatacenter, PermissionDenied, RetryElsewhere
 from txconsul.leader.kv.replication import CHECK_SECONDS, OPS_MAX, VALUE_BYTES, KeyReplicator, transactions
 from txconsul.leader.replication import ReplicationSource
 from txconsul.metrics.metrics import Gauge
@@ -211,6 +212,29 @@ class KeyReplicatorTests(SynchronousTestCase):
         self.wait()
         self.assertEqual({*self.keys()}, {"g/a", "g/c"})
         self.assertEqual((duty.status.error, duty.status.lag), ("", 0))
+
+    def secure(self) -> None:
+        """Let the leader count as one of a secured cluster, with its replication token."""
+        self.here.context.leader.is_secured = True
+        self.here.context.acl = Mock(replication_token=lambda: "issued")
+
+    def test_hiddenInSecuredCluster(self) -> None:
+        """In a secured cluster, the status names the policy of the replication token, and the rule to add."""
+        self.secure()
+        self.hidden = True
+        self.assertIn('policy txconsul-replication: key_prefix "g/" { policy = "read" }', self.follow().status.error)
+
+    def test_hiddenFromOwnToken(self) -> None:
+        """In a secured cluster, the status names no policy if the block has a token of its own."""
+        self.secure()
+        self.hidden = True
+        self.assertNotIn("txconsul-replication", self.follow(token="secret").status.error)
+
+    def test_keyLists(self) -> None:
+        """If the source demands the permission to list, the status names the rule for that."""
+        self.secure()
+        self.lost = PermissionDenied("Permission denied: token with AccessorID 'a' lacks permission 'key:list'")
+        self.assertIn('policy txconsul-replication: key_prefix "g/" { policy = "list" }', self.follow().status.error)
 
     def test_hiddenFromAnonymous(self) -> None:
         """The anonymous token is not told that keys are hidden. They are not deleted all the same."""
