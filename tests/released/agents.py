@@ -30,7 +30,7 @@ SECURED_HOSTS = {"server": "127.0.28.20", "client": "127.0.28.21"}
 FEDERATED_HOSTS = {"dc1": "127.0.28.30", "dc2": "127.0.28.31"}
 #: A management token that the secured cluster has deleted.
 DELETED_ACCESSOR = "2c7e1f04-6b39-4d58-8a20-9f3e5b1d7c46"
-#: One that had lost its rights before, so that its deletion has left no note.
+#: One that had lost its rights before. Up to 0.17.0, its deletion has left no note.
 DEMOTED_ACCESSOR = "8d4a6f21-0c7b-4e95-b3d8-1a5c9e7f2b60"
 #: One that had lost its rights and was deleted before a restore.
 EARLIER_ACCESSOR = "4b9e2d57-7a13-4c60-9f82-6d0c3e8a1f95"

@@ -27,6 +27,7 @@ from txconsul.agent.stored.item_records import ContactNote
 from txconsul.agent.tokens.former_tokens import TokenHolders
 from txconsul.features.calls.destination import StoredCalls
 from txconsul.features.calls.record import KEYS
+from txconsul.leader.secure.restored_tokens import REGAINED
 from txconsul.records.mesh.closing_mark import closing_mark
 
 
@@ -159,13 +160,26 @@ class SecuredDataTests(ProcessTestCase):
 class DeletionTestCase(ProcessTestCase):
     """A secured server that has deleted management tokens."""
 
-    def tokens_after_restore(self, release: Path, snapshot: str = "before-deletion.snap") -> str:
-        """Restore a snapshot from before the deletions, and return the list of tokens."""
+    def restore(self, release: Path, snapshot: str) -> None:
+        """Restore a snapshot from before the deletions, and keep its notices and the list of tokens."""
         unpack(release / "secured.tar.gz", self.data)
         agents = SecuredAgents(self)
         agents.start("server")
-        agents.command("snapshot", "restore", str(self.data / snapshot))
-        return agents.command("acl", "token", "list")
+        agents.expect("server", "GET", "/v1/acl/tokens?consistent", b"AccessorID")
+        self.notices = agents.expect("server", "PUT", "/v1/snapshot", b"", (self.data / snapshot).read_bytes()).body
+        self.tokens = agents.command("acl", "token", "list")
+
+    def assertReturns(self, accessor: str) -> None:
+        """Check that a token exists again, and that the notice says so."""
+        self.assertIn(accessor, self.tokens)
+        self.assertRegex(self.notices.decode(), f'{REGAINED}: [^"]*{accessor}')
+
+    def assertNarrowedToken(self, release: Path, accessor: str) -> None:
+        """Check that a token that was narrowed and then deleted returns only if its release has left no note."""
+        if release in releases(since=(0, 18, 0)):
+            self.assertNotIn(accessor, self.tokens)
+        else:
+            self.assertReturns(accessor)
 
 
 @for_each(releases(since=(0, 15, 0)))
@@ -173,27 +187,22 @@ class DeletionNoteTests(DeletionTestCase):
     """The notes of deleted tokens."""
 
     def check_restore(self, release: Path) -> None:
-        """A restore does not bring a deleted token back."""
-        self.assertNotIn(DELETED_ACCESSOR, self.tokens_after_restore(release))
-
-
-@for_each(releases(since=(0, 16, 0)))
-class LastRestoreTests(DeletionTestCase):
-    """The ID of the last restore, which shows that none lies between the snapshot and the deletion."""
-
-    def check_restore(self, release: Path) -> None:
-        """A restore does not bring back a token whose deletion has left no note."""
-        self.assertNotIn(DEMOTED_ACCESSOR, self.tokens_after_restore(release))
+        """A restore brings back no token with a note, and names one without."""
+        self.restore(release, "before-deletion.snap")
+        self.assertNotIn(DELETED_ACCESSOR, self.tokens)
+        if release in releases(since=(0, 16, 0)):
+            self.assertNarrowedToken(release, DEMOTED_ACCESSOR)
 
 
 @for_each(releases(since=(0, 17, 0)))
-class DescentTests(DeletionTestCase):
-    """What a secured server knows of the states before its last restore."""
+class SecondRestoreTests(DeletionTestCase):
+    """A secured server that has restored an earlier snapshot. 0.17.0 has stored a record of that, which is ignored."""
 
     def check_restore(self, release: Path) -> None:
-        """A restore tells a token that was deleted then from one that the last restore has taken away."""
-        tokens = self.tokens_after_restore(release, "before-restore.snap")
-        self.assertEqual((EARLIER_ACCESSOR in tokens, TAKEN_ACCESSOR in tokens), (False, True))
+        """A token that the first restore has taken away comes back, and is named."""
+        self.restore(release, "before-restore.snap")
+        self.assertReturns(TAKEN_ACCESSOR)
+        self.assertNarrowedToken(release, EARLIER_ACCESSOR)
 
 
 @for_each(releases(since=(0, 17, 0)))

@@ -10,13 +10,18 @@ from collections.abc import Collection, Iterable, Iterator
 from typing import BinaryIO, NamedTuple
 
 from txconsul.basics.steps import Steps
-from txconsul.records.codec.gomsgpack import BadMessage, pack, unpack
+from txconsul.records.base import Record
+from txconsul.records.codec.gomsgpack import BadMessage, pack, to_wire, unpack
 from txconsul.records.codec.msgpack_scanner import pieces_of, split
+from txconsul.records.command import Command
 
 #: Records that are read or written in one step.
 _STEP_RECORDS = 100
 #: Bytes that are read or copied at once.
 _PIECE_BYTES = 1 << 18
+
+#: The offsets of a record's type byte, and of the first byte after the record.
+Span = tuple[int, int]
 
 
 class FoundRecord(NamedTuple):
@@ -24,12 +29,17 @@ class FoundRecord(NamedTuple):
     A record of a stream.
 
     @ivar value: as msgpack decodes it; text is bytes.
-    @ivar span: the offsets of its type byte, and of the first byte after it.
     """
 
     type: int
     value: object
-    span: tuple[int, int]
+    span: Span
+
+    @property
+    def key(self) -> bytes:
+        """The key of an entry of the index table or of the system metadata; empty if there is none."""
+        key = self.value.get(b"Key") if isinstance(self.value, dict) else None
+        return key if isinstance(key, bytes) else b""
 
 
 def find_records(source: BinaryIO, types: Collection[int]) -> Iterator[FoundRecord | None]:
@@ -56,15 +66,24 @@ def find_records(source: BinaryIO, types: Collection[int]) -> Iterator[FoundReco
             yield None
 
 
+def wire_record(type_: Command, record: Record) -> tuple[int, object]:
+    """Return a record as L{copy_edited} adds it."""
+    return type_, to_wire(type(record))(record)
+
+
+def index_record(name: str, index: int) -> tuple[int, object]:
+    """Return an entry of the index table as L{copy_edited} adds it."""
+    return Command.INDEX, {"Key": name, "Value": index}
+
+
 def copy_edited(
-    source: BinaryIO, target: BinaryIO, dropped: Iterable[tuple[int, int]], added: Iterable[tuple[int, object]]
-) -> Steps[int]:
+    source: BinaryIO, target: BinaryIO, dropped: Iterable[Span], added: Iterable[tuple[int, object]]
+) -> Steps[None]:
     """
     Copy a stream.
 
     @param dropped: the spans of the records that are left out.
     @param added: the types and values of the records that follow the others.
-    @return: the length of the copy.
     """
     size = source.seek(0, 2)
     position = 0
@@ -78,4 +97,3 @@ def copy_edited(
         target.write(pack(int(type_)) + pack(value))
         if not count % _STEP_RECORDS:
             yield
-    return target.tell()

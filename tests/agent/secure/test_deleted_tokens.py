@@ -6,8 +6,7 @@ from tests import SEED_BASE, slow, tries
 from tests.agent.cluster.connected import Connected
 from tests.agent.secure.operator_steps import OneServerTestCase
 from tests.cli.invoking import invoke
-from txconsul.leader.secure import restore
-from txconsul.leader.secure.management_tokens import KEPT_OWN, LEFT_OUT, REGAINED
+from txconsul.leader.secure.restored_tokens import DROPPED_RIGHTS, LEFT_OUT, REGAINED
 
 #: The ways in which a token gets C{acl:write}, and one without it.
 RIGHTS = (
@@ -85,7 +84,7 @@ class SequenceTests(OneServerTestCase):
         self.assertEqual(self.existing([secret]), [secret])
 
     def test_newServer(self):
-        """A new server that restores the newest backup and then the one before knows of a deletion without a note."""
+        """A new server that restores the newest backup and then the one before knows of a narrowed token's deletion."""
         secret, older = self.create(**RIGHTS[1]), self.save()
         self.change(secret, RIGHTS[-1])
         self.delete(secret)
@@ -123,34 +122,24 @@ class SequenceTests(OneServerTestCase):
         accessor = self.delete(secret)
         self.assertEqual((self.restore(archive), self.existing([secret])), ([f"{LEFT_OUT}: {accessor}"], []))
 
-    def grant_to_agent(self):
-        """Give the agent's token C{acl:write} by a new policy, and return its secret."""
+    def test_grantToAgent(self):
+        """An agent's token loses C{acl:write} from after the snapshot, and the notice names it."""
         [secret] = [one["SecretID"] for one in self.call("GET", "acl/tokens").json() if "Agent " in one["Description"]]
+        archive = self.save()
         self.call("PUT", "acl/policy", {"Name": "later", "Rules": 'acl = "write"'})
         self.change(secret, {"Policies": [{"Name": "later"}]})
-        return secret
+        self.assertEqual(self.restore(archive), [self.notice(DROPPED_RIGHTS, secret)])
+        self.assertEqual(self.writers([secret]), set())
 
-    def test_grantToAgent(self):
-        """The notice names an agent's token that keeps C{acl:write} from after the snapshot."""
-        archive, secret = self.save(), self.grant_to_agent()
-        self.assertEqual(self.restore(archive), [self.notice(KEPT_OWN, secret)])
-
-    def test_undoKeptGrant(self):
-        """C{undo} takes back such a grant and its policy, since the restore has not."""
-        archive, secret = self.save(), self.grant_to_agent()
+    def test_undoWhatWasKept(self):
+        """C{undo} takes back the caller's token with its policy, since the restore has not."""
+        archive, operator = self.save(), self.token
+        self.call("PUT", "acl/policy", {"Name": "later", "Rules": 'acl = "write"'})
+        self.token = self.create(Policies=[{"Name": "later"}])
         changes = self.call("GET", "txconsul/history?limit=2").json()["Changes"]
         self.restore(archive)
         for change in changes:
-            environment = {"CONSUL_HTTP_TOKEN": self.token}
+            environment = {"CONSUL_HTTP_TOKEN": operator}
             outcome = invoke("undo", str(change["Index"]), agent=Connected(self.agent), environment=environment)
             self.assertEqual(outcome.status, 0, outcome)
-        self.assertEqual(self.writers([secret]), set())
-
-    def test_note(self):
-        """A token that expires stays deleted by its note after a restore by 0.16.0, which stores no descent."""
-        first, secret, with_token = self.save(), self.create(**RIGHTS[1], ExpirationTTL="20h"), self.save()
-        self.delete(secret)
-        self.patch(restore, "restored_descent", lambda *_: restore.Descent())
-        self.restore(first)
-        self.restore(with_token)
-        self.assertEqual(self.existing([secret]), [])
+        self.assertEqual(self.writers([self.token]), set())

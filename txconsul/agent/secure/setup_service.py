@@ -22,7 +22,6 @@ from txconsul.leader.secure.datacenters import DatacenterAdmission
 from txconsul.leader.secure.founding import FoundingDuty
 from txconsul.leader.secure.gossip_keys import GossipKeys
 from txconsul.leader.secure.invitations import InvitationExpiry, Invitations
-from txconsul.leader.secure.last_restore import LastRestoreDuty
 from txconsul.leader.secure.name_takeover import NameTakeover
 from txconsul.leader.secure.redemption import Redemption
 from txconsul.leader.secure.renewal import CredentialsIssuer
@@ -134,7 +133,6 @@ class SetupService(Service):
         self.handlers.update({REDEEM: self._redeem, RELAY: self._redeem_relayed, RENEW: self._renew})
         self.add_duty(FoundingDuty(writer, lambda: own.founding, own.founded))
         self.add_duty(InvitationExpiry(writer))
-        self.add_duty(LastRestoreDuty(writer))
         self.add_duty(takeover)
         writer.gossip_keys = gossip_keys = GossipKeys(writer, pools.lan, pools.wan)
         self.add_duty(gossip_keys)

@@ -25,6 +25,7 @@ from twisted.internet.defer import Deferred
 from txconsul.api.methods.acl import objects
 from txconsul.api.methods.acl import tokens as token_methods
 from txconsul.api.methods.acl.changes import list_changes
+from txconsul.api.methods.acl.deletion_notes import noting_requests
 from txconsul.api.methods.acl.tokens import INITIAL_DESCRIPTION
 from txconsul.basics.steps import Steps
 from txconsul.door.long_reads import in_steps, sort_rows
@@ -273,7 +274,15 @@ class _ReplicatedACLs[Item: acl.ACLPolicy | acl.ACLRole | acl.ACLToken]:
                 changes.append(self._delete_command(outdated))
             command_count = len(encode_command(*self._set_command(items))) // COMMAND_BYTES + 1
             changes += map(self._set_command, _batches(items, max(1, len(items) // command_count)))
-        return changes
+        return changes + await self._notes(gone)
+
+    async def _notes(self, gone: Sequence[Item]) -> list[Change]:
+        """Return the commands that note deleted tokens in a secured cluster. A restore after a promotion needs them."""
+        if self._server.secure is None or not gone:
+            return []
+        tokens = (item for item in gone if isinstance(item, acl.ACLToken))
+        requests = await self._server.slices.run(noting_requests(self._server, tokens))
+        return [(Command.SYSTEM_METADATA, request) for request in requests]
 
     async def recovery(self, refused: Sequence[Change]) -> list[Change]:
         """One command for each item, so that an invalid one does not hold back the others of its batch."""

@@ -31,8 +31,14 @@ def restored_index(meta: SnapshotMeta, group: Configuration, last_index: int, no
     members = {server.id for server in group.servers}
     if meta.index <= last_index and any(server.id in members for server in meta.configuration.servers):
         return meta.index
-    match = _ID.fullmatch(meta.id)
-    jump = JUMP_MIN + (max(0, int(now * 1000) - int(match[1])) if match else 0)
+    saved = saved_at(meta)
+    jump = JUMP_MIN + (0 if saved is None else max(0, int(now * 1000) - saved))
     if meta.index < _CLIENT_LIMIT:
         jump = min(jump, (_CLIENT_LIMIT - meta.index) // 4)
     return meta.index + jump
+
+
+def saved_at(meta: SnapshotMeta) -> int | None:
+    """Return when a snapshot was taken, in milliseconds since 1970; None if its ID does not say."""
+    match = _ID.fullmatch(meta.id)
+    return int(match[1]) if match else None

@@ -7,7 +7,7 @@ from typing import Any
 from txconsul.records.base import Record
 from txconsul.records.query import DEFAULT, QueryOptions
 
-#: The result of a restore: sentences for the operator about what a secured cluster has left out or kept.
+#: The result of a restore: sentences for the operator about what the cluster has left out or kept.
 Notices = tuple[str, ...]
 
 

@@ -3,8 +3,10 @@
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.api.methods.serving import Served
-from txconsul.api.methods.acl.deletion_notes import propose_note
+from txconsul.api.methods.acl.deletion_notes import BATCH_MAX, noting_requests, propose_note
+from txconsul.basics.steps import finish
 from txconsul.errors import ACLWriteDuringRestore, NoLeader
+from txconsul.language.go.time import pack_time
 from txconsul.records.acl.objects import ACLTemplatedPolicy, ACLToken
 from txconsul.records.operator.autopilot import metadata_request
 from txconsul.state.acl import deletion_notes
@@ -35,6 +37,16 @@ class NoteTests(SynchronousTestCase):
     def test_ordinaryLogin(self):
         """A login without C{acl:write} gets none."""
         self.assertEqual(self.notes_after(ACLToken(secret_id="a", auth_method="m")), [])
+
+    def test_expired(self):
+        """A token that has expired gets none."""
+        self.assertEqual(self.notes_after(ACLToken(secret_id="a", expiration_time=pack_time(1))), [])
+
+    def test_many(self):
+        """Of many tokens, only a limited number get one, and those with C{acl:write} come first."""
+        writer = ACLToken(secret_id="a", **WRITING)
+        requests = finish(noting_requests(self.served.context, [*[ACLToken()] * BATCH_MAX, writer]))
+        self.assertEqual((len(requests), requests[0].entry.key), (BATCH_MAX, note_key(writer)))
 
     def test_duringRestore(self):
         """During a restore, the request must wait: its note would outlast the deletion, which is refused."""

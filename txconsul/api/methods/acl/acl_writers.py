@@ -21,12 +21,21 @@ class ACLWriters:
         self._verbs: dict[str, str] = {}
 
     def __contains__(self, token: ACLToken) -> bool:
+        policies = self._policies_of(token)
+        is_denied = any(self._verb(policy) == DENY and not policy.datacenters for policy in policies)
+        return not is_denied and any(self._verb(policy) == WRITE for policy in policies)
+
+    def writes_in(self, datacenter: str, token: ACLToken) -> bool:
+        """Return whether a token has C{acl:write} in a certain datacenter."""
+        policies = (one for one in self._policies_of(token) if not one.datacenters or datacenter in one.datacenters)
+        verbs = set(map(self._verb, policies))
+        return WRITE in verbs and DENY not in verbs
+
+    def _policies_of(self, token: ACLToken) -> list[ACLPolicy]:
         roles = filter(None, (self._roles.get(digits(link.id)) for link in token.roles or ()))
         holders: list[ACLToken | ACLRole] = [token, *roles]
         linked = [self._policies.get(digits(link.id)) for holder in holders for link in holder.policies or ()]
-        policies = [*filter(None, [*linked, *map(synthetic_policy, templated_policies(holders))])]
-        is_denied = any(self._verb(policy) == DENY and not policy.datacenters for policy in policies)
-        return not is_denied and any(self._verb(policy) == WRITE for policy in policies)
+        return [*filter(None, [*linked, *map(synthetic_policy, templated_policies(holders))])]
 
     def _verb(self, policy: ACLPolicy) -> str:
         """Return a policy's rule for C{acl}. Most policies cannot have one even by an escape, and are not parsed."""

@@ -67,7 +67,7 @@ def run(call: Call) -> None:
 
 
 def _notices(response: APIResponse) -> list[str]:
-    """Return what a secured cluster has left out or kept. Otherwise the response is empty."""
+    """Return what the cluster has left out or kept. If there is nothing, the response is empty."""
     if response.headers.get("content-type") == "application/json":
         return [*map(str, response.fields().get("Notices") or ())]
     response.read()
