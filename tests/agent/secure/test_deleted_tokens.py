@@ -132,11 +132,12 @@ class SequenceTests(OneServerTestCase):
         self.assertEqual(self.writers([secret]), set())
 
     def test_undoWhatWasKept(self):
-        """C{undo} takes back the caller's token with its policy, since the restore has not."""
+        """C{undo} takes back the caller's token with its role and its policy, since the restore has not."""
         archive, operator = self.save(), self.token
         self.call("PUT", "acl/policy", {"Name": "later", "Rules": 'acl = "write"'})
-        self.token = self.create(Policies=[{"Name": "later"}])
-        changes = self.call("GET", "txconsul/history?limit=2").json()["Changes"]
+        self.call("PUT", "acl/role", {"Name": "later", "Policies": [{"Name": "later"}]})
+        self.token = self.create(Policies=[], Roles=[{"Name": "later"}])
+        changes = self.call("GET", "txconsul/history?limit=3").json()["Changes"]
         self.restore(archive)
         for change in changes:
             environment = {"CONSUL_HTTP_TOKEN": operator}

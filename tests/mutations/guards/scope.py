@@ -42,6 +42,8 @@ DECIDING = (
     "leader/mesh/ca.py",
     "leader/mesh/root_*.py",
     "leader/mesh/secondary_ca.py",
+    "leader/restore.py",
+    "leader/restored_ca.py",
     # The verdicts of intentions, in Envoy and in Python services.
     "connect/rbac",
     "client/mesh/admission.py",

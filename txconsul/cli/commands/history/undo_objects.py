@@ -77,8 +77,8 @@ def _sets_secret(row: Row) -> bool:
 
 
 def _may_have_outlasted_restore(target: UndoTarget) -> bool:
-    """Return whether a restore may have kept the change. A secured cluster keeps some tokens, with their policies."""
-    return target.kind in ("token", "policy") and bool(target.modify_index >= target.row["Index"])
+    """Return whether a restore may have kept the change. A secured cluster keeps some tokens, and what they link."""
+    return target.kind in ("token", "role", "policy") and bool(target.modify_index >= target.row["Index"])
 
 
 def _was_taken_back_by_restore(client: APIClient, row: Row) -> bool:
