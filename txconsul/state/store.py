@@ -8,7 +8,7 @@ Rule 2: no time, I/O or randomness here: equal commands give equal states on all
 from __future__ import annotations
 
 import typing
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 
 from txconsul.records.txn import TxnOp, TxnResponse
 from txconsul.state.acl.auth_methods import ACLLogins
@@ -79,6 +79,7 @@ class Store:
     @ivar derived: data derived from the state. It is updated before the watches are called, so that these never see
         outdated data.
     @ivar caches: they are invalidated before the watches are called, too.
+    @ivar listeners: each gets the watch keys that a batch of commands has touched, but is not told of a restore.
     @ivar kept_index: the last snapshot has undone no write up to this index, as far as this server can tell. It is 0 if
         the state has gone back or has another origin. Otherwise it is the snapshot's L{index}, since this server may
         have missed later writes.
@@ -88,6 +89,7 @@ class Store:
         self.watches = Watches()
         self.derived = Watches()
         self.caches: list[DerivedCache] = []
+        self.listeners: list[Callable[[set[Key]], object]] = []
         self.kept_index = 0
         self._leftovers: list[Iterator[None]] = []
         self._unknown_peer: Store | None = None
@@ -171,7 +173,7 @@ class Store:
     def applied(self) -> None:
         """End a batch of commands: invalidate the caches and call the watches of the keys that it changed."""
         journal = self.tables.journal
-        has_observers = self.watches or self.derived or any(self.caches) or self.listings
+        has_observers = self.watches or self.derived or self.listeners or any(self.caches) or self.listings
         if has_observers or any(peer_store.listings for peer_store in self._peers.values()):
             touched = self.tables.touched_keys()
             journal.clear()
@@ -182,6 +184,8 @@ class Store:
                         self._leftovers += peer_store.listings.invalidate(keys_of_peer(peer_name, touched))
                 for cache in self.caches:
                     self._leftovers += cache.invalidate(touched)
+                for listener in self.listeners:
+                    listener(touched)
                 self.derived.wake(touched)
                 wake_steps = self.watches.wake_in_steps(touched)
                 if wake_steps is not None:

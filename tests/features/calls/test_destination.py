@@ -5,13 +5,14 @@ from twisted.trial.unittest import SynchronousTestCase
 from txconsul.features.calls import destination
 from txconsul.features.calls.destination import (
     KEEP_SECONDS,
-    LOST_SECONDS,
     STORE_SECONDS,
     CallerKey,
     DestinationRecord,
-    InstanceReports,
+    RecordEvent,
+    RecordState,
     RowCount,
 )
+from txconsul.features.calls.instances import LOST_SECONDS, InstanceEvent, InstanceReports
 from txconsul.records.mesh.calls import WatchedInstance
 
 START = 1_700_000_000
@@ -24,9 +25,9 @@ def caller(name, is_allowed=True):
 class _RecordCase(SynchronousTestCase):
     def setUp(self):
         self.all_rows = RowCount()
-        self.record = DestinationRecord(self.all_rows, START)
-        self.record.begin(START)
-        self.record.to_store()
+        self.record = DestinationRecord(self.all_rows)
+        self.record.handle(RecordEvent.ALL_REPORT, START)
+        self.record.to_store(is_whole=True)
         self.instance = self.record.instances["node", "db"] = InstanceReports(START, START)
 
     def add(self, name, is_allowed=True, at=START):
@@ -41,15 +42,15 @@ class RowTests(_RecordCase):
             self.add("web", at=START + seconds)
             urgent.append(self.record.is_urgent)
             if self.record.is_urgent:
-                self.record.to_store()
+                self.record.to_store(is_whole=True)
         self.assertEqual(urgent, [True, False, False, True])
 
     def test_notAfter(self):
         """A loaded row may have had calls for six more hours, but none since the new leader began."""
         self.add("old", at=START - 10 * STORE_SECONDS)
         self.add("new")
-        loaded = DestinationRecord(RowCount(), START)
-        loaded.load(self.record.to_store(), took_over=START + 5)
+        loaded = DestinationRecord(RowCount())
+        loaded.load_rows(self.record.to_store(is_whole=True).rows, took_over=START + 5)
         times = {key.source: row.not_after - row.last for key, row in loaded.rows.items()}
         self.assertEqual(times, {"old": STORE_SECONDS, "new": 5})
 
@@ -63,10 +64,10 @@ class RowTests(_RecordCase):
         self.assertEqual((self.record.since, self.record.full_until), (START, START + LOST_SECONDS))
 
     def test_full(self):
-        """An allowed caller that finds no room among all rows ends the record, which cannot begin again at once."""
-        self.all_rows.all = destination.ALL_ROWS_MAX
+        """An allowed caller that finds no room ends the record, which cannot begin again at once."""
+        self.patch(destination, "ROWS_MAX", 0)
         self.add("web")
-        self.record.begin(START + 1)
+        self.record.handle(RecordEvent.ALL_REPORT, START + 1)
         self.assertEqual((self.record.rows, self.record.since), ({}, 0))
 
     def test_longNames(self):
@@ -82,12 +83,35 @@ class RowTests(_RecordCase):
         self.assertEqual(([key.source for key in self.record.rows], self.all_rows.all), (["new"], 1))
 
 
+class StateTests(_RecordCase):
+    def after(self, *events):
+        """Store the record, and return its state, its beginning, and whether it is urgent after some events."""
+        self.record.to_store(is_whole=True)
+        for event in events:
+            self.record.handle(event, START + 5)
+        return self.record.state, self.record.since, self.record.is_urgent
+
+    def test_completeWithoutInstances(self):
+        """A complete record stays so when its last instance leaves."""
+        self.assertEqual(self.after(RecordEvent.HAS_NO_INSTANCE), (RecordState.COMPLETE, START, False))
+
+    def test_end(self):
+        """The loss of a call is stored at once. The end of an incomplete record can wait."""
+        self.assertEqual(self.after(RecordEvent.CALL_MISSED), (RecordState.INCOMPLETE, 0, True))
+        self.assertEqual(self.after(RecordEvent.HAS_NO_INSTANCE), (RecordState.ENDED, START + 5, False))
+
+    def test_nextRun(self):
+        """The next run of a job is stored at once if its end was."""
+        self.after(RecordEvent.CALL_MISSED, RecordEvent.HAS_NO_INSTANCE)
+        self.assertEqual(self.after(RecordEvent.HAS_INSTANCE), (RecordState.INCOMPLETE, 0, True))
+
+
 class TimeTests(_RecordCase):
     def hear(self, at, seconds, **fields):
         self.record.hear(self.instance, WatchedInstance(seconds=seconds, **fields), START + at)
 
-    def miss(self, at, *, is_healthy=True, has_failed=False):
-        self.record.miss(self.instance, START + at, is_healthy=is_healthy, has_failed=has_failed)
+    def miss(self, at, event=InstanceEvent.HEALTHY):
+        self.record.miss(self.instance, event, START + at)
 
     def assertRecord(self, since, unwatched):
         self.assertEqual((self.record.since, self.record.unwatched), (since, unwatched))
@@ -123,16 +147,16 @@ class TimeTests(_RecordCase):
 
     def test_unhealthy(self):
         """The time of an unhealthy instance does not count."""
-        self.miss(86400, is_healthy=False)
+        self.miss(86400, InstanceEvent.UNHEALTHY)
         self.hear(86400, seconds=0)
         self.assertRecord(START, 0)
 
     def test_failedAgent(self):
         """The time of a failed agent counts if it has restarted, and not if it was only cut off."""
-        self.miss(5000, is_healthy=False, has_failed=True)
+        self.miss(5000, InstanceEvent.AGENT_FAILED)
         self.hear(5000, seconds=6000)
         self.assertRecord(START, 0)
-        self.miss(7000, is_healthy=False, has_failed=True)
+        self.miss(7000, InstanceEvent.AGENT_FAILED)
         self.hear(7000, seconds=0)
         self.assertRecord(START, 2000)
 
@@ -140,6 +164,15 @@ class TimeTests(_RecordCase):
         """A call that is known to be lost ends the record."""
         self.hear(10, seconds=0, problem="no room", lost=True)
         self.assertRecord(0, 0)
+
+    def test_lastingProblem(self):
+        """A problem with a known end lasts until then, although a restarted agent no longer reports it."""
+        self.hear(10, seconds=0, problem="draining", problem_seconds=600)
+        problems = []
+        for at in 300, 610:
+            self.hear(at, seconds=0)
+            problems.append(self.instance.problem)
+        self.assertEqual(problems, ["draining", ""])
 
     def test_shortLivedInstances(self):
         """The silences of instances that never report add up, also if each lives for only ten minutes."""
@@ -152,6 +185,6 @@ class TimeTests(_RecordCase):
 
     def test_awaited(self):
         """An instance that fails before it reports to a new leader has missed the time since the last one."""
-        self.instance.is_awaited = True
-        self.miss(3600, is_healthy=False, has_failed=True)
+        self.instance.await_report(START)
+        self.miss(3600, InstanceEvent.AGENT_FAILED)
         self.assertRecord(0, 0)
