@@ -26,7 +26,7 @@ from txconsul.agent.stored.files import decode_file, decode_value
 from txconsul.agent.stored.item_records import ContactNote
 from txconsul.agent.tokens.former_tokens import TokenHolders
 from txconsul.features.calls.destination import StoredCalls
-from txconsul.features.calls.record import KEYS
+from txconsul.features.calls.storage import KEYS
 from txconsul.leader.secure.restored_tokens import REGAINED
 from txconsul.records.mesh.closing_mark import closing_mark
 

@@ -52,8 +52,10 @@ DECIDING = (
     # Who may report and read observed calls.
     "api/methods/mesh/calls.py",
     "features/calls/catalog.py",
+    "features/calls/conditions.py",
     "features/calls/listing.py",
     "features/calls/programs.py",
+    "features/calls/rehearsal.py",
     "features/envoy/call_logs.py",
     # What the history shows to whom.
     "api/methods/history",
