@@ -27,7 +27,8 @@ class DefaultTokenTests(SynchronousTestCase):
             return SimpleNamespace(status=200, body=json.dumps({"AccessorID": "default", "Local": local}))
 
         connection = SimpleNamespace(has_token=False, datacenter="")
-        keys = _MissingKeys(connection, "", ["a", "b"], SimpleNamespace(read=read, params=params))
+        options = SimpleNamespace(read=read, params=params, is_kept=False)
+        keys = _MissingKeys(connection, "", ["a", "b"], options, options)
         return lambda *names: Deferred.fromCoroutine(keys.verify(listed(*names)))
 
     def test_toldOfHiddenKeys(self):

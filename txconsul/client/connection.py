@@ -93,6 +93,7 @@ class Connection:
     @ivar is_blocking: whether users' calls wait for their results.
     @ivar has_token: whether requests are sent with a token.
     @ivar has_failover: whether there are several agents.
+    @ivar has_warned_of_unkept: whether it was logged that the agent does not keep keys for an outage.
     @ivar first_address: of the agent at which services are registered.
     @ivar network: the one that was given; None for the sockets of this process.
     @ivar times_closed: how often the client was closed.
@@ -116,6 +117,7 @@ class Connection:
         self.is_blocking = options.is_blocking
         self.has_token = bool(agents[0].token)
         self.has_failover = len(agents) > 1
+        self.has_warned_of_unkept = False
         self.first_address = agents[0].address
         self.network = network
         self.times_closed = 0

@@ -19,6 +19,7 @@ from txconsul.client.keys.pages import Scan
 from txconsul.client.keys.transactions import OperationResult, Transaction
 from txconsul.client.operations import Asynchronous, Part, operation
 from txconsul.client.reads import (
+    KeptConsistency,
     KeyConsistency,
     ReadOptions,
     ResultList,
@@ -42,15 +43,16 @@ class KV[Mode = Asynchronous](Part[Mode]):
 
     C{datacenter} replaces that of the client. C{consistency} says who responds to a read: the leader (C{default}), the
     leader after a majority has confirmed it (C{consistent}), or any server (C{stale}). If a stale result is older than
-    C{max_age} seconds, the leader is asked.
+    C{max_age} seconds, the leader is asked. C{kept} is like C{stale}, but a client agent also stores the keys, and
+    serves them in an outage of the servers.
     """
 
     @operation
     async def get(
-        self, key: str, *, consistency: KeyConsistency = "default", max_age: float | None = None, datacenter: str = ""
+        self, key: str, *, consistency: KeptConsistency = "default", max_age: float | None = None, datacenter: str = ""
     ) -> Entry | None:
         """@return: the key; None if it does not exist."""
-        entries = await self._read(key, {}, ReadOptions(consistency, max_age, datacenter))
+        entries = await self._read(key, {}, ReadOptions(consistency, max_age, datacenter, can_keep=True))
         return entries[0] if entries else None
 
     @operation
@@ -58,12 +60,12 @@ class KV[Mode = Asynchronous](Part[Mode]):
         self,
         prefix: str,
         *,
-        consistency: KeyConsistency = "default",
+        consistency: KeptConsistency = "default",
         max_age: float | None = None,
         datacenter: str = "",
     ) -> ResultList[Entry]:
         """@return: all keys that start with C{prefix}, in their order."""
-        return await self._read(prefix, {"recurse": ""}, ReadOptions(consistency, max_age, datacenter))
+        return await self._read(prefix, {"recurse": ""}, ReadOptions(consistency, max_age, datacenter, can_keep=True))
 
     @operation
     async def put(
@@ -184,16 +186,16 @@ class KV[Mode = Asynchronous](Part[Mode]):
 
     @checked
     def watch(
-        self, key: str, *, consistency: KeyConsistency = "default", max_age: float | None = None, datacenter: str = ""
+        self, key: str, *, consistency: KeptConsistency = "default", max_age: float | None = None, datacenter: str = ""
     ) -> Watch[Entry | None]:
         """@return: the key, and each new version of it; None while it does not exist."""
         plan = Plan("key", _path(key), {}, lambda entry: entry, absent=True, single=True)
-        options = ReadOptions(consistency, max_age, datacenter)
+        options = ReadOptions(consistency, max_age, datacenter, can_keep=True)
         return Watch(self._connection, plan, lambda one: None if one is None else entry_of(one), options=options)
 
     @overload
     def watch_config(
-        self, name: str, *, consistency: KeyConsistency = "default", max_age: float | None = None, datacenter: str = ""
+        self, name: str, *, consistency: KeptConsistency = "default", max_age: float | None = None, datacenter: str = ""
     ) -> Watch[dict[str, str]]: ...
     @overload
     def watch_config[T](
@@ -201,7 +203,7 @@ class KV[Mode = Asynchronous](Part[Mode]):
         name: str,
         kind: type[T],
         *,
-        consistency: KeyConsistency = "default",
+        consistency: KeptConsistency = "default",
         max_age: float | None = None,
         datacenter: str = "",
     ) -> Watch[T]: ...
@@ -211,7 +213,7 @@ class KV[Mode = Asynchronous](Part[Mode]):
         name: str,
         kind: object = dict[str, str],
         *,
-        consistency: KeyConsistency = "default",
+        consistency: KeptConsistency = "default",
         max_age: float | None = None,
         datacenter: str = "",
     ) -> Watch[Any]:
@@ -227,7 +229,7 @@ class KV[Mode = Asynchronous](Part[Mode]):
             is raised, and the default is not used.
         """
         decoder = ConfigDecoder(name, kind)
-        options = ReadOptions(consistency, max_age, datacenter)
+        options = ReadOptions(consistency, max_age, datacenter, can_keep=True)
         # The values stay in base64 while changes are detected, which needs JSON.
         if name and not name.endswith("/"):
             plan = Plan("key", _path(name), {}, lambda entry: entry["Value"] or "", absent=True, single=True)
@@ -247,7 +249,8 @@ class KV[Mode = Asynchronous](Part[Mode]):
             return decoder.decode({key: b64decode(text) for key, text in (values or {}).items()})
 
         plan = Plan("keyprefix", _path(name), {"recurse": ""}, encoded, absent=True)
-        missing = _MissingKeys(self._connection, folder, decoder.field_names, options)
+        unkept = ReadOptions("stale", datacenter=datacenter) if options.is_kept else options
+        missing = _MissingKeys(self._connection, folder, decoder.field_names, options, unkept)
         return Watch(self._connection, plan, decode, missing.verify, options)
 
     async def _read(self, key: str, params: Mapping[str, str], options: ReadOptions) -> ResultList[Entry]:
@@ -267,36 +270,47 @@ class _MissingKeys:
     single key is refused without the permission.
     """
 
-    def __init__(self, connection: Connection, folder: str, fields: list[str], options: ReadOptions) -> None:
-        """@param fields: the names in the folder that the program expects."""
+    def __init__(
+        self, connection: Connection, folder: str, fields: list[str], options: ReadOptions, unkept: ReadOptions
+    ) -> None:
+        """
+        Begin without a listing.
+
+        @param fields: the names in the folder that the program expects.
+        @param unkept: for the reads that a start in an outage does not need, so that the agent does not store them.
+        """
         self._connection = connection
         self._folder = folder
         self._fields = fields
         self._options = options
+        self._unkept = unkept
         self._keys: set[str] | None = None
 
     async def verify(self, response: Response) -> None:
         """Read each key that a folder's listing lacks. @raise Refused: the token may not read one of those keys."""
         keys = {entry.key for entry in entries_of(response.status, response.body)}
-        missing_keys = (self._keys or set()) - keys
-        if is_filtered(response) or (self._keys is None and not self._connection.has_token):
-            missing_keys |= self._missing_fields(keys)
-        try:
-            for key in sorted(missing_keys):
-                # A transaction can write a key that is too long for a URL, or is refused in one.
-                await self._options.read(self._connection, key_path(key), {}, allowed=(400, 404, 414, 431))
-        except Refused as error:
-            is_first_unfiltered = self._keys is None and not is_filtered(response)
-            if not (error.status == 403 and is_first_unfiltered and await self._is_told_of_hidden_keys()):
-                raise
+        lost_keys, is_kept = (self._keys or set()) - keys, self._options.is_kept
+        await self._read_each(lost_keys, self._unkept)
+        # The next start needs the kept reads of all missing fields, and a restarted agent has deleted earlier ones.
+        if is_filtered(response) or ((self._keys is None or is_kept) and not self._connection.has_token):
+            try:
+                await self._read_each(self._missing_fields(keys) - (set() if is_kept else lost_keys), self._options)
+            except Refused as error:
+                if error.status != 403 or is_filtered(response) or not await self._is_told_of_hidden_keys():
+                    raise
         self._keys = keys
+
+    async def _read_each(self, keys: set[str], options: ReadOptions) -> None:
+        for key in sorted(keys):
+            # A transaction can write a key that is too long for a URL, or is refused in one.
+            await options.read(self._connection, key_path(key), {}, allowed=(400, 404, 414, 431))
 
     async def _is_told_of_hidden_keys(self) -> bool:
         """
         Return whether the agent's default token reads the folder. The anonymous token is not told that a list lacks
         keys, and replaces a local token in other datacenters.
         """
-        response = await self._options.read(self._connection, "/v1/acl/token/self", {}, allowed=(403, 404))
+        response = await self._unkept.read(self._connection, "/v1/acl/token/self", {}, allowed=(403, 404))
         if response.status != 200:
             return False
         token = json.loads(response.body)

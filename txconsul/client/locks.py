@@ -24,6 +24,7 @@ from txconsul.client.operations import Asynchronous, operation
 from txconsul.client.runtime.tasks import Function, Future, Task
 from txconsul.client.sessions import FORBIDDEN, RELEASE, RenewedSession, session_fields
 from txconsul.records.codec.apipath import key_path
+from txconsul.records.kv.lock_flags import MUTEX_FLAGS
 
 #: Seconds until the next try during a lock delay, and after a failed request.
 RETRY_SECONDS = 1.0
@@ -31,8 +32,6 @@ RETRY_SECONDS = 1.0
 LOCK_DELAY_MAX = 60.0
 #: Seconds for which a body may go on after the loss of its lock before a warning is logged.
 LATE_BODY_SECONDS = 5.0
-#: The C{Flags} that mark a key as a lock.
-MUTEX_FLAGS = 0x2DDCCBC058A50C18
 
 _log = logging.getLogger(__name__)
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import math
 from collections.abc import Container
 from typing import Literal, cast, get_args
@@ -12,15 +13,23 @@ from msgspec.structs import astuple, replace
 from txconsul.client.connection import Connection, Params
 from txconsul.net.http_client.response import Response
 
-#: Keys have no cache.
+#: For all reads of keys.
 KeyConsistency = Literal["default", "consistent", "stale"]
 Consistency = Literal[KeyConsistency, "cached"]
+#: For the read of one key or one prefix.
+KeptConsistency = Literal[KeyConsistency, "kept"]
+
+#: Seconds between two reads of a watch whose kept keys are old.
+CONFIRM_SECONDS = 3.0
+
+_log = logging.getLogger(__name__)
 
 _PARAMS = {
     "default": {},
     "consistent": {"consistent": ""},
     "stale": {"stale": ""},
     "cached": {"cached": "", "stale": ""},  # what is not in the cache needs no leader either
+    "kept": {"kept": ""},
 }
 
 
@@ -62,18 +71,20 @@ class ReadOptions:
     The maximum age is checked here, since agents of Consul may exceed C{?max_stale} for keys.
 
     @ivar params: for each request.
+    @ivar is_kept: whether the agent is asked to store the keys for an outage.
     """
 
     def __init__(
         self,
-        consistency: Consistency = "default",
+        consistency: Consistency | KeptConsistency = "default",
         max_age: float | None = None,
         datacenter: str = "",
         *,
         has_cache: bool = False,
+        can_keep: bool = False,
     ) -> None:
         """@raise ValueError: the route lacks this consistency, or the maximum age does not fit it."""
-        known = get_args(Consistency if has_cache else KeyConsistency)
+        known = get_args(Consistency if has_cache else KeptConsistency if can_keep else KeyConsistency)
         if consistency not in known:
             raise ValueError(f"consistency of this read must be one of {known}, not {consistency!r}")
         if max_age is not None and consistency != "stale":
@@ -83,6 +94,8 @@ class ReadOptions:
         self.params = {**_PARAMS[consistency], **datacenter_params(datacenter)}
         self._at_leader = {"leader": "", **datacenter_params(datacenter)}
         self._max_age = math.inf if max_age is None else max_age
+        self.is_kept = consistency == "kept"
+        self._is_old = False
 
     async def read(
         self, connection: Connection, path: str, params: Params, allowed: Container[int] = (), body: bytes = b""
@@ -94,11 +107,19 @@ class ReadOptions:
             )
             if age_of(response) <= self._max_age:
                 break
+        if self.is_kept:
+            _warn_unless_kept(connection, path, response)
         return response
 
     async def wait(self, connection: Connection, path: str, params: Params, index: int) -> Response:
         """Send a blocking query. It ends after the maximum age, since a server without a leader sees no changes."""
+        if self._is_old:  # a blocking query would fail during the outage, and would not end after it
+            await connection.sleep(CONFIRM_SECONDS)
+            index = 0
         response = await connection.blocking(path, {**params, **self.params}, index, (404,), wait_max=self._max_age)
+        if self.is_kept:
+            self._is_old = _is_old_kept(response)
+            _warn_unless_kept(connection, path, response)
         if self._max_age < math.inf and _is_streamed(response):  # it does not say how old its server's data is
             response = await connection.blocking(path, {**params, **self.params}, 0, (404,))
         if age_of(response) > self._max_age:
@@ -120,7 +141,8 @@ def age_of(response: Response) -> float:
     """Return the seconds since the server had contact with its leader, plus the age in the agent's cache."""
     texts = (response.headers.get(name, "0") for name in ("x-consul-lastcontact", "age"))
     milliseconds, in_cache = (float(text) if text.isdecimal() else math.inf for text in texts)
-    if not milliseconds and response.headers.get("x-consul-knownleader") == "false" and not _is_streamed(response):
+    lacks_leader = not milliseconds and response.headers.get("x-consul-knownleader") == "false"
+    if lacks_leader and not (_is_streamed(response) or _is_old_kept(response)):
         return math.inf  # the server does not say when it last had a leader
     return milliseconds / 1000 + in_cache
 
@@ -134,6 +156,18 @@ def with_age[T](value: T, age: float) -> T:
         results.age = age
         return cast("T", results)
     return value
+
+
+def _warn_unless_kept(connection: Connection, path: str, response: Response) -> None:
+    """Warn if the agent has not stored the keys of a response. A client does so only once."""
+    is_unkept = response.status in (200, 404) and "x-consul-kept" not in response.headers
+    if is_unkept and not connection.has_warned_of_unkept:
+        connection.has_warned_of_unkept = True
+        _log.warning("the agent does not keep %s, so this read will fail in an outage of the servers", path)
+
+
+def _is_old_kept(response: Response) -> bool:
+    return "x-consul-kept" in response.headers and "age" in response.headers
 
 
 def _is_streamed(response: Response) -> bool:

@@ -9,11 +9,12 @@ from txconsul.client.connection import Connection, index_of
 from txconsul.client.errors import ClientError, LockConflict, Refused
 from txconsul.client.keys import transactions
 from txconsul.client.keys.entries import entries_of
-from txconsul.client.keys.semaphore_layout import LOCK_NAME, SEMAPHORE_FLAGS, Holders, command_key, holders_of
+from txconsul.client.keys.semaphore_layout import LOCK_NAME, Holders, command_key, holders_of
 from txconsul.client.locks import Lock
 from txconsul.client.operations import Asynchronous
 from txconsul.client.sessions import DELETE, RenewedSession
 from txconsul.records.codec.apipath import key_path
+from txconsul.records.kv.lock_flags import SEMAPHORE_FLAGS
 
 
 class Semaphore[Mode = Asynchronous](Lock[Mode]):

@@ -38,7 +38,8 @@ class Watch[T](Values[T]):
     iteration can continue after them. A watch notices within ten seconds that its agent has stopped responding, and
     then retries at least every three seconds.
 
-    @ivar age: seconds by which the last value may have been behind the leader when it was read.
+    @ivar age: seconds by which the last value may have been behind the leader when it was read. For kept keys, it
+        also grows in an outage and falls afterwards, while the next value is awaited.
     """
 
     def __init__(
@@ -110,6 +111,8 @@ class Watch[T](Values[T]):
 
     async def _poll(self) -> WatchUpdate | None:
         response = await self._query(self._progress.next_params())
+        if self._options.is_kept:  # also if the value stays the same, or cannot be verified in an outage
+            self.age = age_of(response)
         if self._verify is not None:
             await self._verify(response)
         self._response_age = age_of(response)

@@ -19,7 +19,7 @@ from twisted.internet.defer import Deferred
 from txconsul.acl.authorizer import PolicyAuthorizer
 from txconsul.acl.rules import read_rules
 from txconsul.basics.prefixes import common_prefix
-from txconsul.errors import PermissionDenied, TokenUnchecked, Unavailable
+from txconsul.errors import UNKNOWN_ACCESSOR, PermissionDenied, TokenUnchecked, Unavailable
 from txconsul.language.go.quote import quote
 from txconsul.records.acl.builtin_policies import ANONYMOUS, ANONYMOUS_SECRET
 from txconsul.state.history.authors import NOBODY, ChangeAuthor, token_author
@@ -277,6 +277,8 @@ class TokenAuthorizer(Authorizer):
         hint = ". The anonymous token is used implicitly when a request does not specify a token." if anonymous else ""
         if self.is_unchecked:
             hint = f": {TokenUnchecked.text}"
+        elif self.accessor == UNKNOWN_ACCESSOR:
+            hint = ". No server could check the token, so acl.down_policy applies."
         return PermissionDenied(f"Permission denied: {subject} lacks permission '{resource}:{access}'{on}{hint}")
 
 

@@ -195,10 +195,12 @@ class CacheStatus(msgspec.Struct, frozen=True):
 
     @ivar hit: the response was in the cache.
     @ivar age: in seconds; 0 while it is kept current.
+    @ivar is_kept: the response has keys, and is stored for an outage.
     """
 
     hit: bool
     age: float
+    is_kept: bool = False
 
 
 class ReadResponse[Value = Any](msgspec.Struct, frozen=True):

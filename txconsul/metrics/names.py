@@ -70,6 +70,7 @@ _TABLE = """
     cache.intention-match.* | counter | | Hits, misses and fetches of cached results of this type
     cache.intention-upstreams.* | counter | | Hits, misses and fetches of cached results of this type
     cache.intention-upstreams-destination.* | counter | | Hits, misses and fetches of cached results of this type
+    cache.kept-keys.* | counter | | Hits, misses and fetches of cached results of this type
     cache.max_bytes | gauge | | The limit of the memory of all caches together
     cache.node-services.* | counter | | Hits, misses and fetches of cached results of this type
     cache.peer-trust-bundle.* | counter | | Hits, misses and fetches of cached results of this type

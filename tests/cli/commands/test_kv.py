@@ -36,6 +36,22 @@ class GetTests(SynchronousTestCase):
         outcome = invoke("kv", "get", "/app/one", agent=agent)
         self.assertEqual((outcome.status, outcome.out, outcome.err), (0, b"\x00\xff\n", ""))
 
+    def test_kept(self) -> None:
+        """-kept says on standard error if the keys are old, or are not kept."""
+        for headers, warning in (
+            ({"X_Consul_Kept": "true"}, ""),
+            ({"X_Consul_Kept": "true", "Age": "125"}, "Warning: no server responds. The kept keys are 2m5s old.\n"),
+            ({}, "Warning: the agent does not keep these keys, so this read will fail in an outage.\n"),
+        ):
+            for query, flags in ("", []), ("&recurse=", ["-recurse"]), ("", ["-format=json"]):
+                agent = FakeAgent({f"GET /v1/kv/a?kept={query}": answer(listed(entry("a")), **headers)})
+                outcome = invoke("kv", "get", "-kept", *flags, "a", agent=agent)
+                self.assertEqual((outcome.status, outcome.err), (0, warning))
+
+    def test_keptNames(self) -> None:
+        """-kept is refused with -keys."""
+        self.assertEqual(invoke("kv", "get", "-kept", "-keys").err, "Error! Cannot specify -kept with -keys\n")
+
     def test_base64(self) -> None:
         """-base64 shows the value in base64."""
         agent = FakeAgent({"GET /v1/kv/a": answer(listed(entry("a", b"hello world")))})

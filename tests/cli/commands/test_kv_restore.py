@@ -12,9 +12,8 @@ from txconsul.cli.commands import progress
 from txconsul.cli.commands.kv import restorer
 from txconsul.cli.dispatch import dispatch
 from txconsul.cli.kv_requests import OPERATIONS_MAX
-from txconsul.client.keys.semaphore_layout import SEMAPHORE_FLAGS
-from txconsul.client.locks import MUTEX_FLAGS
 from txconsul.records.command import Command
+from txconsul.records.kv.lock_flags import MUTEX_FLAGS, SEMAPHORE_FLAGS
 from txconsul.records.operator.snapshot import SnapshotMeta
 from txconsul.storage.crc64 import CRC64
 from txconsul.storage.snapshot_archive import encode_meta

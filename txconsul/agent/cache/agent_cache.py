@@ -3,7 +3,7 @@ The agent cache: one shared entry for each distinct request, however many client
 
 The core, L{txconsul.basics.caching.core}, makes the decisions. This module connects it with the clock, the door and the
 waiting clients. A I{fetch} is the call through the door that fills or refreshes an entry. A client agent also I{stores}
-the responses that its services and DNS need in its data directory, so that it can restart while no server responds.
+the responses that its programs and DNS need in its data directory, so that it can restart while no server responds.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from collections.abc import Callable, Hashable, Iterable, Mapping, Sized
 from functools import partial
 from itertools import count
 from random import Random
-from typing import Any
+from typing import Any, cast
 from weakref import ref
 
 import msgspec
@@ -24,9 +24,11 @@ from zope.interface import implementer
 
 from txconsul.agent.cache.cache_options import cache_options, has_default_age
 from txconsul.agent.cache.expected_watches import ExpectedWatches
+from txconsul.agent.cache.kept_reads import KeptReads
 from txconsul.agent.cache.proxy_data import ProxyData
 from txconsul.agent.cache.sorted_queries import read_for_client
 from txconsul.agent.cache.stored_entries import EntryStorage, Loaded, as_response, is_refusal, keeps_route
+from txconsul.agent.stored.kept_keys import KEY_METHODS
 from txconsul.agent.stored.response_owners import ResponseKey
 from txconsul.agent.stored.responses import StoredResponses
 from txconsul.agent.tokens.default_token import WatchableCaller
@@ -171,6 +173,9 @@ class AgentCache:
             },
             failed=self._on_internal_error,
         )
+        self._kept_reads = None
+        if stored is not None and stored.keys.is_enabled:
+            self._kept_reads = KeptReads(self._core, self._driver.drain, self._read, self._ask, stored, clock)
 
     @property
     def counts(self) -> Mapping[tuple[str, str], int]:
@@ -204,6 +209,11 @@ class AgentCache:
         kind = self._kinds.get(method)
         if kind is None or not request.options.use_cache or self._closed:
             return self._door.call(method, request, context)
+        if method in KEY_METHODS:
+            if self._kept_reads is None:
+                return self._door.call(method, request, context)
+            key = self._key(method, request, context.token)
+            return Deferred.fromCoroutine(self._kept_reads.read(key, kind, request, context))
         if type(request) is not PreparedQueryExecuteRequest or not request.source.ip:
             return self._read(method, kind, request, context)
         return read_for_client(partial(self._read, method), kind, request, context, lambda: self._closed)
@@ -220,8 +230,8 @@ class AgentCache:
         options = request.options
         key: tuple[str, bytes, str] | tuple[str, bytes, str, int] = self._key(method, request, context.token)
         is_for_proxy, is_for_dns = context.source == PROXY_SOURCE, context.source == DNS_SOURCE
-        # A budget of 0 switches the caches off, except for the data of proxies and the CA's root certificates.
-        if not (self._budget.bytes_max or is_for_proxy or self._is_roots(method, request)):
+        # A budget of 0 switches the caches off, except for the data of proxies, kept keys and the CA's roots.
+        if not (self._budget.bytes_max or is_for_proxy or method in KEY_METHODS or self._is_roots(method, request)):
             key = (*key[:3], next(self._numbers))  # a unique key, so that no other request shares the entry
         elif fallback_after is None and (is_for_dns or context.source == intentions.AUTHORIZE_SOURCE):
             self._keep(key[:3], request, is_for_dns)  # have the responses stored on disk
@@ -253,6 +263,12 @@ class AgentCache:
             key = self._key(method, request, token)
             if self._stored.responses.add_owner(service_id, key):  # true if newly needed, and not yet on disk
                 self._refetch_for_storing(key)
+
+    def keep_for_caller(self, caller_id: str, token: str, method: str, request: ReadRequest) -> None:
+        """Like L{keep_for}, for a limited number of reads of a program that need not be registered."""
+        key = self._key(method, request, token)
+        if self._stored is not None and self._stored.responses.add_limited(caller_id, key):
+            self._refetch_for_storing(key)
 
     def stop_keeping(self, service_id: str, method: str, request: ReadRequest) -> None:
         """Undo L{keep_for}, for all tokens of the service."""
@@ -335,13 +351,16 @@ class AgentCache:
         """
         Return whether an entry must not be evicted. A proxy's data and the CA's roots are needed while no server
         responds. A response from a subscription (C{streamed}) stays while there is room and its client is expected to
-        repeat a blocking query, which would otherwise need all instances from a server again.
+        repeat a blocking query, which would otherwise need all instances from a server again. Kept keys are stored
+        only while their entry follows them.
         """
         if entry.is_for_proxy and self._is_proxy_token(entry.request[2].token):
             return True
         if isinstance(entry.value, ReadResponse) and entry.value.streamed and not entry.is_for_proxy:
             has_room = len(self._core) < ENTRIES_MAX and self._budget.size <= self._budget.limit + WATCHED_BYTES_MAX
             return has_room and self._watches.delay_eviction(entry.watched_at)
+        if entry.request[0] in KEY_METHODS:
+            return self._stored is not None and self._stored.responses.keys.has(cast("ResponseKey", entry.key))
         return bool(entry.index) and self._is_roots(*entry.request[:2])
 
     def _is_roots(self, method: str, request: Any) -> bool:

@@ -65,7 +65,7 @@ def agent_cache(
 def publish_cache_metrics(cache: AgentCache, metrics: IMetricSink) -> None:
     """Publish the cache's counters under Consul's names."""
     counts = cache.counts
-    kinds = [kind.name for kind in CACHED.values()]
+    kinds = [*dict.fromkeys(kind.name for kind in CACHED.values())]
 
     def total(event: str) -> int:
         return sum([counts.get((event, kind), 0) for kind in kinds])

@@ -10,6 +10,7 @@ from twisted.internet.defer import CancelledError, Deferred, maybeDeferred
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
+from txconsul.agent.stored.kept_keys import KEY_METHODS
 from txconsul.agent.stored.response_owners import ResponseKey
 from txconsul.agent.stored.responses import StoredResponses
 from txconsul.api.methods.mesh import discovery_chain
@@ -52,11 +53,11 @@ def is_refusal(error: BaseException | None, entry: CacheEntry) -> bool:
 def keeps_route(error: BaseException | None, entry: CacheEntry) -> bool:
     """
     Whether the mesh keeps a response despite a denial, since that only says that the token cannot be checked. Without
-    its discovery chain, for example, a proxy would drop the instances of an upstream.
+    its discovery chain, for example, a proxy would drop the instances of an upstream. Kept keys stay too.
     """
-    is_for_mesh = entry.is_for_proxy or entry.request[0] == discovery_chain.get.name
+    is_needed = entry.is_for_proxy or entry.request[0] in (discovery_chain.get.name, *KEY_METHODS)
     is_unchecked = isinstance(error, PermissionDenied) and str(error).endswith(TokenUnchecked.text)
-    return is_for_mesh and is_unchecked and bool(entry.index or entry.awaits_stored)
+    return is_needed and is_unchecked and bool(entry.index or entry.awaits_stored)
 
 
 class EntryStorage:
@@ -84,7 +85,10 @@ class EntryStorage:
 
     def on_added(self, entry: CacheEntry) -> None:
         """Load the stored response of a new entry, unless a server responds first."""
-        if (key := _key_of(entry)) and self.responses.has(key):
+        if (key := _key_of(entry)) is None:
+            return
+        self.responses.on_added(key)
+        if self.responses.has(key):
             entry.awaits_stored = True
             loading: Deferred[Any] = Deferred.fromCoroutine(self.responses.load(key, entry.request[1]))
             self._loading[entry] = loading

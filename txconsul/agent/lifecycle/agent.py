@@ -441,8 +441,8 @@ class Agent(ReportingMultiService):
             return
         configuration = self.reloading.current
         self._local_parts.registrations.loader.load(configuration.services, configuration.checks)
-        # From now on, stored data that no registered service needs is deleted.
-        self._basic.stored.follow_services(lambda id: self.local.service(id) is not None)
+        # From now on, stored data that no registered service and no caller needs is deleted.
+        self._basic.stored.follow_services(self._basic.owners.is_owner)
         self._loaded.callback(None)
         await self.listeners.open()
         if self.secured_parts is not None:

@@ -1,4 +1,4 @@
-"""Which of the agent's services need a certificate or a token. Only those of services are stored."""
+"""Which of the agent's services and callers need a certificate or a token. Only theirs are stored."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from twisted.application.service import Service
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.interfaces import IReactorTime
 
+from txconsul.agent.stored.callers import Callers
 from txconsul.basics.steps import Steps
 from txconsul.metrics.jobs import NoJob
 from txconsul.records.catalog.services import NodeService
@@ -49,6 +50,7 @@ class ItemOwners(Service):
     Finds the local services that need a stored item, by their names, kinds and tokens.
 
     @ivar on_native_added: called with the token of each registration of a native service.
+    @ivar callers: the programs that own items without being registered.
     """
 
     jobs = NoJob("it only keeps an index")
@@ -67,6 +69,8 @@ class ItemOwners(Service):
         @param is_proxy_token: returns whether a token is the token that a registered proxy used last.
         """
         self.on_native_added: Callable[[str], object] = lambda token: None
+        self.callers = Callers(lambda name: bool(self.of_name(name)), clock)
+        self.callers.on_added = self.call_listeners
         self._is_proxy_token = is_proxy_token
         self._local = local
         self._agent_tokens = agent_tokens
@@ -140,6 +144,7 @@ class ItemOwners(Service):
         The functions that were registered with L{listen} are called soon afterwards.
         """
         self._index_service(service_id)
+        self.callers.note_registration(self.name_of(service_id))
         if (entry := self._local.services[service_id]).service.connect.native:
             self.on_native_added(entry.token)
 
@@ -191,6 +196,10 @@ class ItemOwners(Service):
         """Return whether the service with an ID is registered at this agent."""
         return self._local.service(service_id) is not None
 
+    def is_owner(self, id: str) -> bool:
+        """Return whether an ID is that of a registered service or of a caller, so that its items stay."""
+        return self.is_registered(id) or self.callers.has(id)
+
     @property
     def agent_tokens(self) -> set[str]:
         """
@@ -202,13 +211,13 @@ class ItemOwners(Service):
     def service_tokens(self) -> list[str]:
         """
         Return the tokens of the local services: the tokens with which they were registered, and the tokens that proxies
-        or applications have used to act for them.
+        or applications have used to act for them. Those of callers are included.
         """
-        return [value for key, value in self._current_index() if key == "token"]
+        return [value for key, value in self._current_index() if key == "token"] + [one.token for one in self.callers]
 
     def current_tokens(self) -> set[str]:
         """
-        Return the ACL tokens that the agent and its local services use now.
+        Return the ACL tokens that the agent, its local services and its callers use now.
 
         For each service, this includes the token that it was registered with and its proxy's token. It also includes
         the token that was most recently used to act for the service.
@@ -217,14 +226,15 @@ class ItemOwners(Service):
         for id, used in self._used.items():
             if self.is_registered(id):
                 current |= {next(reversed(used)), *filter(self._is_proxy_token, used)}
-        return current
+        return current | {caller.token for caller in self.callers}
 
     def service_names(self) -> set[str]:
         """
         Return the names of the services that are registered here, or that a local sidecar or terminating gateway
-        represents.
+        represents, and those of callers.
         """
-        return {value for key, value in self._current_index() if key in ("name", "link")}
+        names = {value for key, value in self._current_index() if key in ("name", "link")}
+        return names | {caller.name for caller in self.callers if caller.name}
 
     def of_token(self, token: str) -> set[str]:
         """Return the IDs of the local services that use a token."""

@@ -1,11 +1,13 @@
 """
 The responses of the agent cache that outlast a restart: which ones, when they are written, and when they may be used.
 
-Rule 1: the roots are stored, what registered services have read, and the last answers for DNS.
+Rule 1: the roots are stored, what registered services and callers have read, and the last answers for DNS.
 Rule 2: instances are written later. Everything else can deny, so it is written before it is applied.
 Rule 3: a response that is older than a stored one counts only if it is from the leader. So do the first
     intentions after a restart that has lost the stored ones, as on a full disk.
 Rule 4: a new response also deletes the older ones that other tokens got for the same request.
+
+L{KeptKeys} decides which responses with keys are stored, and writes them. They are loaded and deleted like the others.
 """
 
 from __future__ import annotations
@@ -22,6 +24,7 @@ from twisted.internet.task import deferLater
 from txconsul.agent.stored import response_format
 from txconsul.agent.stored.item_records import StoredItem
 from txconsul.agent.stored.items import StoredItems, secret_hash
+from txconsul.agent.stored.kept_keys import KEY_METHODS, KEYS, KeptKeys
 from txconsul.agent.stored.owners import ItemOwners
 from txconsul.agent.stored.response_format import index_of, item_key, method_of, value_of
 from txconsul.agent.stored.response_owners import ResponseKey, ResponseOwners
@@ -38,15 +41,17 @@ from txconsul.records.mesh.intentions import IntentionQueryRequest
 from txconsul.records.peering import Peering
 from txconsul.records.query import ReadRequest
 from txconsul.system.scheduling.time_slices import FairQueue, TimeSlicer
+from txconsul.system.throttled_log import ThrottledLog
 
 #: The most responses for DNS. Beyond that, the one that was requested longest ago is deleted.
 DNS_RESPONSES_MAX = 1000
-#: The most responses for a native service, which does not declare its upstreams. Each of these takes two. Further
-#: ones are only cached.
+#: The most responses for a native service or a caller, which do not declare their upstreams. Each of these takes two.
+#: Further ones are only cached.
 NATIVE_RESPONSES_MAX = 210
 
 #: The kinds of items: for the mesh, and for DNS.
 MESH, DNS = "response", "dns"
+_KINDS = (MESH, DNS, KEYS)
 #: The methods that return instances or datacenters, which change often and deny nothing.
 _INSTANCES = frozenset(
     method.name
@@ -67,6 +72,7 @@ class StoredResponses:
     """
     Stores responses of the agent cache in the data directory, and loads them when no server responds.
 
+    @ivar keys: the responses to reads of keys.
     @ivar on_dropped: called with a response's key when the agent must stop using that stored response.
     @ivar has_expired: returns whether a token is known to have expired.
     @ivar lacks_token: returns whether a token's own stored item is missing although it should exist. The token's expiry
@@ -83,12 +89,15 @@ class StoredResponses:
         *,
         has_expired: Callable[[str], bool],
         lacks_token: Callable[[str], bool],
+        keeps_keys: bool = True,
     ) -> None:
         """
         Subscribe to the changes of the stored items, and index the stored responses once they are loaded.
 
         @param uses_dns: whether DNS uses the cache at the start. If not, the responses stored for DNS are deleted.
+        @param keeps_keys: whether reads of keys are stored.
         """
+        self.keys = KeptKeys(items, services.callers, clock, is_enabled=keeps_keys)
         self.on_dropped: Callable[[ResponseKey], object] = lambda key: None
         self.has_expired = has_expired
         self.lacks_token = lacks_token
@@ -96,6 +105,7 @@ class StoredResponses:
         self._services = services
         self._datacenter = datacenter
         self._clock = clock
+        self._log = ThrottledLog(clock, "txconsul.cache")
         self._slices = TimeSlicer(clock)
         #: A gateway loads thousands of short responses. With one in each turn, a busy agent would need a minute.
         self._loads = FairQueue(clock)
@@ -112,7 +122,7 @@ class StoredResponses:
         self._trying_since: dict[str, float] = {}
         #: When the servers of this datacenter were last tried in vain for a token.
         self._tried_at = -inf
-        for kind in (MESH, DNS):
+        for kind in _KINDS:
             items.on_dropped(kind, self._on_item_dropped)
         items.listen_for_removals(self._on_services_removed)
         items.when_loaded().addCallback(lambda _: self._on_loaded(uses_dns))
@@ -141,7 +151,7 @@ class StoredResponses:
         @return: True if this need is new and the response is not on disk yet. The caller must then fetch the response
             again, so that it gets stored.
         """
-        if service_id in self._owners.of(key) or not self._services.is_registered(service_id):
+        if service_id in self._owners.of(key) or not self._services.is_owner(service_id):
             return False
         for lost in self._owners.add(service_id, key):
             self._set_owners(lost, without=service_id)
@@ -192,9 +202,17 @@ class StoredResponses:
         """
         is_needed = False
         for service_id in sorted(self._services.natives_of_token(key[2]) - self._owners.of(key)):
-            if self._owners.count(service_id, key[2]) < NATIVE_RESPONSES_MAX:
-                is_needed |= self.add_owner(service_id, key)
+            is_needed |= self.add_limited(service_id, key)
         return is_needed
+
+    def add_limited(self, owner: str, key: ResponseKey) -> bool:
+        """Call L{add_owner} for a native service or a caller, unless it has L{NATIVE_RESPONSES_MAX} responses."""
+        if self._owners.count(owner, key[2]) < NATIVE_RESPONSES_MAX:
+            return self.add_owner(owner, key)
+        if owner not in self._owners.of(key):
+            text = "A program in the mesh needs more than {limit} responses. The others are not stored for an outage"
+            self._log.warn("responses", text, limit=NATIVE_RESPONSES_MAX)
+        return False
 
     def _set_owners(self, key: ResponseKey, without: str = "") -> bool:
         """Update the owners of an item, and return whether it exists."""
@@ -214,10 +232,10 @@ class StoredResponses:
         connected yet.
         """
         owners = {*self._owners.of(key), *(item.owners if item else ())}
-        return set(filter(self._services.is_registered, owners))
+        return set(filter(self._services.is_owner, owners))
 
     def _on_services_removed(self) -> None:
-        self._owners.keep_only(self._services.is_registered)
+        self._owners.keep_only(self._services.is_owner)
         self._versions.keep_only(lambda name: self._items.get(MESH, name) is not None)
 
     # ---- writing ----
@@ -234,6 +252,8 @@ class StoredResponses:
         """
         if key[0] in _INSTANCES:
             return False
+        if key[0] in KEY_METHODS:
+            return self.keys.is_behind(key, index)
         if highest := self._versions.highest_index(item_key(key)):
             return index < highest
         # At the first response, no service may be recorded yet as needing it.
@@ -255,6 +275,8 @@ class StoredResponses:
         self._dropped.discard(key)
         name = item_key(key)
         self._in_use.pop(name, None)
+        if key[0] in KEY_METHODS:
+            return Deferred.fromCoroutine(self.keys.store(key, request, response))
         owners = self._owners_of(key, self._items.get(MESH, name))
         kinds = [MESH] if owners or is_roots else []
         if name in self._dns_items or (key in self._for_dns and _has_answer(response.value)):
@@ -302,16 +324,18 @@ class StoredResponses:
         return self.delete_token(key[2]) if is_token_gone and key[2] else self._delete([item_key(key)])
 
     def delete_token(self, secret: str) -> Deferred[None]:
-        """Delete all responses for a token that a server has refused."""
+        """Delete all responses for a token that a server has refused, and end its callers."""
+        if not secret:  # the roots have no token
+            return self._delete([])
+        self._services.callers.remove_token(secret)
         end = f" {secret_hash(secret)}"
-        names = self._items.keys(MESH) + self._items.keys(DNS) if secret else []  # the roots have no token
-        return self._delete([name for name in names if name.endswith(end)])
+        return self._delete([name for kind in _KINDS for name in self._items.keys(kind) if name.endswith(end)])
 
     def _delete(self, names: list[str]) -> Deferred[None]:
         for name in names:
             self._dns_items.pop(name, None)
             self._versions.discard(name)
-        return _when_all([self._items.delete(kind, name) for name in names for kind in (MESH, DNS)])
+        return _when_all([self._items.delete(kind, name) for name in names for kind in _KINDS])
 
     def on_failure(self, key: ResponseKey) -> bool:
         """
@@ -334,20 +358,27 @@ class StoredResponses:
         if not self._owners.of(key):
             self._set_outdated(item_key(key))
 
+    def on_added(self, key: ResponseKey) -> None:
+        """Record that the agent cache fetches the changes of a response from now on."""
+        if key[0] in KEY_METHODS:
+            self.keys.follow(key)
+
     def on_removed(self, key: ResponseKey) -> None:
         """
         Mark a stored response as outdated and unused, because the agent cache no longer fetches its changes from the
         servers.
         """
         name = item_key(key)
+        if key[0] in KEY_METHODS:
+            self.keys.unfollow(key)
         self._for_dns.discard(key)
         self._in_use.pop(name, None)
         self._set_outdated(name)
-        for kind in (MESH, DNS):
+        for kind in _KINDS:
             self._items.set_in_use(kind, name, False)
 
     def _set_outdated(self, name: str) -> None:
-        for kind in (MESH, DNS):
+        for kind in _KINDS:
             self._items.set_outdated(kind, name)
 
     # ---- reading ----
@@ -358,7 +389,7 @@ class StoredResponses:
         known to be invalid.
         """
         item = self._find(item_key(key)) if len(self._items) else None
-        if item is None or (item.kind == DNS and self.lacks_token(key[2])):
+        if item is None or (item.kind != MESH and self.lacks_token(key[2])):
             return False
         return not self.has_expired(key[2])
 
@@ -403,6 +434,8 @@ class StoredResponses:
         return response, self._items.age(item)
 
     def _find(self, name: str) -> StoredItem | None:
+        if method_of(name) in KEY_METHODS:
+            return self._items.get(KEYS, name)
         return self._items.get(MESH, name) or self._items.get(DNS, name)
 
     def _on_item_dropped(self, item: StoredItem) -> None:

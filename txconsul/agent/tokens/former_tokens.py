@@ -116,8 +116,10 @@ class FormerTokens:
             del self._deleted[next(iter(self._deleted))]
 
     def _is_held(self, secret: str) -> bool:
-        """Return whether a token is that of the agent, of a registration or of a proxy."""
+        """Return whether a token is that of the agent, of a registration, of a proxy or of a connected caller."""
         owners = self._owners
+        if any(caller.users for caller in owners.callers.of_token(secret)):
+            return True
         return secret in owners.agent_tokens or bool(owners.registered_with(secret) or self._proxies.proxies_of(secret))
 
     def _former_services(self, item: StoredItem) -> set[str]:

@@ -1,5 +1,5 @@
 """
-The stored permissions of the tokens that the agent and its services use, by a hash of the secret.
+The stored permissions of the tokens that the agent, its services and its callers use, by a hash of the secret.
 
 They continue the cache of L{RemoteTokenResolver<txconsul.agent.tokens.remote_token_resolver.RemoteTokenResolver>}
 after a restart, so they exist only if C{acl.down_policy} extends that cache.
@@ -191,13 +191,14 @@ class StoredTokens:
 
     def _owners_of(self, secret: str, item: StoredItem | None) -> set[str] | None:
         """
-        The services that need a token: empty for the agent, None if it is not to be stored. Those of its item still
-        count, since their proxies may not have connected since the restart.
+        The services and callers that need a token: empty for the agent, None if it is not to be stored. Those of its
+        item still count, since their proxies may not have connected since the restart.
         """
         if secret in self._owners.agent_tokens:
             return set()
         earlier = set() if item is None else set(item.owners)
-        return self._owners.of_token(secret) | set(filter(self._owners.is_registered, earlier)) or earlier or None
+        present = self._owners.of_token(secret) | {caller.id for caller in self._owners.callers.of_token(secret)}
+        return present | set(filter(self._owners.is_owner, earlier)) or earlier or None
 
     def _store_cached(self) -> Steps[None]:
         """Store the cached tokens that have got an owner after they were resolved, such as a registration's token."""
@@ -227,8 +228,9 @@ class StoredTokens:
         counts: dict[str, int] = {}
         for item in sorted(self._stored.items(TOKEN_KIND), key=lambda item: -item.put_at):
             if item.owners and item.key not in in_use:
-                counts.update({id: counts.get(id, 0) + 1 for id in item.owners})
-                if all(counts[id] > TOKENS_MAX for id in item.owners):
+                ids = [*filter(self._owners.is_owner, item.owners)] or item.owners  # a caller may have ended
+                counts.update({id: counts.get(id, 0) + 1 for id in ids})
+                if all(counts[id] > TOKENS_MAX for id in ids):
                     self._stored.delete(TOKEN_KIND, item.key)
 
     def _delete_replaced(self) -> None:

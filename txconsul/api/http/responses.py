@@ -98,7 +98,8 @@ def filtered_head(result: AgentResponse) -> bytes:
 
 def cache_head(cached: CacheStatus) -> bytes:
     """The header lines of a response from the agent cache."""
-    return b"X-Cache: HIT\r\nAge: %.0f\r\n" % cached.age if cached.hit else b"X-Cache: MISS\r\n"
+    head = b"X-Cache: HIT\r\nAge: %.0f\r\n" % cached.age if cached.hit else b"X-Cache: MISS\r\n"
+    return head + b"X-Consul-Kept: true\r\n" if cached.is_kept else head
 
 
 def consistency_head(options: QueryOptions, result: ReadResponse[object]) -> bytes:

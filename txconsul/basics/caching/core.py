@@ -228,6 +228,12 @@ class Cache:
             entry.is_current, entry.is_settling, entry.held_until = False, True, 0.0
             self._schedule_fetch(entry, now, now)
 
+    def doubt(self, entry: CacheEntry, since: float, now: float) -> None:
+        """Let a response age until a new fetch succeeds, because its source has not responded to another request."""
+        if entry.lost_at is None:
+            entry.lost_at = since
+            self.refetch(entry, now)
+
     def retry_now(self, now: float) -> None:
         """End the pauses of the entries whose last fetch has failed."""
         for entry in self._entries.values():

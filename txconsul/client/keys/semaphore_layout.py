@@ -16,10 +16,9 @@ from typing import NamedTuple
 
 from txconsul.client.errors import LockConflict
 from txconsul.client.keys.entries import Entry
+from txconsul.records.kv.lock_flags import SEMAPHORE_FLAGS
 
 LOCK_NAME = ".lock"
-#: The C{Flags} that mark a key as part of a semaphore.
-SEMAPHORE_FLAGS = 0xE0F69A2BAA414DE0
 
 
 def command_key(prefix: str) -> str:

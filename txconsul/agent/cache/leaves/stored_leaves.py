@@ -1,4 +1,4 @@
-"""The stored leaf certificates of the agent's services and gateways, with their keys. Each is for one token."""
+"""The stored leaf certificates of services, gateways and callers, with their keys. Each is for one token."""
 
 from __future__ import annotations
 
@@ -93,7 +93,7 @@ class StoredLeaves:
 
     def save(self, subject: Subject, issued: IssuedCert, signer: str, *, is_new: bool, was_stored: bool) -> bool:
         """
-        Store a certificate with the permissions of its token, if a local service needs it.
+        Store a certificate with the permissions of its token, if a local service or a caller needs it.
 
         @param is_new: a server has just signed it. Otherwise it may have got an owner, or its root has become known.
         @param was_stored: it was stored earlier. Its deletion, for its age or a deleted token, is not undone.
@@ -106,7 +106,7 @@ class StoredLeaves:
         item = self._stored.get(_KIND, key)
         if item is None and was_stored and not is_new and not self._is_current(subject.token):
             return False
-        earlier_owners = set() if item is None else set(filter(self._owners.is_registered, item.owners))
+        earlier_owners = set() if item is None else set(filter(self._owners.is_owner, item.owners))
         owners |= earlier_owners  # a gateway may not have connected since the restart
         if not is_new:
             self._stored.set_owners(_KIND, key, owners)
@@ -161,14 +161,15 @@ class StoredLeaves:
             return None
 
     def _owners_of(self, subject: Subject) -> set[str]:
-        """Return the IDs of the local services that need a certificate, including gateways that use its token."""
+        """Return the IDs of the services and callers that need a certificate, including gateways that use its token."""
         owners = self._owners
         if subject.is_mesh_gateway:
             return owners.of_kind("mesh-gateway")
         gateways = owners.of_link(subject.service)
         if gateways and subject.token not in owners.agent_tokens:
             gateways &= owners.of_token(subject.token)
-        return owners.of_name(subject.service) | gateways
+        callers = () if subject.names else owners.callers.of_token(subject.token)
+        return owners.of_name(subject.service) | gateways | {one.id for one in callers if one.name == subject.service}
 
 
 def _key_of(subject: Subject) -> str:

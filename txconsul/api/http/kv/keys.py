@@ -16,6 +16,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from operator import methodcaller
+from typing import Any
 from urllib.parse import urlencode
 
 from msgspec import Struct
@@ -87,6 +88,26 @@ def _serve_get(api: API, call: RouteCall, request: Request) -> object:
     if call.control:
         check_cache_control(call)
     return api.door.call(kv.get.name, call.prepared, call.context)
+
+
+def _of_kept(api: API, target: RequestTarget, key: bytes) -> KeyRequest:
+    """Return the request record for C{?kept}, which reads a key or a prefix through the agent's cache."""
+    _refuse_conflict(target, "kept", "consistent", "keys", "leader", "max_stale")
+    request = (_of_prefix if target.has("recurse") else _of_key)(api, target, key)
+    return replace(request, options=replace(request.options, use_cache=True, allow_stale=True, filter=""))
+
+
+def _serve_kept(api: API, call: RouteCall, request: Request) -> object:
+    """Read a key or a prefix from the agent's cache, which stores the response for an outage."""
+    method = kv.list_ if call.target.has("recurse") else kv.get
+    return api.cache.call(method.name, prepared_record(api, call, request), call.context)
+
+
+def _render_kept(api: API, call: RouteCall, result: ReadResponse[Any]) -> HTTPResponse:
+    """Render the response for C{?kept} like that of the same read without it."""
+    if call.target.has("recurse"):
+        return _render_entries(api, call, result)
+    return (_render_raw if call.target.has("raw") else _render_entry)(api, call, result)
 
 
 def _render_entry(api: API, call: RouteCall, result: ReadResponse[DirEntry | None]) -> HTTPResponse:
@@ -269,6 +290,7 @@ _GET = Action(
     render=_render_entry,
     rename=_rename_key,
     variants=(
+        ("kept", Action(_serve_kept, _of_kept, render=_render_kept)),
         ("keys", calls(kv.list_keys, prepared_record, _render_keys, _of_key_list)),
         ("recurse", calls(kv.list_, prepared_record, _render_entries, _of_prefix)),
         ("raw", Action(_serve_get, _of_key, render=_render_raw, rename=_rename_key)),

@@ -24,6 +24,7 @@ from msgspec.structs import replace
 
 from txconsul.api.methods.mixed_servers import check_deleted_prefix
 from txconsul.api.methods.unapplied_writes import may_begin_lock_delay
+from txconsul.basics.caching.entry import CachedType
 from txconsul.basics.steps import Steps
 from txconsul.door import long_reads
 from txconsul.door.authorizer import Authorizer
@@ -62,9 +63,13 @@ _READ_VERBS = frozenset({"get", "get-tree", "get-or-empty"})
 _CHECK_VERBS = frozenset({"check-index", "check-session", "check-not-exists"})
 #: Consul's servers would keep expired keys.
 EXPIRY_CONDITION = "Keys can expire only while all servers of the datacenter run txconsul"
+#: Only reads with C{?kept} use the agent cache.
+_KEPT = CachedType("kept-keys")
 
 
-@read("KVS.Get", KeyRequest, lambda request: (kv_key(request.key),), absent=lambda entry: entry is None)
+@read(
+    "KVS.Get", KeyRequest, lambda request: (kv_key(request.key),), absent=lambda entry: entry is None, cached_as=_KEPT
+)
 def get(store: Store, request: KeyRequest, authorizer: Authorizer) -> tuple[int, DirEntry | None]:
     """Return the index and the entry of one key. The entry is None if the key does not exist."""
     authorizer.require("read", "key", request.key)
@@ -87,6 +92,7 @@ def empty_prefix_keys(store: Store, prefix: bytes) -> Iterable[Key]:
     lambda request: (kv_prefix(request.key),),
     watch_state=lambda store, request: empty_prefix_keys(store, request.key),
     reply=Rows("Entries", DirEntry),
+    cached_as=_KEPT,
     fails_unchecked=True,
 )
 def list_(store: Store, request: KeyRequest, authorizer: Authorizer) -> long_reads.Rows[Entries]:

@@ -19,9 +19,9 @@ from txconsul.cli.command_call import Call, failing
 from txconsul.cli.commands.progress import ProgressLines
 from txconsul.cli.go_error_messages import go_quoted
 from txconsul.cli.kv_requests import TRANSACTION_BYTES_MAX, KeyTransaction, key_operation
-from txconsul.client.keys.semaphore_layout import SEMAPHORE_FLAGS
 from txconsul.language.duration import MILLISECOND
 from txconsul.records.kv.keys import DirEntry
+from txconsul.records.kv.lock_flags import SEMAPHORE_FLAGS
 
 #: How the error with status 500 begins if a key expires, and a server of the datacenter runs Consul.
 _NO_EXPIRY = "Keys can expire only while"
