@@ -28,7 +28,9 @@ from simulation.outages.datacenter import (
     choose,
 )
 from simulation.outages.machine import SimulatedMachine
+from simulation.outages.programs import FOLDER, KEYS, PROGRAMS, Read, SimulatedPrograms, reads_of
 from txconsul.agent.cache.leaves.leaf_certificates import IN_USE_SECONDS
+from txconsul.agent.stored import cleanup
 from txconsul.net.http_client.http1 import Response
 from txconsul.testing.memory_agent import MemoryAgent
 
@@ -58,6 +60,10 @@ STEPS = (-24 * HOUR, -20.0, 600.0, 3 * HOUR, 30 * HOUR, 80 * HOUR, 80 * HOUR)
 SWITCHED_OFF_SHARE = 0.1
 #: The share of worlds whose agent at last keeps running during an outage, and the weights of that outage.
 RUNNING_SHARE, RUNNING_OUTAGES = 0.5, {"down": 1.0, "silent": 1.0}
+#: The share of worlds with a round for unregistered programs. In it, the shares of restarts while the servers work,
+#: and of power failures as soon as a program sees a deletion; and the weights of its outage.
+PROGRAMS_SHARE, UPGRADE_SHARE, SEEN_SHARE = 0.5, 0.6, 0.3
+PROGRAM_OUTAGES = {"down": 1.0, "silent": 1.0, "leaderless": 1.0}
 #: How long an application waits for its agent during an outage.
 PATIENT_SECONDS = 120.0
 #: Stored data must be in use so long after the start: two seconds for the servers, and some for Envoy to connect.
@@ -94,6 +100,7 @@ class OutagesWorld:
         self._rng = Random(f"outages {seed}")
         self._keys_rng = Random(f"keys of outages {seed}")
         self._running_rng = Random(f"running in outages {seed}")
+        self._programs_rng = Random(f"programs in outages {seed}")
         self.seed = seed
         self.transcript = Transcript()
         self.histories_checked = 0
@@ -139,6 +146,8 @@ class OutagesWorld:
             self._round()
         if self._dc.generation > 1:
             self._round("down")
+        if self._dc.max_age > HOUR and self._programs_rng.random() < PROGRAMS_SHARE:
+            self._round_with_programs()
         if self._rng.random() < SWITCHED_OFF_SHARE:
             self._switch_off()
         if self._dc.has_acls and self._dc.extends_tokens and self._running_rng.random() < RUNNING_SHARE:
@@ -497,6 +506,60 @@ class OutagesWorld:
         dc.set_signing(works=True)
         self._is_stored = False
         self._catch_up(SIGNING_SECONDS)
+
+    # ---- unregistered programs ----
+
+    def _round_with_programs(self) -> None:
+        """Keys and a token are deleted, perhaps around a restart of the agent. Then it reboots in an outage."""
+        dc, rng = self._dc, self._programs_rng
+        programs = SimulatedPrograms(dc, self.machine, rng, self._trace)
+        self._advance(1.0)
+        self._run_programs(programs, PROGRAMS)
+        since = self.clock.now
+        self._run_programs(programs, [rng.choice(PROGRAMS)])
+        written = sorted(programs.caller_files().intersection(name for at, name in dc.disk.writes if at > since))
+        self._require("writes_are_rare", not written, f"a program's later run writes {written}")
+        programs.delete_key()
+        covered = [*PROGRAMS]
+        if rng.random() < UPGRADE_SHARE:
+            self._end_agent(choose(rng, RESTARTS))
+            self._start_agent()
+            self._catch_up(RETURN_SECONDS)
+            covered = rng.sample(PROGRAMS, rng.choice((1, 2)))
+            self._run_programs(programs, covered)
+        programs.delete_token()
+        programs.delete_key()
+        self._advance(max(cleanup.RETURN_SECONDS, dc.token_ttl) + RETURN_SECONDS)
+        programs.learn_all()
+        covered = [name for name in covered if name not in programs.deleted]
+        if covered and rng.random() < SEEN_SHARE:
+            self._fail_at_deletion(programs, rng.choice(covered))
+        outage = choose(rng, PROGRAM_OUTAGES)
+        self._begin_outage("down" if outage == "leaderless" and self.size == 1 else outage)
+        if dc.client.is_up:
+            self._end_agent(choose(rng, RESTARTS))
+        self.machine.is_restarted = self.machine.last_contact is not None
+        self._start_agent()
+        self._advance(rng.choice((0.5, cleanup.RETURN_SECONDS + 5)))
+        for read in [read for name in rng.sample(PROGRAMS, len(PROGRAMS)) for read in reads_of(name)]:
+            keys = programs.read(read)
+            if read.program in covered and dc.extends_tokens:
+                is_whole = keys is not None and (read.target != FOLDER or keys >= {*KEYS} - programs.deleted)
+                self._require("stored_data_is_used", is_whole, f"{read} gives {keys}")
+        self._end_outage(dc.change_instances)
+
+    def _run_programs(self, programs: SimulatedPrograms, names: Iterable[str]) -> None:
+        for name in names:
+            programs.run(name)
+        self._advance(WRITTEN_SECONDS)
+
+    def _fail_at_deletion(self, programs: SimulatedPrograms, name: str) -> None:
+        """Delete a key, and cut the machine's power at the moment at which a program sees that."""
+        key, deadline = programs.delete_key(), self.clock.now + RETURN_SECONDS
+        read = Read(name, self._programs_rng.choice((FOLDER, f"/v1/kv/{key}?kept")))
+        while (keys := programs.read(read)) is None or key in keys:
+            self._require("agents_catch_up", self.clock.now < deadline, f"{read} does not show the deletion")
+        self._end_agent("power_failure")
 
     # ---- restarts ----
 

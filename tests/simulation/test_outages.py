@@ -14,9 +14,11 @@ from txconsul.agent.cache.leaves import leaf_certificates
 from txconsul.agent.cache.leaves.trusted_keys import TrustedKeys
 from txconsul.agent.mesh import blocking_watch
 from txconsul.agent.stored import files, items, lazy_writes, write_queue
+from txconsul.agent.stored.callers import Callers
 from txconsul.agent.stored.files import CacheDirectory
 from txconsul.agent.stored.item_records import ClusterMarks
 from txconsul.agent.stored.items import StoredItems
+from txconsul.agent.stored.kept_keys import KeptKeys
 from txconsul.agent.stored.write_queue import StoredFileQueue
 from txconsul.agent.tokens.remote_token_resolver import RemoteTokenResolver
 from txconsul.basics.backoff import Backoff
@@ -38,7 +40,7 @@ PLAIN = {
     "max_age": 72 * datacenter.HOUR,
 }
 NO_FAULTS = dict.fromkeys(
-    ("RUNNING_SHARE", "SUDDEN_SHARE", "DAMAGE_SHARE", "STEP_SHARE", "LASTING_SHARE", "SWITCHED_OFF_SHARE"), 0
+    (f"{name}_SHARE" for name in ("RUNNING", "PROGRAMS", "SUDDEN", "DAMAGE", "STEP", "LASTING", "SWITCHED_OFF")), 0
 )
 
 
@@ -95,6 +97,11 @@ class OutagesTests(SynchronousTestCase):
         with only(RUNNING_SHARE=1, SWITCHED_OFF_SHARE=1):
             self.assertHolds([1, 2])
 
+    def test_programs(self) -> None:
+        """No rule is violated if keys and a caller's token are deleted after a restart, and before a reboot."""
+        with only(PROGRAMS_SHARE=1, UPGRADE_SHARE=1, SEEN_SHARE=1):
+            self.assertHolds([1])
+
     def test_newRoot(self) -> None:
         """No rule is violated if the servers go down before the certificates of an old root are renewed."""
         with only(key="root", KEY_CHANGE_SECONDS=[2.0]):
@@ -132,6 +139,26 @@ class MistakeTests(PlantedErrorCase):
         write_now = StoredFileQueue.write_now
         self.patch(StoredFileQueue, "write_now", lambda queue, *names: write_now(queue, *names) and succeed(None))
         self.assertFinds("denials_are_kept", SUDDEN_SHARE=1)
+
+    @planted_error
+    def test_earlierCallersStay(self) -> None:
+        """The simulation reports a violation of C{deletions_are_kept} if callers of an earlier run never end."""
+        self.patch(Callers, "remove", lambda callers, ids: None)
+        self.assertFinds("deletions_are_kept", PROGRAMS_SHARE=1, UPGRADE_SHARE=1)
+
+    @planted_error
+    def test_unfollowedKeysStay(self) -> None:
+        """The simulation reports a violation of C{deletions_are_kept} if keys stay that the agent does not follow."""
+        self.patch(KeptKeys, "delete_unfollowed", lambda keys: None)
+        self.patch(Callers, "remove", lambda callers, ids: None)
+        self.assertFinds("deletions_are_kept", PROGRAMS_SHARE=1, UPGRADE_SHARE=1, settings={"acls": False})
+
+    @planted_error
+    def test_deletionSeenBeforeStored(self) -> None:
+        """The simulation reports a violation of C{deletions_are_kept} if kept keys do not wait for the disk."""
+        put = KeptKeys._put
+        self.patch(KeptKeys, "_put", lambda *arguments: put(*arguments) and succeed(None))
+        self.assertFinds("deletions_are_kept", PROGRAMS_SHARE=1, UPGRADE_SHARE=0, SEEN_SHARE=1)
 
     @planted_error
     def test_noSync(self) -> None:
