@@ -1,10 +1,12 @@
 """An agent of dc1 decides in which datacenter a token is cloned or deleted, by the responses of the servers."""
 
+from functools import partial
 from types import SimpleNamespace
 
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.api.http.acl import token_datacenters
+from txconsul.api.methods.acl.check_and_set import ACLObjectChanged
 from txconsul.door.token_resolver import ACLNotFound
 from txconsul.errors import NoLeader, NoPathToDatacenter, PermissionDenied
 from txconsul.records.acl.objects import ACLToken
@@ -80,6 +82,12 @@ class DeletionTests(_ServersTestCase):
         "not found".
         """
         self.failureResultOf(self.delete(read_dc1=found(LOCAL), delete_dc1=NoLeader()), NoLeader)
+
+    def test_condition(self):
+        """A deletion with a condition is not tried in a second datacenter, where the index means something else."""
+        responses = {"read_dc1": found(LOCAL), "delete_dc2": ACLObjectChanged(), "delete_dc1": "id"}
+        deletion = self.start(partial(token_datacenters.delete, cas=7), "id", "dc2", responses)
+        self.failureResultOf(deletion, ACLObjectChanged)
 
     def test_onlyHere(self):
         """

@@ -61,7 +61,7 @@ async def wait_and_require_unchanged(cas: int | None, find: FindObject, id: str,
     @raise NoLeader: this server has lost its leadership meanwhile, and its state may be old.
     """
     deadline = server.clock.seconds() + server.hold_timeout
-    while cas is not None:
+    while True:
         if not server.status.is_leader:
             raise NoLeader()
         try:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from abc import abstractmethod
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
 from txconsul.cli.api_client import RequestBody
@@ -16,7 +16,7 @@ from txconsul.records.codec.apipath import api_path
 
 
 def write_if_unchanged(
-    datacenter: DatacenterClient, method: str, path: str, stored: dict[str, Any] | None, body: RequestBody = None
+    datacenter: DatacenterClient, method: str, path: str, stored: Mapping[str, Any] | None, body: RequestBody = None
 ) -> Any:
     """
     Write or delete an ACL object by check-and-set, and return the response's JSON.

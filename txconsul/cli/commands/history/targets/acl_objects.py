@@ -172,7 +172,7 @@ class _RoleTarget(_LinkHolder, _LinkedTarget):
 class _TokenTarget(_LinkHolder):
     def read(self) -> Content | None:
         try:
-            is_local = (self.row["After"] or self.row["Before"]).get("Local")
+            is_local = (self.row["After"] or self.row["Before"] or {}).get("Local")
             return super().read() if is_local else self._read_at_primary()
         except StatusError as error:
             if is_missing_token(error):
