@@ -56,6 +56,14 @@ class ReportTests(ProgramsTestCase):
         page = self.page("api")
         self.assertEqual(([one["Source"] for one in page["Calls"]], page["Destinations"][0]["Gaps"]), (["web"], []))
 
+    def test_backlog(self):
+        """Callers that do not fit into one report follow at once, also while their connections stay open."""
+        self.patch(call_counter, "REPORT_CALLS_MAX", 1)
+        self.serve()
+        self.call(), self.call(self.endpoint(source="shop"))
+        self.cluster.advance(2)
+        self.assertEqual([one["Source"] for one in self.page()["Calls"]], ["shop", "web"])
+
     def test_noRoom(self):
         """A caller for which the program has no room makes the instance a gap."""
         self.patch(call_counter, "WAITING_MAX", 0)

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 from contextlib import suppress
-from itertools import islice
 from threading import Lock
 
 from txconsul.basics.backoff import Backoff
@@ -13,11 +12,13 @@ from txconsul.client.errors import ClientError
 from txconsul.client.runtime.tasks import Future, Task
 from txconsul.connect.ca.spiffe import ServiceID
 from txconsul.records.codec.json import encode
-from txconsul.records.mesh.call_constants import CALLS_MAX, REPORT_PATH, SEEN_SECONDS
+from txconsul.records.mesh.call_constants import REPORT_PATH, SEEN_SECONDS, URI_CHARACTERS_MAX
 from txconsul.records.mesh.calls import ProgramCall, ProgramCallsRequest
 
 #: The most callers that wait for the agent.
 WAITING_MAX = 5000
+#: The most calls in a report, and the most bytes of them. Every agent takes so many, also one of 0.17.
+REPORT_CALLS_MAX, REPORT_BYTES_MAX = 600, 100_000
 #: Seconds for which new callers are gathered.
 GATHER_SECONDS = 0.5
 #: The pauses while the agent is away, or does not know the instance yet.
@@ -45,6 +46,8 @@ class CallCounter:
         #: The callers in the last report, which are no news.
         self._reported: Collection[_Key] = ()
         self._losses = 0
+        #: Whether some callers did not fit into that report.
+        self._is_behind = False
         self._task: Task[None] | None = None
         self._news: Future[None] | None = None
 
@@ -91,24 +94,21 @@ class CallCounter:
             await runtime.sleep(_RETRY.pause(failures))
             self._news = Future(runtime)
             failures = 0 if await self._report() else failures + 1
-            if not failures and len(self._reported) < CALLS_MAX:
+            if not (failures or self._is_behind):
                 with suppress(TimeoutError), runtime.timeout(SEEN_SECONDS - GATHER_SECONDS):
                     await self._news
 
     async def _report(self) -> bool:
         """Send a report, and return whether the agent has taken it."""
-        is_behind = len(self._reported) == CALLS_MAX
-        open_callers = () if is_behind else {*self.open.copy().values()}
+        open_callers = () if self._is_behind else {*self.open.copy().values()}
         with self._lock:
             for caller in open_callers:
                 self._counts.setdefault((caller, True), 0)
-            counts, losses = dict(islice(self._counts.items(), CALLS_MAX)), self._losses
-        calls = [
-            ProgramCall(caller_uri=str(id), allowed=allowed, count=count) for (id, allowed), count in counts.items()
-        ]
+            waiting, losses = self._counts.copy(), self._losses
+        calls = _first_calls(waiting.items())
         body = encode(
             ProgramCallsRequest(
-                service=self._service, id=self._id, port=self._port, calls=tuple(calls), lost=losses > 0
+                service=self._service, id=self._id, port=self._port, calls=tuple(calls.values()), lost=losses > 0
             )
         )
         try:
@@ -120,8 +120,24 @@ class CallCounter:
         if not response.body.startswith(b"true"):
             return False
         with self._lock:
-            self._losses, self._reported = self._losses - losses, counts
-            for key, count in counts.items():
-                if rest := self._counts.pop(key) - count:
+            self._losses -= losses
+            self._reported = calls
+            self._is_behind = len(calls) < len(waiting)
+            for key, call in calls.items():
+                if rest := self._counts.pop(key) - call.count:
                     self._counts[key] = rest
         return True
+
+
+def _first_calls(counts: Iterable[tuple[_Key, int]]) -> dict[_Key, ProgramCall]:
+    """Return the calls that fit into one report."""
+    calls: dict[_Key, ProgramCall] = {}
+    size = 0
+    for (id, is_allowed), count in counts:
+        # The agent counts an ID that is too long as a lost call, and needs no more of it.
+        call = ProgramCall(caller_uri=str(id)[: URI_CHARACTERS_MAX + 1], allowed=is_allowed, count=count)
+        size += len(encode(call))
+        if len(calls) == REPORT_CALLS_MAX or size > REPORT_BYTES_MAX:
+            break
+        calls[id, is_allowed] = call
+    return calls
