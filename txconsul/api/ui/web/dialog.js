@@ -9,8 +9,9 @@ let showQuestion = () => {};
 let showNote = () => {};
 
 // Ask before something is done that cannot be undone. Resolves to true if the user agrees.
-export const askToConfirm = (title, text, action) =>
-  new Promise((answer) => (hasLeftPage() ? answer(false) : showQuestion({ title, text, action, answer })));
+// details: elements below the text.
+export const askToConfirm = (title, text, action, details) =>
+  new Promise((answer) => (hasLeftPage() ? answer(false) : showQuestion({ title, text, details, action, answer })));
 
 export const notify = (text, kind = "passing") => showNote({ text, kind });
 
@@ -43,14 +44,14 @@ export function Modal({ onClose, children, label, isLogin }) {
     ${!isLogin && html`<${TokenIsGone} />`}${children}</dialog>`;
 }
 
-function Question({ title, text, action, end }) {
+function Question({ title, text, details, action, end }) {
   const submit = (event) => {
     event.preventDefault();
     end(true);
   };
   return html`<${Modal} label=${title} onClose=${() => end(false)}>
     <form method="post" onSubmit=${submit}>
-    <h2>${title}</h2>${text && html`<p>${text}</p>`}
+    <h2>${title}</h2>${text && html`<p>${text}</p>`}${details}
     <div class="actions"><button type="button" onClick=${() => end(false)}>Cancel</button>
       <button class="danger strong">${action}</button></div></form><//>`;
 }

@@ -123,7 +123,7 @@ export function Diff({ before, after, label = "Changes" }) {
     ${before !== after && html`<${Table} runs=${runs} label=${label} />`}</div>`;
 }
 
-function Review({ title, text, before, after, label, action = "Save", save, end }) {
+function Review({ title, text, details, before, after, label, action = "Save", save, end }) {
   const [state, setState] = useState({});
   const submit = async (event) => {
     event.preventDefault();
@@ -139,7 +139,7 @@ function Review({ title, text, before, after, label, action = "Save", save, end 
   const cancel = () => state.busy || end(false);
   return html`<${Modal} label=${title} onClose=${() => end(false)}>
     <form class="review" method="post" onSubmit=${submit} onKeyDown=${(event) => state.busy && event.preventDefault()}>
-    <h2>${title}</h2>${text && html`<p>${text}</p>`}
+    <h2>${title}</h2>${text && html`<p>${text}</p>`}${details}
     ${before !== undefined && html`<${Diff} before=${before} after=${after} label=${label} />`}
     ${state.problem && html`<p class="problem" role="alert">${state.problem}</p>`}
     <div class="actions"><button type="button" aria-disabled=${state.busy} onClick=${cancel}>Cancel</button>
@@ -147,8 +147,8 @@ function Review({ title, text, before, after, label, action = "Save", save, end 
 }
 
 // Show a difference, and save if the user agrees. Resolves to true if it was saved.
-// question: {title, text, before, after, label, action, save}. save is asynchronous. What it throws is shown in the
-// dialog, which stays open. If it returns false, as after a conflict that the page shows, the dialog closes.
+// question: {title, text, details, before, after, label, action, save}. save is asynchronous. What it throws is shown
+// in the dialog, which stays open. If it returns false, as after a conflict that the page shows, the dialog closes.
 export function reviewThenSave(question) {
   if (hasLeftPage()) return Promise.resolve(false);
   const place = document.body.appendChild(document.createElement("div"));

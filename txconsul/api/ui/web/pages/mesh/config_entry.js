@@ -11,7 +11,7 @@ import { KINDS, RESOURCES, nameOfEntry, permissionsToWrite } from "./entry_kinds
 import { Conflict, changeEntry, entryPath, readEntry, textOf, validate, validateDeletion } from "./entry_requests.js";
 import { parseExactly } from "./exact_json.js";
 import { converted, hasLegacy } from "./intention_requests.js";
-import { rehearseEntry } from "./observed.js";
+import { rehearseEntry } from "./rehearsal.js";
 import { Empty, Heading, Loaded } from "../../parts.js";
 import { Missing, useAnyWrite, usePermissions } from "../../data/permission_checks.js";
 import { address, go, setQuery, useRoute } from "../../router.js";
@@ -38,6 +38,7 @@ const withKey = (text, entry) =>
   keyOf(entry) ? text.replace(`"${HIDDEN}"`, () => JSON.stringify(keyOf(entry))) : text;
 const identityOf = (entry) => `${entry.Kind} ${nameOfEntry(entry).toLowerCase()}`;
 const exampleOf = (kind) => textOf({ Kind: kind, ...KINDS.get(kind).example });
+const callersOf = async (dc, kind, entry) => kind === "service-intentions" && (await rehearseEntry(dc, entry)).details;
 
 // Show what would change, and write it if the user agrees. Resolves to the entry, or to null if the user cancels.
 // seen: {identity, text}, the entry that the user has seen; any other must not exist. Throws a Conflict.
@@ -63,13 +64,13 @@ async function reviewAndWrite(dc, text, seen) {
   const notes = [
     !isSame && seen.text && "The kind or the name differs: this is a new entry, and the one that you opened stays.",
     hasLegacy(stored) && CONVERTS,
-    kind === "service-intentions" && (await rehearseEntry(dc, entry)).text,
     await warningForSet(dc, kind, stored || { Name: name }),
     primary !== dc && `It is written in the primary datacenter, ${primary}, and copied to the others.`,
   ];
   const saved = await reviewThenSave({
     title: `${stored ? "Change" : "Create"} ${kind} ${name}?`,
     text: notes.filter(Boolean).join(" "),
+    details: await callersOf(dc, kind, entry),
     before: hasLegacy(stored) ? textOf(stored) : shownText(stored),
     after: shownText(entry, keyOf(entry) === keyOf(stored) ? HIDDEN : "(hidden: a new key)"),
     label: "As it will be stored",
@@ -85,9 +86,9 @@ async function deleteEntry(dc, entry, seenText) {
   const { primary } = await validateDeletion(dc, kind, entry.Name);
   const users = KINDS.get(kind)?.resource === "operator" ? "The servers" : "Proxies and gateways";
   const jwt = kind === "service-intentions" && seenText.includes('"JWT": {') ? "Its JWT requirements end too. " : "";
-  const callers = kind === "service-intentions" ? `${(await rehearseEntry(dc, { Name: entry.Name })).text} ` : "";
-  const text = `${jwt}${users} in all datacenters follow at once. ${callers}${await warningForSet(dc, kind, entry)}`;
-  if (!(await askToConfirm(`Delete ${kind} ${name}?`, text, "Delete"))) return false;
+  const callers = await callersOf(dc, kind, { Name: entry.Name });
+  const text = `${jwt}${users} in all datacenters follow at once. ${await warningForSet(dc, kind, entry)}`;
+  if (!(await askToConfirm(`Delete ${kind} ${name}?`, text, "Delete", callers))) return false;
   await changeEntry(primary, kind, name, (now) => {
     if (now && shownText(now) !== seenText) throw new Conflict(now);
     return null;
