@@ -36,4 +36,7 @@ class ForgettingTests(ObservingCase):
         self.cluster["server1"].kill()
         self.cluster["server1"].start()
         self.cluster.advance(20)
-        self.assertEqual((self.forget("dc2").status, self.states()), (0, ["dc1"]))
+        rehearsal = "intention", "observed", "-default-policy=deny"
+        self.assertIn("datacenter forget dc2", self.command(*rehearsal, at="server1").err)
+        self.assertEqual(self.forget("dc2").status, 0)
+        self.assertNotIn("dc2", self.command(*rehearsal, at="server1").err)

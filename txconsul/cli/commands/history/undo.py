@@ -6,6 +6,7 @@ import re
 
 from txconsul.cli.api_client import APIClient, ApiError, StatusError
 from txconsul.cli.command_call import Call, Failed, command, failing
+from txconsul.cli.commands.calls.period import SINCE_FLAG, check_since
 from txconsul.cli.commands.history.undo_keys import is_bookkeeping, undo_keys
 from txconsul.cli.commands.history.undo_objects import undo_object
 from txconsul.cli.commands.history.undo_outcomes import NOT_UNDONE, ChangedSince, cannot_undo
@@ -15,7 +16,7 @@ from txconsul.language.go.flags import BOOL, Flag
 from txconsul.records.history import INVITATION, KEY
 
 
-@command(Flag("dry-run", BOOL, "Only show what would be written."), *HTTP_WRITE_FLAGS, arguments=1)
+@command(Flag("dry-run", BOOL, "Only show what would be written."), SINCE_FLAG, *HTTP_WRITE_FLAGS, arguments=1)
 def run(call: Call) -> int:
     """
     Usage: txconsul undo [options] INDEX
@@ -30,6 +31,7 @@ def run(call: Call) -> int:
       The exit status is 2 if the object has changed since, and 1 after an error or
       a refusal. A dry run has the same status.
     """
+    check_since(call)
     if not call.rest or not re.fullmatch("0*[1-9][0-9]{0,18}", call.rest[0]):
         raise Failed('Error! Expected the index of a change, as "txconsul history" lists it')
     client, index = call.client(), int(call.rest[0])

@@ -56,8 +56,8 @@ def undo_object(call: Call, client: APIClient, row: Row) -> bool:
     intentions = [wanted or {"Name": target.id}] if kind == INTENTIONS else []
     if call.flags["dry-run"]:
         target.validate(wanted)
-        if intentions:
-            print_with_changes(call, client, read_rehearsal(client, intentions))
+        others = [f"{kind}/{target.id}"] if kind not in _TARGETS else []
+        print_with_changes(call, client, read_rehearsal(call, client, intentions, others))
         return True
     with warning_of_callers(call, intentions):
         if not target.write(wanted):

@@ -1,0 +1,1 @@
+A rehearsal ends with 0 only if the record can show that nobody is cut off. `-since` names its period, also for `apply` and `undo`, `May cut off` names its route, and the web UI asks before a stricter intention whose callers are not known.
