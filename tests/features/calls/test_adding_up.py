@@ -110,7 +110,7 @@ class LineTests(SynchronousTestCase):
 
     def test_manyCallers(self):
         """Thousands of callers with one reason are one line, while each certain one keeps its own."""
-        uncertain = [row(f"web{number}", ArrivedAt="a", RouteKind="transparent") for number in range(2000)]
+        uncertain = [row(f"web{number}", ArrivedAt="a", Route="db", RouteKind="transparent") for number in range(2000)]
         lines = self.lines(*uncertain, *(row(f"cron{number}", Effect="denied") for number in range(100)))
         self.assertEqual(len(lines), 101)
         self.assertRegex(lines[-1], f"^May cut off 2000 callers of db: web0, .* and {2000 - NAMES_MAX} more. A transp")

@@ -55,7 +55,8 @@ def _caller(found: ReadCalls, call: Item) -> Caller:
     if "ArrivedAt" not in call:
         return Caller(source, found.destination(call), seen, "" if call["Effect"] == DENIED else _REQUESTS_DECIDE)
     name = call["Destination"]  # the call's datacenter is where it has arrived, and not that of this name
-    doubt = _ROUTES.get(call.get("RouteKind", ""), _OTHER_ROUTE).format(route=call.get("Route", name), name=name)
+    route = call.get("Route", "a service that the token may not read")
+    doubt = _ROUTES.get(call["RouteKind"], _OTHER_ROUTE).format(route=route, name=name)
     return Caller(source, name, f"{seen}, at {found.destination(call, 'ArrivedAt')}", doubt)
 
 

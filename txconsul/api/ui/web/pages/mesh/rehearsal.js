@@ -79,7 +79,7 @@ function callersOf(dc, pages) {
   const certain = [];
   const uncertain = [];
   for (const [pair, [call]] of byPair) {
-    const route = `${ROUTES[call.RouteKind] || "the route of"} ${call.Route || call.Destination}`;
+    const route = `${ROUTES[call.RouteKind] || "the route of"} ${call.Route || "a hidden service"}`;
     if (call.Effect === "denied") certain.push(pair);
     else uncertain.push(`${pair}, ${call.ArrivedAt ? `because of ${route}` : "depending on its requests"}`);
   }
