@@ -36,6 +36,8 @@ _HEADERS = [
     ("stale", "X-Consul-KnownLeader", bool, "Whether the server knows a leader."),
     ("cached", "X-Cache", str, "`HIT` or `MISS`."),
     ("cached", "Age", int, "Seconds for which a cached result may have been out of date."),
+    ("kept", "X-Consul-Kept", bool, "Whether the agent has stored the keys for an outage."),
+    ("kept", "Age", int, "Only in an outage: seconds for which the kept keys may have been out of date."),
 ]
 
 
