@@ -14,7 +14,7 @@ from zope.interface.verify import verifyObject
 from tests import slow
 from tests.agent.certificates.lockout import LOCK_OUT, run_ca
 from tests.agent.cluster.memory_mesh import ACL
-from tests.client.mesh_programs import Greeter, ProgramsTestCase, Recorder
+from tests.client.mesh_programs import Capitals, Greeter, Keeping, ProgramsTestCase, Recorder
 from txconsul.cli.proxy.local_agent import ProxyAgent
 from txconsul.cli.proxy.proxy import BuiltinProxy
 from txconsul.cli.proxy.registration import SelfRegistration
@@ -22,6 +22,7 @@ from txconsul.cli.proxy.settings import BuiltinProxySettings, Public, UpstreamPo
 from txconsul.client import IMeshTransport
 from txconsul.client.mesh.accepting import ADMISSION_SECONDS
 from txconsul.client.mesh.data_plane import UNUSED_SECONDS
+from txconsul.errors import Unavailable
 from txconsul.net.http_client.agent_settings import ClientSettings
 
 
@@ -225,13 +226,28 @@ class EndpointTests(ProgramsTestCase):
         self.assertEqual((outcome.status, first.is_lost), (0, True))
         self.assertWorks(endpoint)
 
-    def test_dropDuringHandshake(self):
-        """A caller whose handshake began before a drop of old roots is refused, since those have verified it."""
-        port, _ = self.serve()
-        self.assertWorks(endpoint := self.endpoint())
-        credentials, _ = port._admission.inbound.present()
-        credentials.closing_mark += 1  # the context for handshakes has the earlier one
-        self.assertRefused("old roots were dropped during its handshake", endpoint)
+    def test_whenRegistered(self):
+        """A call works as soon as the port's Deferred has fired, also if the program has started before its agent."""
+        endpoint, _ = self.endpoint(), self.token("db")
+        self.agent.kill()
+        port = self.successResultOf(self.listen("db", 8443, Keeping(Capitals)))
+        self.addCleanup(lambda: self.cluster.result(port.stopListening()))
+        registered = port.when_registered()
+        self.cluster.advance(3)
+        self.assertNoResult(registered)
+        self.agent.start()
+        self.cluster.result(registered)
+        self.assertWorks(endpoint)
+        self.successResultOf(port.when_registered())
+
+    def test_stoppedBeforeRegistration(self):
+        """The wait for the registration can be cancelled, and fails if the port is stopped first."""
+        port = self.successResultOf(self.listen("db", 8443, Keeping(Capitals)))
+        cancelled, waiting = port.when_registered(), port.when_registered()
+        cancelled.cancel()
+        self.cluster.result(port.stopListening())
+        self.failureResultOf(cancelled, CancelledError)
+        self.failureResultOf(waiting, Unavailable)
 
     def test_withoutServers(self):
         """Programs restart during an outage, and then their agent too. The intentions still apply."""

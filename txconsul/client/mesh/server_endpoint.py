@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Any
 
@@ -18,7 +18,10 @@ from txconsul.client.mesh.admission import CallerAdmission
 from txconsul.client.mesh.credentials import MeshIdentity
 from txconsul.client.mesh.descriptions import client_on
 from txconsul.client.mesh.native_instance import NativeInstance
-from txconsul.client.registration import DRAIN, TTL
+from txconsul.client.operations import Asynchronous
+from txconsul.client.registration import DRAIN, TTL, Registration
+from txconsul.client.runtime.async_results import call_in_loop, running_loop
+from txconsul.errors import Unavailable
 from txconsul.system.reactor_types import IReactor
 
 #: The kinds of endpoints that have no IP address, or TLS of their own.
@@ -63,7 +66,8 @@ class MeshServerEndpoint:
         """
         Bind at once. Connections are refused until the certificate has arrived, and then the instance is registered.
 
-        @return: the port, which also has the C{registration}. Its C{stopListening} deregisters the instance first.
+        @return: the port, which also has the C{registration} and C{when_registered}. Its C{stopListening} deregisters
+            the instance first.
         """
         return Deferred.fromCoroutine(self._listen(protocolFactory))
 
@@ -74,6 +78,8 @@ class MeshServerEndpoint:
             if not ready.called and not admission.refusal():
                 ready.callback(None)
 
+        registered = _FirstRegistration()
+        registration = partial(_ReportedRegistration, registered.succeed)
         connection, clock = self._client._connection, self._client.network.clock
         admission = CallerAdmission(connection, MeshIdentity(self._service), clock, on_change)
         port = await self._endpoint.listen(AcceptingFactory(factory, admission, clock))
@@ -81,11 +87,50 @@ class MeshServerEndpoint:
             bound: Any = port.getHost()
             if not hasattr(bound, "port"):
                 raise ValueError(f"mesh:{self._service} needs an endpoint with an IP address and a port, not {bound}")
-            instance = self._instance(connection, self._service, bound.host, bound.port)
+            instance = self._instance(connection, self._service, bound.host, bound.port, make_registration=registration)
         except Exception:
             await maybeDeferred(port.stopListening)
             raise
-        return _MeshPort(port, admission, ready, instance, clock)
+        return _MeshPort(port, admission, ready, instance, registered, clock)
+
+
+class _ReportedRegistration(Registration[Asynchronous]):
+    """Calls a function in the user's event loop whenever the agent has taken the instance."""
+
+    def __init__(self, on_registered: Callable[[], None], *arguments: Any) -> None:
+        super().__init__(*arguments)
+        self._on_registered, self._loop = on_registered, running_loop()
+
+    async def _register(self) -> None:
+        await super()._register()
+        call_in_loop(self._runtime, self._loop, self._on_registered)
+
+
+class _FirstRegistration:
+    """Those who wait for an instance to be registered."""
+
+    def __init__(self) -> None:
+        self._waiting: list[Deferred[None]] = []
+        self._has_ended = self._has_succeeded = False
+
+    async def wait(self) -> None:
+        """Return when the instance has been registered. @raise Unavailable: the port was stopped before."""
+        if not self._has_ended:
+            self._waiting.append(ended := Deferred[None](self._waiting.remove))
+            await ended
+        if not self._has_succeeded:
+            raise Unavailable("the port was stopped before its instance was registered")
+
+    def succeed(self) -> None:
+        """Note a registration, unless the port was stopped meanwhile."""
+        self._has_succeeded |= not self._has_ended
+        self.end()
+
+    def end(self) -> None:
+        """End all waits."""
+        self._has_ended = True
+        while self._waiting:
+            self._waiting.pop(0).callback(None)
 
 
 @implementer(IListeningPort)
@@ -98,18 +143,28 @@ class _MeshPort:
         admission: CallerAdmission,
         ready: Deferred[None],
         instance: NativeInstance,
+        first_registration: _FirstRegistration,
         clock: object,
     ) -> None:
         self.registration = instance.registration
         self._port = port
         self._admission = admission
         self._instance = instance
+        self._first_registration = first_registration
         self._stopping = DeferredLock()
         self._reactor: Any = IReactorCore(clock, None)
         self._trigger = self._reactor and self._reactor.addSystemEventTrigger("before", "shutdown", self._on_shutdown)
         admission.startService()
         admission.inbound.calls.report_as(self.registration.id)
         self._registered = Deferred.fromCoroutine(self._stay_registered(ready))
+
+    def when_registered(self) -> Deferred[None]:
+        """
+        Return a Deferred that fires when the port accepts callers, and the agent has registered its instance.
+
+        It waits while the agent is away or refuses the token, and fails if the port is stopped first.
+        """
+        return Deferred.fromCoroutine(self._first_registration.wait())
 
     def getHost(self) -> IAddress:
         return self._port.getHost()
@@ -139,6 +194,7 @@ class _MeshPort:
 
     async def _stop(self) -> None:
         if not self._admission.is_draining:
+            self._first_registration.end()
             self._registered.cancel()
             await self._registered
             await maybeDeferred(self._port.stopListening)
