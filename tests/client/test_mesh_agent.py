@@ -1,5 +1,6 @@
 """The agent for twisted.web, with servers of the mesh in a cluster in memory."""
 
+import socket
 from io import BytesIO
 
 from twisted.internet.defer import CancelledError
@@ -13,6 +14,8 @@ from zope.interface.verify import verifyObject
 
 from tests import slow
 from tests.client.mesh_programs import Page, ProgramsTestCase
+from txconsul.client.mesh.transport import CheckedTransport
+from txconsul.client.web.pools import IDLE_SECONDS
 from txconsul.client.web.twisted import MeshAgent
 
 URL = b"http://db.service.consul/"
@@ -117,6 +120,37 @@ class MeshAgentTests(ProgramsTestCase):
                 break
         self.cluster.advance(1)
         self.assertEqual(len(page.seen), 1)
+
+    def idle_transport(self):
+        (connection,) = (one for pool in self.http._pools.all() for idle in pool._connections.values() for one in idle)
+        return connection.transport
+
+    def test_longIdle(self):
+        """A connection is not used again after its idle time, even if the reactor has not run since."""
+        page = self.serve_page()
+        self.send()
+        self.cluster.advance(IDLE_SECONDS - 1)
+        self.send()
+        self.cluster.clock.now += IDLE_SECONDS + 0.1
+        self.send()
+        self.assertEqual([port == page.seen[0][2] for _, _, port in page.seen], [True, True, False])
+
+    def test_unreadEnd(self):
+        """A connection is not used again if its end has arrived, but the reactor has not read that yet."""
+        page, (near, far) = self.serve_page(), map(self.enterContext, socket.socketpair())
+        self.send()
+        self.idle_transport().transport.fileno = near.fileno
+        self.send()
+        far.close()
+        self.send()
+        self.assertEqual([port == page.seen[0][2] for _, _, port in page.seen], [True, True, False])
+
+    def test_frozenInstance(self):
+        """C{close} does not wait for an instance that reads nothing."""
+        self.serve_page()
+        self.send()
+        self.patch(CheckedTransport, "dataReceived", lambda transport, data: None)
+        self.cluster.result(self.http.close(), 1)
 
     def test_close(self):
         """C{close} ends the connections, and the agent can be used again."""

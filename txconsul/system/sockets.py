@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import errno
 import os
+import select
 import socket
 import struct
 import sys
@@ -83,6 +84,24 @@ def unacknowledged_bytes(connected: socket.socket) -> int:
         with suppress(OSError, ValueError):  # it is closed
             return int.from_bytes(fcntl.ioctl(connected, termios.TIOCOUTQ, bytes(4)), sys.byteorder)
     return 0
+
+
+def has_input(descriptor: int) -> bool:
+    """Return whether a socket has data, or its end, to be read now."""
+    return _is_ready(descriptor, to_write=False)
+
+
+def is_send_buffer_full(descriptor: int) -> bool:
+    """Return whether a write to a socket would have to wait."""
+    return not _is_ready(descriptor, to_write=True)
+
+
+def _is_ready(descriptor: int, *, to_write: bool) -> bool:
+    if not hasattr(select, "poll"):  # Windows lacks it; elsewhere select() refuses high descriptors
+        return any(select.select([] if to_write else [descriptor], [descriptor] if to_write else [], [], 0))
+    poll = select.poll()
+    poll.register(descriptor, select.POLLOUT if to_write else select.POLLIN)
+    return bool(poll.poll(0))
 
 
 def may_be_listening(stream_socket: socket.socket) -> bool:

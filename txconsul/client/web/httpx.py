@@ -16,7 +16,7 @@ except ModuleNotFoundError as error:
 from txconsul.client import Client
 from txconsul.client.web.attempts import ATTEMPTS, WATCHES_MAX, Attempts, RequestOutline, ServiceFinder, check_address
 from txconsul.client.web.instance_lists import Address
-from txconsul.client.web.pools import VerifiedPools
+from txconsul.client.web.pools import IDLE_SECONDS, VerifiedPools
 from txconsul.errors import TxconsulError, Unavailable
 
 if TYPE_CHECKING:
@@ -26,6 +26,8 @@ __all__ = ["AsyncConsulTransport", "ConsulTransport", "NoHealthyInstance"]
 
 _NOT_CONNECTED = (httpx.ConnectError, httpx.ConnectTimeout)
 _CONNECTION_LOST = (httpx.ReadError, httpx.WriteError, httpx.RemoteProtocolError)
+#: The defaults of httpx, except for the expiry.
+_LIMITS = httpx.Limits(max_connections=100, max_keepalive_connections=20, keepalive_expiry=IDLE_SECONDS)
 
 
 class NoHealthyInstance(httpx.ConnectError):
@@ -69,6 +71,7 @@ class _Transport[Pool: (httpx.HTTPTransport, httpx.AsyncHTTPTransport)]:
             watches_max=watches_max,
         )
         pool_class = self._pool_class
+        options.setdefault("limits", _LIMITS)
 
         def make_pool(name: PoolName) -> Pool:
             if isinstance(name, str):

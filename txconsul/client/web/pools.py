@@ -13,6 +13,9 @@ if TYPE_CHECKING:
     #: What the connections of a pool were verified for.
     PoolName = str | MeshDestination
 
+#: Seconds for which an idle connection is used again. uvicorn closes it after five, perhaps just as a request is sent.
+IDLE_SECONDS = 4
+
 
 class VerifiedPools[Pool]:
     """

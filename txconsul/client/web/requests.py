@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from math import inf
+from time import monotonic
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
@@ -21,7 +23,7 @@ from urllib3.util.ssl_match_hostname import CertificateError
 from txconsul.client import Client
 from txconsul.client.web.attempts import ATTEMPTS, WATCHES_MAX, Attempts, RequestOutline, ServiceFinder, check_address
 from txconsul.client.web.instance_lists import Address
-from txconsul.client.web.pools import VerifiedPools
+from txconsul.client.web.pools import IDLE_SECONDS, VerifiedPools
 from txconsul.errors import TxconsulError
 from txconsul.language.host_port import join_address
 
@@ -179,9 +181,10 @@ def _make_pool(name: PoolName, options: dict[str, Any]) -> HTTPAdapter:
         pool, tls = _MeshPool(**options), {"ssl_context": name.context(), "assert_hostname": False}
     if name:
         pool.poolmanager.connection_pool_kw.update(tls)
-        pool.poolmanager.pool_classes_by_scheme = {
-            "https": _TLSConnections if isinstance(name, str) else _MeshConnections
-        }
+    pool.poolmanager.pool_classes_by_scheme = {
+        "http": _Connections,
+        "https": _TLSConnections if isinstance(name, str) else _MeshConnections,
+    }
     return pool
 
 
@@ -194,6 +197,21 @@ class _MeshPool(HTTPAdapter):
     def build_connection_pool_key_attributes(self, request: Any, verify: Any, cert: Any = None) -> tuple[Any, Any]:
         """Return the address of an instance, and no settings for TLS."""
         return super().build_connection_pool_key_attributes(request, True)[0], {}
+
+
+class _Connections(urllib3.HTTPConnectionPool):
+    """Connects anew instead of using a connection that was idle for over L{IDLE_SECONDS}."""
+
+    def _put_conn(self, conn: Any) -> None:
+        if conn is not None:
+            conn.idle_since = monotonic()
+        super()._put_conn(conn)
+
+    def _get_conn(self, timeout: float | None = None) -> Any:
+        connection = super()._get_conn(timeout)
+        if monotonic() - getattr(connection, "idle_since", inf) > IDLE_SECONDS:
+            connection.close()
+        return connection
 
 
 class _NoHandshake(SSLError):
@@ -212,7 +230,7 @@ class _TLSConnection(HTTPSConnection):
             raise _NoHandshake(error) from error
 
 
-class _TLSConnections(urllib3.HTTPSConnectionPool):
+class _TLSConnections(_Connections, urllib3.HTTPSConnectionPool):
     ConnectionCls = _TLSConnection
 
 
@@ -225,5 +243,5 @@ class _MeshConnection(_TLSConnection):
         super().send(data)
 
 
-class _MeshConnections(urllib3.HTTPSConnectionPool):
+class _MeshConnections(_TLSConnections):
     ConnectionCls = _MeshConnection

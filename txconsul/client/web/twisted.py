@@ -30,10 +30,11 @@ from txconsul.client.mesh.ssl_contexts import MeshDestination
 from txconsul.client.mesh.upstream_connections import CallerConnections
 from txconsul.client.web.attempts import ATTEMPTS, WATCHES_MAX, Attempts, RequestOutline, ServiceFinder, check_address
 from txconsul.client.web.instance_lists import Address
-from txconsul.client.web.pools import VerifiedPools
+from txconsul.client.web.pools import IDLE_SECONDS, VerifiedPools
 from txconsul.errors import Unavailable
 from txconsul.net.dialing import CannotDial
 from txconsul.net.reactor import ReactorNetwork
+from txconsul.system.sockets import has_input
 
 __all__ = ["MeshAgent"]
 
@@ -102,7 +103,7 @@ class MeshAgent:
         return Deferred.fromCoroutine(self._request(method, uri, headers, bodyProducer))
 
     def close(self) -> Deferred[Any]:
-        """End the subscriptions, and close the idle connections. The agent can be used again."""
+        """End the subscriptions, and abort the idle connections. The agent can be used again."""
         self._finder.lists.close(wait=False)
         return gatherResults([pool.closeCachedConnections() for pool in self._pools.all()])
 
@@ -169,13 +170,51 @@ def _next_address(attempts: Attempts, error: Exception) -> Address:
 
 
 class _InstancePool(HTTPConnectionPool):
-    """Finds a connection by the address of its instance, instead of the URL."""
+    """
+    Finds a connection by the address of its instance, instead of the URL.
+
+    It aborts the idle connections that it gives up, since the orderly end of TLS would wait for the instance.
+    """
 
     maxPersistentPerHost = IDLE_MAX
+    cachedConnectionTimeout = IDLE_SECONDS
     retryAutomatically = False  # Twisted would also repeat a DELETE, and at the same instance
 
     def getConnection(self, key: object, endpoint: Any) -> Deferred[Any]:
+        idle = self._connections.get(endpoint.address, ())
+        while idle and not self._is_usable(idle[0]):  # Twisted takes the first
+            self._discard(endpoint.address, idle[0])
         return super().getConnection(endpoint.address, endpoint)
+
+    def closeCachedConnections(self) -> Deferred[None]:
+        transports = [connection.transport for idle in self._connections.values() for connection in idle]
+        closed: Deferred[None] = super().closeCachedConnections()
+        for transport in transports:
+            transport.abortConnection()
+        return closed
+
+    def _is_usable(self, connection: Any) -> bool:
+        """Return whether an idle connection is open and recent. The reactor may not have run for a long time."""
+        tls = connection.transport
+        if connection.state != "QUIESCENT" or not tls.is_usable or tls.transport.disconnecting:
+            return False
+        if self._timeouts[connection].getTime() < self._reactor.seconds():
+            return False
+        is_simulated = not hasattr(tls.transport, "fileno")
+        return is_simulated or not has_input(tls.transport.fileno())  # only its end can arrive now
+
+    def _putConnection(self, key: Any, connection: Any) -> None:
+        if len(idle := self._connections.get(key, ())) == self.maxPersistentPerHost:
+            self._discard(key, idle[0])
+        super()._putConnection(key, connection)
+
+    def _discard(self, key: Any, connection: Any) -> None:
+        self._timeouts[connection].cancel()
+        self._removeConnection(key, connection)
+
+    def _removeConnection(self, key: Any, connection: Any) -> None:
+        connection.transport.abortConnection()
+        super()._removeConnection(key, connection)
 
 
 class _InstanceEndpoint:
@@ -198,7 +237,7 @@ class _InstanceEndpoint:
             check_address(self.address)
         except ValueError as error:
             raise CannotDial(str(error)) from None
-        credentials, service, datacenter, _ = self.destination
+        credentials, service, datacenter, *_ = self.destination
         instance = Instance(service, "", *self.address, datacenter=datacenter)
         protocol: Any = await self._dial(credentials, instance, factory)
         with suppress(AttributeError, OSError):  # or a body would wait for the acknowledgement of its headers
