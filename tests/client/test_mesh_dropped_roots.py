@@ -15,8 +15,8 @@ from txconsul.cli.proxy.local_agent import ProxyAgent
 from txconsul.cli.proxy.proxy import BuiltinProxy
 from txconsul.cli.proxy.settings import BuiltinProxySettings, UpstreamPort
 from txconsul.client.mesh.admission import CallerAdmission
-from txconsul.client.mesh.credentials import MeshCredentials
 from txconsul.client.mesh.data_plane import UNUSED_SECONDS
+from txconsul.client.mesh.lockout import CALLER_SECONDS, Verification
 from txconsul.client.mesh.upstream_connections import UpstreamConnections
 from txconsul.client.web.twisted import MeshAgent
 from txconsul.net.http_client.agent_settings import ClientSettings
@@ -47,7 +47,7 @@ class RefusedTokenTests(LockoutTestCase):
         self.cluster.advance(60)
         self.assertFalse(caller.is_lost)
         self.ca("distrust", "-force", "-timeout=5s")
-        self.cluster.advance(5)
+        self.cluster.advance(CALLER_SECONDS + 3)
         self.assertTrue(caller.is_lost)
 
     def test_caller(self):
@@ -77,12 +77,12 @@ class RefusedTokenTests(LockoutTestCase):
 
     def test_server(self):
         """A server whose stream is still open closes its connection."""
-        self.patch(UpstreamConnections, "close_before", lambda connections, mark: None)
+        self.patch(UpstreamConnections, "review", lambda connections, roots: None)
         self.assertEndsWithDrop("db", restarts_agent=False)
 
     def test_serverWithoutStream(self):
         """A server that gets no stream closes its connection."""
-        self.patch(UpstreamConnections, "close_before", lambda connections, mark: None)
+        self.patch(UpstreamConnections, "review", lambda connections, roots: None)
         self.assertEndsWithDrop("db", restarts_agent=True)
 
 
@@ -98,6 +98,7 @@ class DroppedRootsTests(LockoutTestCase):
         first = self.call(endpoint := self.endpoint())
         self.cluster.advance(UNUSED_SECONDS + 60)
         self.ca(*LOCK_OUT)
+        self.cluster.advance(CALLER_SECONDS)
         second = self.call(endpoint)
         self.assertEqual((first.is_lost, second.is_lost, second.heard), (True, False, b"HELLO"))
 
@@ -112,13 +113,7 @@ class DroppedRootsTests(LockoutTestCase):
     def test_dropDuringHandshake(self):
         """No protocol is made for a connection that was verified by roots which have been dropped since."""
         self.serve()
-        verify = MeshCredentials.verify
-
-        def verify_as_earlier(credentials, *arguments):
-            credentials.closing_mark -= 1
-            verify(credentials, *arguments)
-
-        self.patch(MeshCredentials, "verify", verify_as_earlier)
+        self.patch(Verification, "is_locked_out", lambda verification, roots: True)
         self.assertNoConnection("old roots were dropped during the handshake")
 
     def test_subscriptionsEnd(self):
@@ -132,18 +127,19 @@ class DroppedRootsTests(LockoutTestCase):
         self.assertEqual(plane.subscriptions, {})
 
     def test_agent(self):
-        """A drop, but no new root, ends a request of a L{MeshAgent}. The next one gets a new connection."""
-        port = self.successResultOf(self.listen("db", 8443, Site(page := Page("1"), reactor=self.cluster.clock)))
+        """A drop ends a request of a L{MeshAgent} to an instance with an old certificate, and none to a renewed one."""
+        port = self.successResultOf(self.listen("db", 8443, Site(Page("1"), reactor=self.cluster.clock)))
         self.addCleanup(lambda: self.cluster.result(port.stopListening()))
         self.cluster.advance(4)
         http = MeshAgent(self.cluster.clock, source="web", make_client=lambda: self.client("web"))
-        waiting = http.request(b"POST", URL + b"wait")
+        old = http.request(b"POST", URL + b"wait")
         self.cluster.advance(1)
         self.ca("replace-key")
         self.cluster.advance(40)
-        self.cluster.result(http.request(b"GET", URL))
-        self.assertNoResult(waiting)
+        renewed = http.request(b"POST", URL + b"wait")
+        self.cluster.advance(1)
+        self.assertNoResult(old)
         self.ca("distrust")
-        self.cluster.result(http.request(b"GET", URL))
-        self.assertEqual(len({port for _, _, port in page.seen}), 3)
-        self.failureResultOf(waiting, ResponseNeverReceived)
+        self.cluster.advance(CALLER_SECONDS)
+        self.failureResultOf(old, ResponseNeverReceived)
+        self.assertNoResult(renewed)

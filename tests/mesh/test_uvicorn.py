@@ -135,39 +135,6 @@ class RequestTests(UvicornTestCase):
         self.check_requests(self.caller(cluster), address)
         without.wait_for("so Envoy's callers speak HTTP/2 and will fail")
 
-    def test_droppedRoots(self):
-        """After a drop of old roots, an open connection and an old certificate are refused, and a new one works."""
-        cluster = self.new_cluster()
-        cluster.allow("*", "web")
-        address, _ = self.serve(cluster, ECHO)
-        old, agent = self.caller(cluster), cluster.agent
-
-        def status(caller):
-            try:
-                return caller.request(address, "GET /").status
-            except OSError:
-                return None
-
-        self.assertEventually(lambda: status(old), 200)
-        agent.call("PUT", "/v1/connect/ca/rotation")
-        root = agent.call("GET", "/v1/connect/ca/roots")["ActiveRootID"]
-        agent.call("PUT", "/v1/connect/ca/distrust", {"RootID": root})
-        self.assertEventually(lambda: status(old), None)
-        new = self.caller(cluster, "other")
-        self.assertEventually(lambda: status(new), 200)
-
-    def test_idleAtDrop(self):
-        """A drop of old roots closes an idle connection, so that its caller loses no request to it."""
-        cluster = self.new_cluster()
-        cluster.allow("*", "web")
-        address, _ = self.serve(cluster, ECHO, "--timeout-keep-alive=3600")
-        caller, agent = self.caller(cluster), cluster.agent
-        self.assertEventually(lambda: caller.request(address, "GET /").status, 200)
-        agent.call("PUT", "/v1/connect/ca/rotation")
-        root = agent.call("GET", "/v1/connect/ca/roots")["ActiveRootID"]
-        agent.call("PUT", "/v1/connect/ca/distrust", {"RootID": root})
-        self.assertEqual(caller._connections[address].recv(1), b"")
-
     def check_older_agent(self, cluster):
         """Whole services are allowed and denied there. A caller with permissions is refused."""
         cluster.allow("other", "web")

@@ -1,6 +1,8 @@
 """L{GuardedApp} without a server or an agent."""
 
 import asyncio
+import contextlib
+import socket
 from unittest.mock import AsyncMock, Mock
 
 from twisted.trial.unittest import SynchronousTestCase
@@ -11,9 +13,18 @@ from txconsul.client.mesh.connection_requirements import Requirements
 from txconsul.client.mesh.rules import IntentionRules
 from txconsul.client.web import guarded_app
 from txconsul.client.web.guarded_app import CONNECTION_KEY, GuardedApp
-from txconsul.client.web.mesh_listener import ConnectedService
+from txconsul.client.web.mesh_connection import ConnectedService
 from txconsul.connect.ca.spiffe import ServiceID
 from txconsul.errors import Unavailable
+
+
+class Cycle(Mock):
+    """Stands for uvicorn's object for one request."""
+
+    response_complete = disconnected = False
+
+    async def receive(self):
+        raise NotImplementedError
 
 
 class GuardedAppTests(SynchronousTestCase):
@@ -22,19 +33,33 @@ class GuardedAppTests(SynchronousTestCase):
         self.inbound = Mock(has_outdated_intentions=lambda: False, subscriber=Mock(change_of=AsyncMock()))
         self.inbound.calls.open = {}
         self.set_default(allow=True)
-        self.connection = Mock(peer=ConnectedService(ServiceID("trust.consul", "dc1", "shop"), 1, b""), closing_mark=0)
+        peer = ConnectedService(ServiceID("trust.consul", "dc1", "shop"), 1, b"")
+        near, _ = map(self.enterContext, socket.socketpair())
+        self.connection = Mock(peer=peer, socket=near, is_locked_out=False, is_websocket=False, takes_requests=True)
         self.app, self.send = AsyncMock(), AsyncMock()
-        self.listener = Mock(inbound=self.inbound, enforced_mark=0)
-        self.guarded = GuardedApp(self.app, self.listener, "", has_lifespan=False)
+        self.guarded = GuardedApp(self.app, Mock(inbound=self.inbound), "", has_lifespan=False)
 
-    def set_default(self, *, allow, closing_mark=0):
-        credentials = Mock(requirements=Requirements({}, {}, {"Protocol": "http"}), closing_mark=closing_mark)
+    def set_default(self, *, allow):
+        credentials = Mock(requirements=Requirements({}, {}, {"Protocol": "http"}))
         self.inbound.present.return_value = credentials, IntentionRules("web", [], allow)
-        self.inbound.closing_mark.return_value = closing_mark
 
-    def request(self, kind, *headers):
-        scope = {"type": kind, "raw_path": b"/", "query_string": b"", "headers": [(b"host", b"web"), *headers]}
-        return self.guarded({**scope, "state": {CONNECTION_KEY: self.connection}}, None, self.send)
+    def request(self, kind, *headers, version="1.1", path=b"/", cycle=None):
+        scope = {"type": kind, "raw_path": path, "query_string": b"", "headers": [(b"host", b"web"), *headers]}
+        scope |= {"http_version": version, "state": {CONNECTION_KEY: self.connection}}
+        return self.guarded(scope, (cycle or Cycle()).receive, self.send)
+
+    def reviewing(self, coroutine):
+        """Run a coroutine while the running requests are reviewed."""
+
+        async def run():
+            task = asyncio.create_task(self.guarded.keep_reviewing())
+            await coroutine
+            self.assertFalse(task.done())
+
+        asyncio.run(run())
+
+    def review(self):
+        asyncio.run(self.guarded._review(*self.inbound.present()))
 
     def test_scheme(self):
         """
@@ -52,48 +77,101 @@ class GuardedAppTests(SynchronousTestCase):
         self.send.assert_called_once_with({"type": "websocket.close"})
 
     def test_deniedAfterHandler(self):
-        """
-        If a WebSocket's connection is still open after its handler has returned, it is aborted once the intentions deny
-        its caller.
-        """
+        """A deny aborts a WebSocket whose connection is still open after its handler has returned."""
+        asyncio.run(self.request("websocket"))
+        self.set_default(allow=False)
+        self.review()
+        self.connection.abort.assert_called_once()
 
-        async def run():
-            await self.request("websocket")
-            self.assertIn(self.connection, self.guarded._sockets)
-            self.set_default(allow=False)
-            await eventually_in_asyncio(lambda: self.connection.abort.called)
+    def test_deniedResponse(self):
+        """A deny aborts the connection of a running response of HTTP/1."""
+        asyncio.run(self.request("http"))
+        self.set_default(allow=False)
+        self.review()
+        self.connection.abort.assert_called_once()
 
-        asyncio.run(run())
+    def test_completeResponse(self):
+        """A deny leaves a connection open whose response is sent, even if its handler has further work."""
+        asyncio.run(self.request("http", cycle=(cycle := Cycle())))
+        cycle.response_complete = True
+        self.set_default(allow=False)
+        self.review()
+        self.connection.abort.assert_not_called()
 
-    def test_requestAfterDrop(self):
-        """Once a drop of old roots is enforced, an earlier connection is aborted at its next request."""
-        self.set_default(allow=True, closing_mark=1)
-        self.listener.enforced_mark = 1
+    def test_unreadResponse(self):
+        """A deny aborts the connection of a complete response for which the socket had no room."""
+        self.connection.socket.setblocking(False)
+        with contextlib.suppress(BlockingIOError):
+            self.connection.socket.sendall(bytes(1 << 22))
+        asyncio.run(self.request("http", cycle=Cycle(response_complete=True)))
+        self.set_default(allow=False)
+        self.review()
+        self.connection.abort.assert_called_once()
+
+    def test_laterRequest(self):
+        """A deny of a connection's earlier request does not end its present one."""
+        for path in b"/earlier", b"/present":
+            asyncio.run(self.request("http", path=path))
+        self.set_patterns(["/present"])
+        self.review()
+        self.connection.abort.assert_not_called()
+
+    def test_deniedStream(self):
+        """With HTTP/2, a deny resets only the denied stream."""
+        cycles = {b"/allowed": Cycle(), b"/denied": Cycle(), b"/allowed2": Cycle()}
+        for path, cycle in cycles.items():
+            asyncio.run(self.request("http", version="2", path=path, cycle=cycle))
+        self.set_patterns(["/allowed.*"])
+        self.review()
+        self.assertEqual([cycle.abort_stream.called for cycle in cycles.values()], [False, True, False])
+        self.connection.abort.assert_not_called()
+
+    def test_outdatedIntentions(self):
+        """Intentions that are older than earlier ones end nothing."""
+        asyncio.run(self.request("http"))
+        self.set_default(allow=False)
+        self.inbound.has_outdated_intentions = lambda: True
+        self.reviewing(eventually_in_asyncio(lambda: self.inbound.subscriber.change_of.called))
+        self.connection.abort.assert_not_called()
+
+    def test_oneQuestionForCaller(self):
+        """A review asks an agent without streams once about a caller, however many requests that has."""
+        for _ in range(3):
+            asyncio.run(self.request("http", version="2"))
+        self.set_default(allow=None)
+        self.inbound.denial = AsyncMock(return_value="")
+        self.review()
+        self.inbound.denial.assert_called_once()
+
+    def test_deniedWhileAgentIsAsked(self):
+        """A request is judged again if the intentions have changed while an agent without streams was asked."""
+        self.set_default(allow=None)
+        self.inbound.denial = AsyncMock(side_effect=lambda *question: self.set_default(allow=False) or "")
+        asyncio.run(self.request("http"))
+        self.app.assert_not_called()
+
+    def test_runningResponseIsCall(self):
+        """A running response counts as an open call, so its caller does not look unused."""
+        asyncio.run(self.request("http"))
+        self.assertEqual([*self.inbound.calls.open.values()], [self.connection.peer.id])
+
+    def test_requestAfterLockout(self):
+        """A connection that takes no more requests is aborted at its next one."""
+        self.connection.is_locked_out, self.connection.takes_requests = True, False
         asyncio.run(self.request("http"))
         self.assertEqual((self.connection.abort.called, self.app.called), (True, False))
 
     def test_lastRequest(self):
-        """Until a drop of old roots is enforced, an earlier connection gets a response, and ends with it."""
-        self.set_default(allow=True, closing_mark=1)
+        """Just after its lockout, a connection gets a response, and ends with it."""
+        self.connection.is_locked_out = True
         asyncio.run(self.request("http"))
-        self.assertEqual((self.connection.shut_down.called, self.app.called), (True, True))
+        self.assertEqual((self.connection.retire.called, self.app.called), (True, True))
 
     def test_noLastWebSocket(self):
-        """A connection from before a drop of old roots opens no WebSocket, even before that is enforced."""
-        self.set_default(allow=True, closing_mark=1)
+        """A connection opens no WebSocket after its lockout, even while it takes requests."""
+        self.connection.is_locked_out = True
         asyncio.run(self.request("websocket"))
         self.assertEqual((self.connection.abort.called, self.app.called), (True, False))
-
-    def test_webSocketAfterDrop(self):
-        """A drop of old roots closes an open WebSocket, even while the token is refused."""
-
-        async def run():
-            await self.request("websocket")
-            self.inbound.present.side_effect = Unavailable("ACL not found")
-            self.set_default(allow=True, closing_mark=1)
-            await eventually_in_asyncio(lambda: self.connection.abort.called)
-
-        asyncio.run(run())
 
     def test_reviewDuringUpdate(self):
         """A review is repeated if the client's thread had stored new intentions, but not yet announced them."""
@@ -111,7 +189,7 @@ class GuardedAppTests(SynchronousTestCase):
             subscriber.state.return_value, subscriber.change_of = "new", change_of
             await eventually_in_asyncio(lambda: self.connection.abort.called)
 
-        asyncio.run(run())
+        self.reviewing(run())
 
     def test_failedReview(self):
         """
@@ -126,7 +204,7 @@ class GuardedAppTests(SynchronousTestCase):
             await self.request("websocket")
             await eventually_in_asyncio(lambda: self.connection.abort.called)
 
-        asyncio.run(run())
+        self.reviewing(run())
 
     def set_patterns(self, patterns):
         permissions = [{"Action": "allow", "HTTP": {"PathRegex": pattern}} for pattern in patterns]
@@ -139,10 +217,9 @@ class GuardedAppTests(SynchronousTestCase):
         async def run():
             await self.request("websocket")
             self.set_patterns([r"/\p{Latin}+"])
-            await eventually_in_asyncio(lambda: self.connection.abort.called or self.guarded._reviewing.done())
-            self.connection.abort.assert_called()
+            await eventually_in_asyncio(lambda: self.connection.abort.called)
 
-        asyncio.run(run())
+        self.reviewing(run())
 
     def test_manyPatterns(self):
         """
@@ -159,4 +236,4 @@ class GuardedAppTests(SynchronousTestCase):
         """A closed WebSocket is forgotten."""
         self.connection.is_open.return_value = False
         asyncio.run(self.request("websocket"))
-        self.assertEqual((self.app.call_count, self.guarded._sockets), (1, {}))
+        self.assertEqual((self.app.call_count, self.guarded._running, self.inbound.calls.open), (1, {}, {}))

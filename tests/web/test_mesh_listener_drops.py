@@ -1,40 +1,87 @@
-"""What a L{MeshListener} does when the CA's old roots are dropped."""
+"""What uvicorn's connections do when the CA's old roots are dropped."""
 
 import asyncio
+from types import SimpleNamespace
 from unittest.mock import Mock
 
+from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.waiting import eventually_in_asyncio
-from txconsul.client.web import mesh_listener
+from tests.client.mesh.roots import NEW, OLD, chain_to, roots_with
+from txconsul.client.mesh.inbound import REVIEW_SECONDS
+from txconsul.client.web import mesh_connection, mesh_listener
+from txconsul.client.web.mesh_connection import MeshConnection
 from txconsul.client.web.mesh_listener import MeshListener
+
+HTTP1, HTTP2 = ["shutdown"], ["shutdown", "go_away", "handle_idle"]
 
 
 class DropTests(SynchronousTestCase):
     def setUp(self):
-        self.patch(mesh_listener, "REVIEW_SECONDS", 0)
-        inbound = Mock(closing_mark=lambda: 1, subscriber=Mock(change_of=lambda state: asyncio.Event().wait()))
+        self.clock, self.roots = Clock(), roots_with(OLD, NEW, mark=0)
+        loop = SimpleNamespace(call_later=self.clock.callLater)
+        self.patch(mesh_connection, "asyncio", SimpleNamespace(get_running_loop=lambda: loop))
+        self.patch(mesh_listener, "_identify", Mock())
+        inbound = Mock(trusted_roots=lambda: self.roots)
+        inbound.subscriber.change_of = Mock(side_effect=asyncio.CancelledError)
+        inbound.present.return_value = Mock(requirements=Mock(connections_max=0)), None
         self.listener = MeshListener(inbound, speaks_http2=False, offers_http2=False)
-        self.old, self.new = Mock(closing_mark=0), Mock(closing_mark=1)
-        self.listener._connections.update([self.old, self.new])
+        self.listener.warn = Mock()
+
+    def accept(self, root, methods=HTTP1):
+        """Return a connection that a root has verified, and whose protocol has some methods."""
+        transport = Mock(is_closing=lambda: False, get_protocol=Mock(return_value=Mock(methods)))
+        transport.get_extra_info.return_value = Mock(get_verified_chain=lambda: chain_to(root), fileno=lambda: 1)
+        self.listener.accept(connection := MeshConnection(), transport, 0)
+        connection.abort = Mock()
+        return connection
+
+    def drop(self, seconds):
+        self.roots = roots_with(NEW, mark=1)
+        self.assertRaises(asyncio.CancelledError, self.listener.follow_roots().send, None)
+        self.clock.advance(seconds)
 
     def test_pause(self):
-        """A drop is not enforced at once, so that busy connections can end with a response."""
+        """A connection still takes requests for a second, so that a busy one can end with a response."""
+        connection = self.accept(OLD)
+        self.drop(REVIEW_SECONDS - 0.1)
+        self.assertEqual((connection.takes_requests, connection.protocol.shutdown.called), (True, False))
 
-        async def run():
-            following = asyncio.Task(self.listener.follow_closing_mark(), eager_start=True)
-            self.assertEqual((self.listener.enforced_mark, self.old.shut_down.called), (0, False))
-            following.cancel()
+    def test_afterPause(self):
+        """After the pause, a connection takes no request, and ends with its running response."""
+        connection = self.accept(OLD)
+        self.drop(REVIEW_SECONDS)
+        self.assertEqual((connection.takes_requests, connection.protocol.shutdown.called), (False, True))
+        connection.abort.assert_not_called()
 
-        asyncio.run(run())
+    def test_endlessResponse(self):
+        """A connection is aborted within the 30 seconds that the manual promises."""
+        connection = self.accept(OLD)
+        self.drop(29)
+        connection.abort.assert_called_once()
 
-    def test_enforced(self):
-        """After the pause, the drop is enforced, and only the earlier connections are shut down."""
+    def test_webSocket(self):
+        """A WebSocket is aborted after the pause."""
+        connection = self.accept(OLD)
+        connection.is_websocket = True
+        self.drop(REVIEW_SECONDS)
+        connection.abort.assert_called_once()
 
-        async def run():
-            following = asyncio.create_task(self.listener.follow_closing_mark())
-            await eventually_in_asyncio(lambda: self.old.shut_down.called)
-            following.cancel()
+    def test_http2(self):
+        """A caller of HTTP/2 gets GOAWAY at once. There is no shutdown, which would give its requests status 503."""
+        connection = self.accept(OLD, HTTP2)
+        self.drop(0)
+        connection.protocol.go_away.assert_called_once()
+        self.clock.advance(60)
+        connection.protocol.shutdown.assert_not_called()
 
-        asyncio.run(run())
-        self.assertEqual((self.listener.enforced_mark, self.new.shut_down.called), (1, False))
+    def test_renewed(self):
+        """Nothing happens to a connection that the remaining root has verified."""
+        connection = self.accept(NEW, HTTP2)
+        self.drop(60)
+        self.assertEqual((connection.protocol.mock_calls, connection.abort.called), ([], False))
+
+    def test_dropDuringHandshake(self):
+        """A handshake that ends after a drop is refused only if its own root is gone."""
+        self.drop(0)
+        self.assertEqual([self.accept(root).transport.abort.called for root in (OLD, NEW)], [True, False])

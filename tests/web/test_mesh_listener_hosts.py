@@ -6,7 +6,8 @@ from types import SimpleNamespace
 from twisted.internet.defer import ensureDeferred, succeed
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.client.web.mesh_listener import MeshConnection, MeshListener
+from txconsul.client.web.mesh_connection import MeshConnection
+from txconsul.client.web.mesh_listener import MeshListener
 
 
 class HostTests(SynchronousTestCase):

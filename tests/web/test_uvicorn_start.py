@@ -1,9 +1,12 @@
 """What L{txconsul.client.web.uvicorn} refuses before it serves, and what L{caller_of} refuses without it."""
 
+import sys
+from importlib.util import find_spec
 from unittest.mock import Mock
 
 import uvicorn
 from twisted.trial.unittest import SynchronousTestCase
+from uvicorn.importer import import_from_string
 from uvicorn.protocols.http import h11_impl
 
 from txconsul.client.web import exposed_server, native_app
@@ -69,6 +72,17 @@ class StartTests(SynchronousTestCase):
         for protocol in (WithoutState, WithOwnApp):
             self.assertRaises(UnsafeServer, mesh_uvicorn._check_protocols, protocol, None)
 
+    def test_changedCycle(self):
+        """A release is refused if it lacks a name by which a stream of HTTP/2 is ended."""
+        if find_spec("zttp") is None:
+            self.skipTest("zttp is not installed")
+        protocol = import_from_string("uvicorn.protocols.http.zttp_h2_impl:ZttpH2Protocol")
+        mesh_uvicorn._check_protocols(protocol, None)
+        self.patch(sys.modules[protocol.__module__], "RequestResponseCycle", h11_impl.RequestResponseCycle)
+        self.assertIn(
+            "abort_stream", str(self.assertRaises(UnsafeServer, mesh_uvicorn._check_protocols, protocol, None))
+        )
+
 
 class ExposedApplicationTests(SynchronousTestCase):
     """What a worker gives to the server of the exposed port."""
@@ -109,6 +123,7 @@ class ExposedApplicationTests(SynchronousTestCase):
             def __init__(self, config, server_state, app_state):
                 self.app = config.loaded_app
 
+        self.patch(mesh_uvicorn, "_check_endings", Mock())
         self.patch(h11_impl.H11Protocol, "__init__", lambda protocol, config, server_state: None)
         self.load(None, http=Other)
         self.assertRaises(UnsafeServer, self.load, Mock(), http=Other)

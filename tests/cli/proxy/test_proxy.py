@@ -18,6 +18,7 @@ from txconsul.cli.proxy.local_agent import ProxyAgent
 from txconsul.cli.proxy.proxy import RETRY_SECONDS, BuiltinProxy
 from txconsul.cli.proxy.registration import SelfRegistration
 from txconsul.cli.proxy.settings import BuiltinProxySettings, Public, UpstreamPort
+from txconsul.client.mesh.lockout import CALLER_SECONDS
 from txconsul.net.http_client.agent_settings import ClientSettings
 from txconsul.net.tls.client import ClientTLS
 from txconsul.testing import MemoryCluster
@@ -106,7 +107,9 @@ class ProxyTests(SynchronousTestCase):
         db, _ = self.both()
         customer = self.visit(b"hello")
         self.cluster.result(db.stopService())
-        self.assertEqual((run_ca(self, self.cluster, self.agent, *LOCK_OUT).status, customer.lost), (0, True))
+        self.assertEqual(run_ca(self, self.cluster, self.agent, *LOCK_OUT).status, 0)
+        self.cluster.advance(CALLER_SECONDS)
+        self.assertTrue(customer.lost)
 
     def test_callAfterDrop(self) -> None:
         """A connection from after a drop of old roots works."""

@@ -16,6 +16,7 @@ from txconsul.client.connection import Connection
 from txconsul.client.mesh.admission import CallerAdmission
 from txconsul.client.mesh.data_plane import UNUSED_SECONDS, UPGRADE_SECONDS, DataPlane, data_plane
 from txconsul.client.mesh.inbound import REVIEW_SECONDS
+from txconsul.client.mesh.lockout import CALLER_SECONDS
 from txconsul.client.mesh.subscribed import Subscribed
 from txconsul.client.mesh.subscriber import Subscriber
 from txconsul.client.mesh.upstream_connections import POLL_SECONDS
@@ -400,7 +401,7 @@ class OlderAgentTests(ClosingMixin, DataPlaneTestCase):
         self.serve()
         caller = self.call()
         run_ca(self, self.cluster, self.agent, *LOCK_OUT, token=ACL["tokens"]["agent"])
-        self.cluster.advance(POLL_SECONDS + 1)
+        self.cluster.advance(POLL_SECONDS + CALLER_SECONDS + 1)
         self.assertTrue(caller.is_lost)
 
     def test_callerKeepsNoConnection(self):

@@ -5,6 +5,7 @@ import socket
 import ssl
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime
+from unittest.mock import Mock
 
 from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import ec
@@ -12,9 +13,11 @@ from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.client.mesh.roots import NEW, OLD, response_with, roots_with, verified_by
 from tests.waiting import DEADLINE_SECONDS
 from txconsul.client.mesh.credentials import MeshCredentials
-from txconsul.client.mesh.ssl_contexts import MeshDestination, server_context
+from txconsul.client.mesh.lockout import CALLER_SECONDS
+from txconsul.client.mesh.ssl_contexts import LockoutCheck, MeshDestination, server_context
 
 WEB, BANK = (f"spiffe://trust.consul/ns/default/dc/dc1/svc/{name}" for name in ("web", "bank"))
 
@@ -49,7 +52,7 @@ class VerifierTests(SynchronousTestCase):
 
     def by_buffers(self, service, context_class=ssl.SSLContext):
         up, down = ssl.MemoryBIO(), ssl.MemoryBIO()
-        caller = MeshDestination(self.credentials, service, "dc1", context_class).context().wrap_bio(down, up)
+        caller = MeshDestination(self.credentials, service, "dc1", context_class, Mock()).context().wrap_bio(down, up)
         for side in caller, self.server.wrap_bio(up, down, server_side=True):
             with contextlib.suppress(ssl.SSLWantReadError):
                 side.do_handshake()
@@ -57,7 +60,7 @@ class VerifierTests(SynchronousTestCase):
         return caller.getpeercert()
 
     def by_socket(self, service):
-        context = MeshDestination(self.credentials, service, "dc1", ssl.SSLContext).context()
+        context = MeshDestination(self.credentials, service, "dc1", ssl.SSLContext, Mock()).context()
         near, far = socket.socketpair()
         near.settimeout(DEADLINE_SECONDS)
         with ThreadPoolExecutor(1) as thread, near:
@@ -88,3 +91,45 @@ class VerifierTests(SynchronousTestCase):
         """The handshake fails with an explanation if the context class hands its connections to another context."""
         error = self.assertRaises(ssl.SSLError, self.by_buffers, "web", DelegatingContext)
         self.assertIn("has replaced ssl.SSLContext", str(error))
+
+
+class LockoutTests(SynchronousTestCase):
+    def is_closed(self, root, seconds):
+        """Return whether a root's connection fails so long after a drop."""
+        subscriber = Mock()
+        plane = subscriber.view().plane
+        plane.trusted_roots = roots_with(OLD, mark=0).updated(response_with(NEW, mark=1), 100)
+        plane.runtime.seconds.return_value = 100 + seconds
+        try:
+            LockoutCheck(subscriber, Mock()).check(verified_by(root))
+        except ssl.SSLError:
+            return True
+        return False
+
+    def test_wait(self):
+        """A connection that is locked out fails only after the caller's wait, which begins at the drop."""
+        self.assertEqual([self.is_closed(OLD, CALLER_SECONDS - early) for early in (0.1, 0)], [False, True])
+
+    def test_renewed(self):
+        """A connection that the remaining root has verified goes on."""
+        self.assertFalse(self.is_closed(NEW, 60))
+
+    def test_nothingSent(self):
+        """A connection that fails its check sends nothing, over memory buffers and over a socket."""
+        credentials, lockout = credentials_of_web(), Mock(check=Mock(side_effect=ssl.SSLError("locked out")))
+        context, server = (
+            MeshDestination(credentials, "web", "dc1", ssl.SSLContext, lockout).context(),
+            server_context(credentials, []),
+        )
+        up, down = ssl.MemoryBIO(), ssl.MemoryBIO()
+        by_buffers = context.wrap_bio(down, up)
+        for side in by_buffers, server.wrap_bio(up, down, server_side=True):
+            with contextlib.suppress(ssl.SSLWantReadError):
+                side.do_handshake()
+        near, far = socket.socketpair()
+        near.settimeout(DEADLINE_SECONDS)
+        with ThreadPoolExecutor(1) as thread:
+            thread.submit(lambda: server.wrap_socket(far, server_side=True).close())
+            by_socket = self.enterContext(context.wrap_socket(near))
+        for send in by_buffers.write, by_socket.sendall:
+            self.assertIn("locked out", str(self.assertRaises(ssl.SSLError, send, b"secret")))

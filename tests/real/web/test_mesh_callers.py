@@ -6,6 +6,8 @@ import os
 import ssl
 import subprocess
 import sys
+import threading
+from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from importlib.util import find_spec
 
@@ -19,6 +21,7 @@ from tests.real.process import ProcessTestCase
 from tests.waiting import DEADLINE_SECONDS
 from txconsul.client import Client
 from txconsul.client.mesh import ssl_contexts
+from txconsul.client.mesh.data_plane import data_plane
 from txconsul.client.web.httpx import AsyncConsulTransport, ConsulTransport
 from txconsul.client.web.requests import ConsulAdapter
 
@@ -184,6 +187,23 @@ class CallersTests(CallersTestCase):
         drop = {"RootID": self.ask("GET", "/v1/connect/ca/roots").json()["ActiveRootID"]}
         self.assertEqual(self.ask("PUT", "/v1/connect/ca/distrust", json.dumps(drop)).status, 200)
         self.comes(lambda: [*map(is_served, callers)], [False] * 3)
+
+    def test_responseAfterDrop(self):
+        """A request that was sent before a drop gets no later response from an instance with an old certificate."""
+        self.patch(ssl_contexts, "CALLER_SECONDS", 0)
+        threads, dropped = self.enterContext(ThreadPoolExecutor(len(self.callers))), threading.Event()
+        self.addCleanup(dropped.set)
+        self.web.respond = lambda request: dropped.wait() and Response(200)
+        running = [threads.submit(get, WEB) for get in self.callers]
+        self.comes(lambda: len(self.web.requests), len(running))
+        self.assertEqual(self.ask("PUT", "/v1/connect/ca/rotation").status, 200)
+        drop = {"RootID": self.ask("GET", "/v1/connect/ca/roots").json()["ActiveRootID"]}
+        self.assertEqual(self.ask("PUT", "/v1/connect/ca/distrust", json.dumps(drop)).status, 200)
+        plane = data_plane(self.options["make_client"]()._connection)
+        self.comes(lambda: plane.trusted_roots.closing_mark > 0, True)
+        dropped.set()
+        for request in running:
+            self.assertIsInstance(request.exception(), (requests.ConnectionError, httpx.TransportError))
 
 
 class PatchedTests(CallersTestCase):

@@ -96,7 +96,7 @@ class BuiltinProxy(MultiService):
         self._admission: CallerAdmission | None = None
         self._arrived: _Arrived | None = None
         self._ports: dict[_Port, tuple[IListeningPort, _Forwarder]] = {}
-        self._connections = UpstreamConnections()
+        self._connections = UpstreamConnections(agent.network.clock)
         #: The listeners that could not be opened at the latest attempt.
         self._failing: set[_Port] = set()
         self._files = files
@@ -151,7 +151,7 @@ class BuiltinProxy(MultiService):
     def _on_update(self) -> None:
         assert self._arrived is not None and self._admission is not None
         self._arrived.update()
-        self._connections.close_before(self._admission.inbound.closing_mark())
+        self._connections.review(self._admission.inbound.trusted_roots())
         if self._registration is not None:
             self._registration_changed(self._registration)
         else:

@@ -15,6 +15,7 @@ from txconsul.client.connection import Connection
 from txconsul.client.mesh.connection_requirements import NO_ENTRY, Entry
 from txconsul.client.mesh.credentials import MeshIdentity, UnusableCertificate
 from txconsul.client.mesh.inbound import REVIEW_SECONDS, InboundState
+from txconsul.client.mesh.lockout import Verification
 from txconsul.connect.ca.certificate_parsing import uris_of
 from txconsul.connect.ca.spiffe import ServiceID
 from txconsul.connect.proxies.unsupported_listeners import INBOUND
@@ -30,12 +31,11 @@ class _Admitted(NamedTuple):
     An open connection.
 
     @ivar serial: the number of the caller's certificate.
-    @ivar closing_mark: that of the roots which have verified it.
     """
 
     caller: ServiceID
     serial: int
-    closing_mark: int
+    verification: Verification
 
 
 class CallerAdmission(Service):
@@ -129,10 +129,11 @@ class CallerAdmission(Service):
             raise PermissionDenied(f"{caller} may not come in: {denial}")
         if limit and len(self._admitted) >= limit:
             raise Unavailable(f"{caller} may not come in: {limit} connections are open (max_inbound_connections)")
-        closing_mark = transport.getHandle().get_context().get_app_data()
-        if closing_mark < self.inbound.present()[0].closing_mark:
+        tls = transport.getHandle()
+        verification = Verification(tls, tls.get_context().get_app_data())
+        if verification.is_locked_out(self.inbound.trusted_roots()):
             raise PermissionDenied(f"{caller} may not come in: old roots were dropped during its handshake")
-        self._admitted[transport] = _Admitted(caller, serial, closing_mark)
+        self._admitted[transport] = _Admitted(caller, serial, verification)
         self.inbound.calls.open[transport] = caller
         if self._rules is not rules:  # they have changed while the agent was asked
             self._schedule_review()
@@ -180,11 +181,11 @@ class CallerAdmission(Service):
 
     async def _review(self) -> None:
         """
-        Close the connections from before a drop of old roots. Also close those whose callers the intentions now deny,
-        unless the intentions are missing or outdated.
+        Close the connections that are locked out. Also close those whose callers the intentions now deny, unless the
+        intentions are missing or outdated.
         """
-        mark = self.inbound.closing_mark()
-        if old := [transport for transport, admitted in self._admitted.items() if admitted.closing_mark < mark]:
+        roots = self.inbound.trusted_roots()
+        if old := [transport for transport, one in self._admitted.items() if one.verification.is_locked_out(roots)]:
             _log.warn("Closing {count} connections, since the CA's old roots were dropped", count=len(old))
             self._close(old)
         transports_by_caller: dict[ServiceID, list[Any]] = {}

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from functools import partial
+from functools import cached_property, partial
 from random import Random
 from typing import Any
 
@@ -63,7 +63,11 @@ class MeshClientEndpoint(ServiceEndpoint):
         self._upstream = MeshUpstream(service, Random(), tag=tag, datacenter=datacenter, near=near, routing=routing)
         self._source = MeshIdentity(source)
         self._subscriber = Subscriber(client._connection)
-        self._connections = CallerConnections(client._connection, self._source)
+
+    @cached_property
+    def _connections(self) -> CallerConnections:
+        """The open connections. Their clock is known only when an event loop runs."""
+        return CallerConnections(self._client._connection, self._source, self._client.network.clock)
 
     async def _find_instances(self) -> tuple[Iterator[Instance], Dial]:
         subscriber, upstream = self._subscriber, self._upstream

@@ -12,6 +12,7 @@ from OpenSSL import SSL
 from twisted.internet.ssl import CertificateOptions
 
 from txconsul.client.mesh.connection_requirements import NO_ENTRY, Entry, Requirements
+from txconsul.client.mesh.lockout import closing_mark_of
 from txconsul.client.mesh.subscriber import PlaneView
 from txconsul.connect.ca.spiffe import ServiceID, SpiffeID, parse_spiffe_id
 from txconsul.connect.proxies.unsupported_listeners import INBOUND, OUTBOUND
@@ -20,7 +21,6 @@ from txconsul.net.dialing import OutgoingTLS
 from txconsul.net.tls.certificates import Identity, TLSUnusable, certificates, pair
 from txconsul.net.tls.contexts import server_options
 from txconsul.records.mesh import subscriptions as kinds
-from txconsul.records.mesh.closing_mark import closing_mark
 from txconsul.records.mesh.subscriptions import MeshSubscription
 
 
@@ -34,7 +34,7 @@ class MeshCredentials:
 
     @ivar leaf: the certificate and its key as PEM, like C{roots}.
     @ivar expires_at: the end of the certificate, in seconds since 1970.
-    @ivar closing_mark: connections whose handshake began with a lower one must be closed.
+    @ivar closing_mark: that of the roots; see L{Verification<txconsul.client.mesh.lockout.Verification>}.
     """
 
     def __init__(
@@ -107,11 +107,6 @@ class MeshCredentials:
         peer = self.identify(uris)
         if peer != (expected := ServiceID(peer.host, datacenter.lower(), service)):
             raise PermissionDenied(f"{peer} answers instead of {expected.path()}")
-
-
-def closing_mark_of(roots: Mapping[str, Any]) -> int:
-    """Return the closing mark of the active root in the agent's response."""
-    return next((closing_mark(root.get("Name", "")) for root in roots["Roots"] or () if root.get("Active")), 0)
 
 
 def _outgoing(identity: Identity, requirements: Requirements, date: float | None) -> OutgoingTLS:

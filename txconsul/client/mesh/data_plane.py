@@ -20,6 +20,7 @@ from txconsul.basics.backoff import Backoff
 from txconsul.client.agents.response_lines import ResponseLines, SilentAgent
 from txconsul.client.connection import ClientOptions, Connection
 from txconsul.client.errors import ClientError, Refused, Unreachable
+from txconsul.client.mesh.lockout import NO_ROOTS
 from txconsul.client.mesh.mesh_log import log
 from txconsul.client.mesh.polling import poll
 from txconsul.client.mesh.subscribed import Subscribed
@@ -53,6 +54,7 @@ PATIENCE_SECONDS = 1.0
 
 #: No request waits for another, so that a slow upstream does not delay other connections.
 _OPTIONS = ClientOptions(timeout=10.0, idle_max=0, watches_max=1, is_blocking=False, requests_max=sys.maxsize)
+_ROOTS = MeshSubscription(kind=ROOTS)
 _TOKEN_REFUSALS = ("ACL not found", "Permission denied")
 
 
@@ -73,6 +75,7 @@ class DataPlane:
     @ivar connection: to the agent. No client closes it.
     @ivar is_polling: whether the agent has no streams. The default policy is then unknown.
     @ivar absence: why the agent cannot be reached; empty if it can.
+    @ivar trusted_roots: the latest roots, which judge open connections. They stay if the token is refused.
     @ivar version: counts the changes of all these, and of the subscriptions' values.
     @ivar callers: the connections of the clients whose subscriptions have no holder.
     """
@@ -84,6 +87,7 @@ class DataPlane:
         self.subscriptions: dict[MeshSubscription, Subscribed] = {}
         self.is_polling = self._has_streamed = False
         self.absence = ""
+        self.trusted_roots = NO_ROOTS
         self.version = 0
         self.callers: WeakSet[Connection] = WeakSet()
         self._changed = Future[None](self.runtime)
@@ -171,6 +175,8 @@ class DataPlane:
         await self._changed
 
     def _announce(self) -> None:
+        if (roots := self.subscriptions.get(_ROOTS)) is not None:
+            self.trusted_roots = self.trusted_roots.updated(roots.value, self.runtime.seconds())
         self.version += 1
         changed, self._changed = self._changed, Future[None](self.runtime)
         changed.set_result(None)
@@ -206,7 +212,7 @@ class DataPlane:
 
     async def _read_roots(self) -> None:
         """Read the roots, which need no permission. Open connections outlast a token, but not a drop of old roots."""
-        if (roots := self.subscriptions.get(MeshSubscription(kind=ROOTS))) is not None and roots.holders:
+        if (roots := self.subscriptions.get(_ROOTS)) is not None:
             await self._poll(roots, 0)
 
     def _leaves(self) -> set[MeshSubscription]:

@@ -13,6 +13,7 @@ from twisted.internet.protocol import Protocol, connectionDone
 from twisted.python.failure import Failure
 
 from txconsul.client.mesh.credentials import MeshCredentials
+from txconsul.client.mesh.lockout import Verification
 from txconsul.client.mesh.transport import CheckedTransport, PeerCheck, SharedContextFactory
 from txconsul.client.mesh.upstream_connections import CallerConnections
 from txconsul.client.services import Instance
@@ -34,7 +35,7 @@ async def dial_instance(
     Connect an application's protocol with mutual TLS, by Twisted's transport. The protocol is made only if the other
     side has proved to be the instance's service.
 
-    @param connections: gets the connection, and closes it when old roots are dropped.
+    @param connections: gets the connection, and closes it after a lockout.
     @raise CannotDial: it has not, or there is no connection.
     """
     assert credentials.outgoing is not None
@@ -43,7 +44,7 @@ async def dial_instance(
     def verify(transport: CheckedTransport) -> None:
         _verify(credentials, instance, transport)
         transport.on_lost = connections.release
-        connections.add(transport, credentials.closing_mark)
+        connections.add(transport, Verification(transport.getHandle(), credentials.closing_mark))
         if not transport.is_usable:
             raise Unavailable("old roots were dropped during the handshake")
 
@@ -60,7 +61,7 @@ async def dial_instance(
 
 async def dial_for_proxy(
     network: INetwork, credentials: MeshCredentials, instance: Instance, protocol: IProtocol, seconds: float
-) -> None:
+) -> Verification:
     """
     Connect a protocol of the built-in proxy as L{dial_instance} does, but by the agent's faster transport.
 
@@ -71,6 +72,7 @@ async def dial_for_proxy(
     verifier = _ProxyVerifier(partial(_verify, credentials, instance), protocol)
     await _or_cannot_dial(dial(network, target, factory_for(lambda: verifier), seconds), target)
     await _or_cannot_dial(verifier.result, target)
+    return Verification(verifier.transport.getHandle(), credentials.closing_mark)
 
 
 def _verify(credentials: MeshCredentials, instance: Instance, transport: Any) -> None:

@@ -8,7 +8,8 @@ from functools import partial
 from txconsul.client.connection import Connection
 from txconsul.client.errors import ClientError
 from txconsul.client.mesh.call_counter import CallCounter
-from txconsul.client.mesh.credentials import MeshCredentials, MeshIdentity, closing_mark_of
+from txconsul.client.mesh.credentials import MeshCredentials, MeshIdentity
+from txconsul.client.mesh.lockout import TrustedRoots
 from txconsul.client.mesh.rules import IntentionRules
 from txconsul.client.mesh.subscriber import Subscriber
 from txconsul.client.runtime.async_results import AwaitableResult
@@ -72,10 +73,9 @@ class InboundState:
         )
         return credentials, view.derived(self.intentions, partial(IntentionRules, self.identity.service), *values)
 
-    def closing_mark(self) -> int:
-        """Return that of the latest roots, also if the token is refused or the certificate has ended; 0 if unknown."""
-        roots = self.subscriber.view().subscribe(self.identity.roots).value if self._is_running else None
-        return 0 if roots is None else closing_mark_of(roots)
+    def trusted_roots(self) -> TrustedRoots:
+        """Return the latest roots, also if the token is refused or the certificate has ended."""
+        return self.subscriber.plane.trusted_roots
 
     def has_outdated_intentions(self) -> bool:
         """Return whether the agent has sent stored intentions that are older than earlier ones."""

@@ -3,10 +3,15 @@
 from __future__ import annotations
 
 import ssl
+import weakref
+from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from typing import Any, NamedTuple
 
-from txconsul.client.mesh.credentials import MeshCredentials
+from txconsul.client.mesh.credentials import MeshCredentials, MeshIdentity
+from txconsul.client.mesh.lockout import CALLER_SECONDS, ROOT_DROPPED, Verification
+from txconsul.client.mesh.subscriber import Subscriber
 from txconsul.connect.proxies.unsupported_listeners import INBOUND, OUTBOUND
 from txconsul.errors import TxconsulError, Unavailable
 from txconsul.language.pem import certificate_blocks
@@ -15,6 +20,22 @@ from txconsul.system.private_files import private_file
 
 _CURVES = {"P-256": "prime256v1", "P-384": "secp384r1", "P-521": "secp521r1"}
 _REPLACED = "a library such as truststore has replaced ssl.SSLContext, and may trust other authorities"
+
+
+class LockoutCheck(NamedTuple):
+    """Judges the connections of httpx and requests at each read and write, since no other thread may close them."""
+
+    subscriber: Subscriber
+    source: MeshIdentity
+
+    def check(self, verification: Verification) -> None:
+        """Keep the roots current. @raise ssl.SSLError: a connection was locked out L{CALLER_SECONDS} ago."""
+        view = self.subscriber.view()
+        view.subscribe(self.source.roots)
+        view.subscribe(self.source.leaf)  # the agent judges the token by the leaf
+        roots = view.plane.trusted_roots
+        if verification.is_locked_out(roots) and view.plane.runtime.seconds() >= roots.dropped_at + CALLER_SECONDS:
+            raise ssl.SSLError(ssl.SSL_ERROR_SSL, f"the connection is closed: {ROOT_DROPPED}")
 
 
 class MeshDestination(NamedTuple):
@@ -28,6 +49,7 @@ class MeshDestination(NamedTuple):
     service: str
     datacenter: str
     context_class: type[ssl.SSLContext]
+    lockout: LockoutCheck
 
     def context(self) -> ssl.SSLContext:
         """
@@ -102,19 +124,27 @@ class _Verifier:
         """Return a socket only after it is verified, and mark it with C{is_verified_for_mesh}."""
         connection: Any = self._context.wrap_socket(*args, **kwargs)
         try:
-            self.verify(connection)
+            check = self.verify(connection)
         except BaseException:
             connection.close()
             raise
+        # gevent and eventlet have their own classes. A cycle would keep a forgotten socket open.
+        reference, kind = weakref.ref(connection), type(connection)
+        connection.read = lambda *args, **kwargs: _read(partial(kind.read, reference(), *args, **kwargs), check)
+        connection.send = lambda *args, **kwargs: _write(partial(kind.send, reference(), *args, **kwargs), check)
         connection.is_verified_for_mesh = True
         return connection
 
     def wrap_bio(self, *args: Any, **kwargs: Any) -> _VerifiedObject:
         return _VerifiedObject(self._context.wrap_bio(*args, **kwargs), self)
 
-    def verify(self, connection: Any) -> None:
-        """Complete the handshake. @raise ssl.SSLError: the other side has not proved to be the destination."""
-        credentials, service, datacenter, _ = self._destination
+    def verify(self, connection: Any) -> Callable[[], None]:
+        """
+        Complete the handshake, and return the connection's check for a lockout.
+
+        @raise ssl.SSLError: the other side has not proved to be the destination.
+        """
+        credentials, service, datacenter, _, lockout = self._destination
         try:
             if connection.context is not self._context:
                 raise Unavailable(_REPLACED)
@@ -123,24 +153,40 @@ class _Verifier:
             credentials.verify(uris, service, datacenter)
         except TxconsulError as error:
             raise ssl.SSLCertVerificationError(ssl.SSL_ERROR_SSL, str(error)) from None
+        return partial(lockout.check, Verification(connection, credentials.closing_mark))
+
+
+def _read[T](read: Callable[[], T], check: Callable[[], None]) -> T:
+    result = read()
+    check()  # only now, since the read may have waited for long
+    return result
+
+
+def _write(write: Callable[[], int], check: Callable[[], None]) -> int:
+    check()
+    return write()
 
 
 class _VerifiedObject:
-    """Wraps an C{ssl.SSLObject}, and writes nothing before it is verified."""
+    """Wraps an C{ssl.SSLObject}, and passes no data before it is verified or after it is locked out."""
 
     def __init__(self, connection: ssl.SSLObject, verifier: _Verifier) -> None:
         self._connection = connection
         self._verifier = verifier
-        self._is_verified = False
+        self._check: Callable[[], None] | None = None
 
     def do_handshake(self) -> None:
-        self._verifier.verify(self._connection)
-        self._is_verified = True
+        self._verified_check()
+
+    def _verified_check(self) -> Callable[[], None]:
+        self._check = self._check or self._verifier.verify(self._connection)
+        return self._check
+
+    def read(self, *args: Any) -> Any:
+        return _read(partial(self._connection.read, *args), self._verified_check())
 
     def write(self, data: bytes) -> int:
-        if not self._is_verified:
-            self.do_handshake()
-        return self._connection.write(data)
+        return _write(partial(self._connection.write, data), self._verified_check())
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._connection, name)

@@ -188,7 +188,8 @@ class Subscriber:
         """Return all that a change of the held subscriptions or of the agent can change."""
         plane = self.plane
         held = [plane.subscriptions.get(key) for key in self._held]
-        return [plane.absence, plane.is_polling, *(part for one in held if one for part in (one.value, one.problem))]
+        parts = (part for one in held if one for part in (one.value, one.problem))
+        return [plane.absence, plane.is_polling, plane.trusted_roots, *parts]
 
     def change_of(self, state: list[object]) -> AwaitableResult[None]:
         """In a user's event loop: wait until L{state} differs from an earlier result."""

@@ -6,17 +6,21 @@ import asyncio
 import re
 from collections.abc import Callable, Iterable, MutableMapping
 from contextlib import suppress
-from typing import Any
+from itertools import batched
+from typing import Any, NamedTuple
 from urllib.parse import unquote
 
 from txconsul.client.mesh.credentials import MeshCredentials
 from txconsul.client.mesh.inbound import REVIEW_SECONDS
+from txconsul.client.mesh.lockout import ROOT_DROPPED
 from txconsul.client.mesh.request_matchers import JudgedRequest
 from txconsul.client.mesh.request_paths import RedirectedPath, normalized, path_of_target, without_underscores
 from txconsul.client.mesh.rules import IntentionRules
 from txconsul.client.web.asgi import Application, Message, Receive, Send
 from txconsul.client.web.caller import KEY, MeshCaller
-from txconsul.client.web.mesh_listener import ConnectedService, MeshConnection, MeshListener
+from txconsul.client.web.exchanges import Exchange, exchange_of
+from txconsul.client.web.mesh_connection import ConnectedService, MeshConnection
+from txconsul.client.web.mesh_listener import MeshListener
 from txconsul.connect.ca.spiffe import ServiceID, parse_spiffe_id
 from txconsul.errors import BadRequest, PermissionDenied, TxconsulError, Unavailable
 from txconsul.records.config_entry.base import HTTP_LIKE
@@ -24,14 +28,23 @@ from txconsul.records.config_entry.base import HTTP_LIKE
 #: Of a request's L{MeshConnection} in the C{state} of its scope.
 CONNECTION_KEY = "txconsul.connection"
 HEADER = b"x-forwarded-client-cert"
+#: Running requests that are judged again in one turn of the event loop.
+REVIEWS_PER_TURN = 200
 
-_DROPPED = "it is from before the CA's old roots were dropped"
 _SMALL_LETTER = re.compile("[a-z]")
 _TEXTS = {400: b"Bad Request", 403: b"RBAC: access denied", 503: b"The caller cannot be authorized now"}
 
 
+class _Allowed(NamedTuple):
+    """A request that the application has got."""
+
+    peer: ConnectedService
+    request: JudgedRequest
+    exchange: Exchange
+
+
 class GuardedApp:
-    """Gives each request and each WebSocket's handshake the verdict of an Envoy sidecar."""
+    """Gives each request and each WebSocket's handshake the verdict of an Envoy sidecar, for as long as it runs."""
 
     def __init__(self, app: Application, listener: MeshListener, root_path: str, *, has_lifespan: bool) -> None:
         """
@@ -45,17 +58,17 @@ class GuardedApp:
         self._inbound = listener.inbound
         self._root_path = root_path
         self._has_lifespan = has_lifespan
-        #: The open WebSockets, with their handshakes.
-        self._sockets: dict[MeshConnection, tuple[ConnectedService, JudgedRequest]] = {}
-        self._reviewing: asyncio.Task[None] | None = None
+        #: By the channel of the exchange.
+        self._running: dict[object, _Allowed] = {}
 
     async def __call__(self, scope: Message, receive: Receive, send: Send) -> None:
         """See the specification of ASGI."""
         if scope["type"] == "lifespan":
             return await self.app(scope, receive, send) if self._has_lifespan else None
         connection = scope.get("state", {}).pop(CONNECTION_KEY, None) or MeshConnection()
+        exchange = exchange_of(connection, scope, receive)
         try:
-            peer, request, protocol = await self._admit(connection, scope)
+            peer, request, protocol = await self._admit(exchange, scope)
         except RedirectedPath as redirect:
             location = redirect.args[0] + (b"?" + scope["query_string"] if scope["query_string"] else b"")
             return await respond(scope, send, 307, (b"location", location))
@@ -69,40 +82,42 @@ class GuardedApp:
         scheme = _scheme_of(request, protocol)
         scope["scheme"] = scheme.replace("http", "ws") if scope["type"] == "websocket" else scheme
         scope[KEY] = MeshCaller(peer.id.service, peer.id.datacenter)
-        if scope["type"] != "websocket":
-            return await self.app(scope, receive, send)
-        self._sockets[connection] = peer, request
-        self._inbound.calls.open[connection] = peer.id
-        self._reviewing = self._reviewing or asyncio.get_running_loop().create_task(self._keep_reviewing())
+        allowed = self._running[exchange.channel] = _Allowed(peer, request, exchange)
+        self._inbound.calls.open[exchange.channel] = peer.id
         try:
             return await self.app(scope, receive, send)
         finally:
-            self._forget_when_closed(connection)
+            self._forget_when_over(allowed)
 
-    def _forget_when_closed(self, connection: MeshConnection) -> None:
-        """Stop reviewing a WebSocket when its connection ends. Unread messages keep that open after the handler."""
-        if connection.is_open():
-            asyncio.get_running_loop().call_later(REVIEW_SECONDS, self._forget_when_closed, connection)
+    def _forget_when_over(self, allowed: _Allowed) -> None:
+        """Stop reviewing a request when its exchange is over. Unread data keeps that running after the handler."""
+        channel = allowed.exchange.channel
+        if self._running.get(channel) is not allowed:
             return
-        del self._sockets[connection], self._inbound.calls.open[connection]
-        if self._reviewing and not self._sockets:
-            self._reviewing.cancel()
-            self._reviewing = None
+        if allowed.exchange.is_running():
+            asyncio.get_running_loop().call_later(REVIEW_SECONDS, self._forget_when_over, allowed)
+        else:
+            del self._running[channel], self._inbound.calls.open[channel]
 
-    async def _admit(self, connection: MeshConnection, scope: Message) -> tuple[ConnectedService, JudgedRequest, str]:
+    async def _admit(self, exchange: Exchange, scope: Message) -> tuple[ConnectedService, JudgedRequest, str]:
         """Return the caller, the judged request and the service's protocol. @raise TxconsulError: it is refused."""
+        connection = exchange.connection
         if (peer := connection.peer) is None:
             raise PermissionDenied(connection.refusal)
+        self._listener.check_root(connection)
+        if connection.is_locked_out:
+            if connection.is_websocket or not connection.takes_requests:
+                exchange.end()
+                raise PermissionDenied(f"{peer.id} may not use its connection: {ROOT_DROPPED}")
+            connection.retire()
         credentials, rules = self._inbound.present()
-        if connection.closing_mark < credentials.closing_mark:
-            if connection.closing_mark < self._listener.enforced_mark or scope["type"] == "websocket":
-                connection.abort()
-                raise PermissionDenied(f"Closing a connection of {peer.id}: {_DROPPED}")
-            connection.shut_down()
         if refusal := credentials.requirements.inbound_refusal:
             raise PermissionDenied(refusal)
         request = self._read(scope, peer, credentials)
         denial = await self._denial(peer, request, credentials, rules)
+        while not denial and (latest := self._inbound.present()[1]) is not rules:  # their review lacks this request
+            rules = latest
+            denial = await self._denial(peer, request, credentials, rules)
         self._inbound.calls.add(peer.id, not denial)
         if denial:
             raise PermissionDenied(f"{peer.id} may not come in: {denial}")
@@ -126,37 +141,39 @@ class GuardedApp:
     async def _denial(
         self, peer: ConnectedService, request: JudgedRequest, credentials: MeshCredentials, rules: IntentionRules
     ) -> str:
-        requirements = credentials.requirements
-        if rules.default_allow is None or requirements.protocol not in HTTP_LIKE:
+        if _judges_only_caller(credentials, rules):
             return await self._inbound.denial(rules, peer.id, peer.serial)
-        is_normalized = not requirements.normalization.insecure_disable_path_normalization
+        is_normalized = not credentials.requirements.normalization.insecure_disable_path_normalization
         return rules.request_denial(peer.id, request, is_normalized=is_normalized)
 
-    async def _keep_reviewing(self) -> None:
-        """
-        Close the WebSockets from before a drop of old roots. Also close those that changed intentions deny, unless the
-        intentions are missing or outdated.
-        """
+    async def keep_reviewing(self) -> None:
+        """End the responses and WebSockets that changed intentions deny, unless those are missing or outdated."""
         subscriber = self._inbound.subscriber
         while True:
             state = subscriber.state()  # before the pause, since present() has a new value a little later than this
             await asyncio.sleep(REVIEW_SECONDS)
-            mark = self._inbound.closing_mark()
-            for connection, (peer, _) in [*self._sockets.items()]:
-                if connection.closing_mark < mark:
-                    self._close(connection, peer, _DROPPED)
             with suppress(Unavailable):  # then the review is repeated
                 credentials, rules = self._inbound.present()
-                for connection, (peer, request) in (
-                    [] if self._inbound.has_outdated_intentions() else [*self._sockets.items()]
-                ):
-                    if denial := await self._denial(peer, request, credentials, rules):
-                        self._close(connection, peer, denial)
+                if not self._inbound.has_outdated_intentions():
+                    await self._review(credentials, rules)
                 await subscriber.change_of(state)
 
-    def _close(self, connection: MeshConnection, peer: ConnectedService, reason: str) -> None:
-        self._listener.warn(f"Closing a WebSocket of {peer.id}: {reason}")
-        connection.abort()
+    async def _review(self, credentials: MeshCredentials, rules: IntentionRules) -> None:
+        denials: dict[ServiceID, str] = {}  # so an agent without streams is asked once about each caller
+        for batch in batched([*self._running.values()], REVIEWS_PER_TURN, strict=False):
+            for allowed in batch:
+                peer, request, exchange = allowed
+                if peer.id not in denials or not _judges_only_caller(credentials, rules):
+                    denials[peer.id] = await self._denial(peer, request, credentials, rules)
+                if denials[peer.id] and self._running.get(exchange.channel) is allowed and exchange.is_running():
+                    self._listener.warn(f"Ending a request of {peer.id}: {denials[peer.id]}")
+                    exchange.end()
+            await asyncio.sleep(0)
+
+
+def _judges_only_caller(credentials: MeshCredentials, rules: IntentionRules) -> bool:
+    """Return whether all requests of a caller have the same verdict."""
+    return rules.default_allow is None or credentials.requirements.protocol not in HTTP_LIKE
 
 
 def _scheme_of(request: JudgedRequest, protocol: str) -> str:

@@ -1,4 +1,4 @@
-"""The connections of an asyncio server in the mesh: their handshakes, their callers, and how they are closed."""
+"""The connections of an asyncio server in the mesh: their handshakes, their callers, and which are locked out."""
 
 from __future__ import annotations
 
@@ -11,18 +11,18 @@ from contextlib import suppress
 from functools import lru_cache
 from hashlib import sha256
 from math import inf
-from socket import SHUT_RDWR, fromfd
-from typing import Any, NamedTuple
+from typing import Any
 from urllib.parse import quote
 from weakref import WeakKeyDictionary, WeakSet
 
 from cryptography import x509
 
 from txconsul.client.mesh.credentials import MeshCredentials
-from txconsul.client.mesh.inbound import REVIEW_SECONDS, InboundState
+from txconsul.client.mesh.inbound import InboundState
+from txconsul.client.mesh.lockout import ROOT_DROPPED, Verification
 from txconsul.client.mesh.ssl_contexts import server_context
+from txconsul.client.web.mesh_connection import ConnectedService, MeshConnection
 from txconsul.connect.ca.certificate_parsing import uris_of
-from txconsul.connect.ca.spiffe import ServiceID
 from txconsul.errors import TxconsulError
 
 #: The same warning is logged once in so many seconds.
@@ -32,53 +32,6 @@ WARNINGS_MAX = 20
 _NEED_HTTP2 = ("http2", "grpc")
 
 _log = logging.getLogger("txconsul.client.mesh")
-
-
-class ConnectedService(NamedTuple):
-    """
-    The service at the other end of a connection.
-
-    @ivar serial: the number of its certificate.
-    @ivar header: the value of C{x-forwarded-client-cert}.
-    """
-
-    id: ServiceID
-    serial: int
-    header: bytes
-
-
-class MeshConnection:
-    """
-    One accepted connection.
-
-    @ivar peer: None if it is no service of the mesh. C{refusal} then says why.
-    @ivar closing_mark: that of the roots with which its handshake began.
-    """
-
-    transport: asyncio.Transport
-    socket: Any
-    peer: ConnectedService | None = None
-    refusal = "the connection was not verified"
-    closing_mark = 0
-
-    def is_open(self) -> bool:
-        """Return whether the socket is open. It is so after the transport's C{close}, until all is sent."""
-        return self.socket is not None and self.socket.fileno() >= 0
-
-    def shut_down(self) -> None:
-        """Make uvicorn's protocol end the connection after its present response, or now if it has none."""
-        if not self.transport.is_closing():
-            protocol: Any = self.transport.get_protocol()
-            protocol.shutdown()
-
-    def abort(self) -> None:
-        """End the connection, and drop what is not sent."""
-        if self.is_open():
-            # A transport that was closed already may ignore the abort, or raise AttributeError.
-            with suppress(OSError), fromfd(self.socket.fileno(), self.socket.family, self.socket.type) as duplicate:
-                duplicate.shutdown(SHUT_RDWR)
-            with suppress(AttributeError):
-                self.transport.abort()
 
 
 class _PromptlyClosingTLS(ssl.SSLObject):
@@ -93,8 +46,6 @@ class MeshListener(ssl.SSLContext):
     A context for C{create_server}, which gives each handshake the newest certificate.
 
     While no caller can be admitted, each handshake fails, so that callers try another instance.
-
-    @ivar enforced_mark: a connection with a lower closing mark gets no further response.
     """
 
     def __new__(cls, inbound: InboundState, *, speaks_http2: bool, offers_http2: bool) -> MeshListener:
@@ -108,7 +59,6 @@ class MeshListener(ssl.SSLContext):
         @param offers_http2: offer it whatever the protocol is.
         """
         self.inbound = inbound
-        self.enforced_mark = 0
         self._speaks_http2, self._offers_http2 = speaks_http2, offers_http2
         self._present: tuple[MeshCredentials, ssl.SSLContext] | None = None
         self._closing_marks: WeakKeyDictionary[ssl.SSLContext, int] = WeakKeyDictionary()
@@ -178,39 +128,44 @@ class MeshListener(ssl.SSLContext):
         return self._present[1]
 
     def accept(self, connection: MeshConnection, transport: asyncio.Transport, open_connections: int) -> None:
-        """Identify the other end of a connection after its handshake, or close the connection if there are too many."""
+        """Identify the other end of a connection after its handshake, or close a connection that may not come in."""
         connection.transport, connection.socket = transport, transport.get_extra_info("socket")
         try:
             credentials, _ = self.inbound.present()
             tls = transport.get_extra_info("ssl_object")
-            connection.closing_mark = self._closing_marks.get(tls.context, 0)
+            connection.verification = Verification(tls, self._closing_marks.get(tls.context, 0))
             peer = _identify(credentials, tls.getpeercert(binary_form=True))
         except TxconsulError as error:
             connection.refusal = str(error)
             return
-        if 0 < (limit := credentials.requirements.connections_max) <= open_connections:
-            connection.refusal = f"{peer.id} may not come in: {limit} connections are open (max_inbound_connections)"
-            self.warn(connection.refusal)
-            transport.abort()
+        if connection.verification.is_locked_out(self.inbound.trusted_roots()):
+            reason = "old roots were dropped during its handshake"
+        elif 0 < (limit := credentials.requirements.connections_max) <= open_connections:
+            reason = f"{limit} connections are open (max_inbound_connections)"
         else:
             connection.peer = peer
             self._connections.add(connection)
+            return
+        connection.refusal = f"{peer.id} may not come in: {reason}"
+        self.warn(connection.refusal)
+        transport.abort()
 
-    async def follow_closing_mark(self) -> None:
-        """
-        Shut down the earlier connections a second after each drop of old roots.
+    def check_root(self, connection: MeshConnection) -> None:
+        """Begin to close an accepted connection if a drop of old roots has locked it out."""
+        if not connection.is_locked_out and connection.verification.is_locked_out(self.inbound.trusted_roots()):
+            assert connection.peer is not None
+            self.warn(f"Closing a connection of {connection.peer.id}: {ROOT_DROPPED}")
+            connection.lock_out()
 
-        Until then, a busy connection ends with a response that announces it. Otherwise its next request would fail.
-        """
-        subscriber = self.inbound.subscriber
+    async def follow_roots(self) -> None:
+        """Check the root of each open connection whenever the roots change."""
+        subscriber, checked = self.inbound.subscriber, None
         while True:
             state = subscriber.state()
-            if (mark := self.inbound.closing_mark()) > self.enforced_mark:
-                await asyncio.sleep(REVIEW_SECONDS)
-                self.enforced_mark = mark
-                for connection in [*self._connections]:
-                    if connection.closing_mark < mark and connection.is_open():
-                        connection.shut_down()
+            if (roots := self.inbound.trusted_roots()) is not checked:
+                checked = roots
+                for connection in filter(MeshConnection.is_open, [*self._connections]):
+                    self.check_root(connection)
             await subscriber.change_of(state)
 
     def warn(self, text: str) -> None:

@@ -12,7 +12,7 @@ from random import Random
 from txconsul.client import Client, Instance
 from txconsul.client.connection import ADDRESS_READERS
 from txconsul.client.mesh.credentials import MeshIdentity
-from txconsul.client.mesh.ssl_contexts import MeshDestination
+from txconsul.client.mesh.ssl_contexts import LockoutCheck, MeshDestination
 from txconsul.client.mesh.subscriber import NotArrived, PlaneView, Subscriber
 from txconsul.client.mesh.upstream import Destination, MeshUpstream, Targets
 from txconsul.client.runtime.call import BlockingCall
@@ -50,7 +50,7 @@ class MeshLists:
         upstream = MeshUpstream(
             query.service, self._random, tag=query.tag, datacenter=datacenter, routing=self._routing
         )
-        instance_list, view = _MeshList(failed, self._source, upstream), subscriber.view()
+        instance_list, view = _MeshList(failed, subscriber, self._source, upstream), subscriber.view()
         try:
             instance_list.fill(view)
         except NotArrived:
@@ -68,8 +68,11 @@ class MeshLists:
 
 
 class _MeshList(InstanceList):
-    def __init__(self, failed: RecentFailures, source: MeshIdentity, upstream: MeshUpstream) -> None:
+    def __init__(
+        self, failed: RecentFailures, subscriber: Subscriber, source: MeshIdentity, upstream: MeshUpstream
+    ) -> None:
         super().__init__(failed)
+        self._lockout = LockoutCheck(subscriber, source)
         self._source = source
         self._upstream = upstream
         self._targets: Targets | None = None
@@ -92,7 +95,7 @@ class _MeshList(InstanceList):
         upstream.warn_of_ignored_entries(view)
         with suppress(StopIteration):
             datacenter = next(chosen.group.in_order(weighted=False)).datacenter
-            self.destination = MeshDestination(credentials, chosen.service, datacenter, ssl.SSLContext)
+            self.destination = MeshDestination(credentials, chosen.service, datacenter, ssl.SSLContext, self._lockout)
             self._chosen = chosen
         self.update(())
 

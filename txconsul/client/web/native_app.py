@@ -17,6 +17,7 @@ from txconsul.client.mesh.inbound import InboundState
 from txconsul.client.mesh.native_instance import NativeInstance
 from txconsul.client.web.asgi import DRAIN, TTL, Application, Message, Receive, RegisteredApp, Send
 from txconsul.client.web.checked_registration import CheckedRegistration
+from txconsul.client.web.guarded_app import GuardedApp
 from txconsul.client.web.mesh_listener import MeshListener
 from txconsul.errors import Unavailable
 from txconsul.records.codec.apipath import api_path
@@ -61,7 +62,7 @@ class NativeService:
         self.inbound.start()
         self.inbound.calls.report_as(self.instance.registration.id)
 
-    def registered(self, app: Application, *, is_lifespan_optional: bool) -> Application:
+    def registered(self, app: GuardedApp, *, is_lifespan_optional: bool) -> Application:
         """Return an application that registers and drains the instance, as L{RegisteredApp} does."""
         return _NativeApp(app, self, is_lifespan_optional=is_lifespan_optional)
 
@@ -96,8 +97,9 @@ class NativeService:
 
 
 class _NativeApp(RegisteredApp):
-    def __init__(self, app: Application, native: NativeService, *, is_lifespan_optional: bool) -> None:
+    def __init__(self, app: GuardedApp, native: NativeService, *, is_lifespan_optional: bool) -> None:
         self._set_up(app, native.client, native.instance.registration, DRAIN, owns_client=True)
+        self._guarded = app
         self._native = native
         self._is_lifespan_optional = is_lifespan_optional
 
@@ -107,7 +109,8 @@ class _NativeApp(RegisteredApp):
     async def _run_lifespan(self, scope: Message, receive: Receive, send: Send) -> None:
         loop, listener = asyncio.get_running_loop(), self._native.listener
         listener.prepare(loop)
-        tasks = [loop.create_task(self._native.warn_of_loopback()), loop.create_task(listener.follow_closing_mark())]
+        work = self._native.warn_of_loopback(), listener.follow_roots(), self._guarded.keep_reviewing()
+        tasks = [*map(loop.create_task, work)]
         try:
             await super()._run_lifespan(scope, receive, send)
         finally:

@@ -85,7 +85,7 @@ class MeshAgent:
         self._reactor = reactor
         self._connection = client._connection
         network = self._connection.network or ReactorNetwork(reactor)
-        connections = CallerConnections(self._connection, MeshIdentity(source))
+        connections = CallerConnections(self._connection, MeshIdentity(source), network.clock)
         self._dial = partial(dial_instance, network, connections, seconds=timeout)
         self._domain = domain
         self._timeout = timeout

@@ -1,8 +1,9 @@
 """
 Runs an application under uvicorn as a service of the mesh, without a proxy.
 
-Only this module and C{exposed_server} use names of uvicorn that its manual does not promise. They are checked at the
-start, so that a release which changes them serves nothing, instead of serving without the checks.
+This module, C{exposed_server}, C{mesh_connection} and C{exchanges} use names of uvicorn that its manual does not
+promise. They are checked at the start, so that a release which changes them serves nothing, instead of serving without
+the checks.
 """
 
 from __future__ import annotations
@@ -231,6 +232,20 @@ def _check_protocols(http: Any, websockets: Any) -> None:
     http_protocols = [one for one in classes if issubclass(one, asyncio.Protocol)] or [http]
     for protocol in filter(None, [*http_protocols, websockets]):
         _require("loaded_app" in protocol.__init__.__code__.co_names, f"loaded_app in {protocol.__name__}")
+    for protocol in http_protocols:
+        _check_endings(protocol)
+
+
+def _check_endings(protocol: Any) -> None:
+    """Require the names by which a running response is found and ended."""
+    cycle: Any = getattr(sys.modules[protocol.__module__], "RequestResponseCycle", None)
+    _require(cycle is not None, f"RequestResponseCycle for {protocol.__name__}")
+    needed = {"response_complete"}
+    if "h2" in getattr(protocol, "alpn_protocols", ()):
+        needed |= {"go_away", "handle_idle", "handle_rst_stream"}
+        needed |= {"abort_stream", "stream", "disconnected", "message_event"}
+    missing = needed - {*dir(protocol), *dir(cycle), *cycle.__static_attributes__}
+    _require(not missing, f"{', '.join(sorted(missing))} in {protocol.__name__}")
 
 
 def _wsgi_adapter(app: Any) -> Any:
@@ -244,7 +259,7 @@ def _wsgi_adapter(app: Any) -> Any:
 def _verifying(protocol: Any) -> Any:
     """Return a subclass of a protocol that gives each request the connection by which it has come."""
     from txconsul.client.web.guarded_app import CONNECTION_KEY
-    from txconsul.client.web.mesh_listener import MeshConnection
+    from txconsul.client.web.mesh_connection import MeshConnection
 
     class _Verifying(protocol):  # type: ignore[misc]
         def __init__(self, config: _MeshConfig, server_state: Any, app_state: dict[str, Any], **more: Any) -> None:
