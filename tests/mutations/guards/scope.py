@@ -37,6 +37,7 @@ DECIDING = (
     "agent/cache/leaves/leaf_certificates.py",
     "client/mesh/credentials.py",
     "client/mesh/dialing.py",
+    "client/mesh/lockout.py",
     "client/mesh/upstream_connections.py",
     "connect/ca/root_records.py",
     "leader/mesh/ca.py",
