@@ -1,5 +1,5 @@
 """
-The tests that need no other program, in suites for trial: C{trial -j3 tests.suites.basic}.
+The tests in suites for trial: C{trial -j3 tests.suites.basic}. These suites need no other program:
 
   - C{slow} and C{searches} have the tests that are marked with L{tests.slow} and L{tests.long_search}.
   - C{planted} has those with L{tests.planted_error}.
@@ -7,6 +7,9 @@ The tests that need no other program, in suites for trial: C{trial -j3 tests.sui
   - C{vectors} has the basic tests of the modules that read L{tests.vectors}, which a plain clone lacks.
   - C{agents} has the basic tests with whole agents, for L{tests.tiny_thresholds}.
   - C{changed} has the rules for the whole project, and the basic tests of the packages that have changed.
+
+Of the folders L{OWN_STAGES}, C{long} has the tests with L{tests.long_search}. A suite with a folder's name has its
+other tests.
 """
 
 import re
@@ -100,16 +103,24 @@ def _tests(suite: Iterable[TestCase]) -> Iterator[TestCase]:
         yield from _tests(test) if hasattr(test, "addTest") else [test]
 
 
-def _load(modules: set[Path], suite: str) -> TestSuite:
+def _modules_of_stages(*stages: str) -> set[Path]:
+    return {path.relative_to(ROOT) for stage in stages for path in (ROOT / "tests" / stage).glob("**/test_*.py")}
+
+
+def _load(modules: set[Path], *suites: str) -> TestSuite:
     names = [_module_name(path) for path in sorted(modules)]
     loaded = _tests(TestLoader().loadByNames(names))
-    return DestructiveTestSuite([test for test in loaded if suite_of(test) == suite])
+    return DestructiveTestSuite([test for test in loaded if suite_of(test) in suites])
 
 
 def __getattr__(name: str) -> TestSuite:
     """Load a suite when trial asks for it."""
     if name in ("basic", "slow", "searches", "planted"):
         return _load(modules_in(Path("tests")), name)
+    if name in OWN_STAGES:
+        return _load(_modules_of_stages(name), "basic", "slow")
+    if name == "long":
+        return _load(_modules_of_stages(*OWN_STAGES), "searches", "planted")
     if name == "vectors":
         return _load(modules_importing("vectors"), "basic")
     if name == "agents":

@@ -9,7 +9,7 @@ from pathlib import Path
 from twisted.trial.runner import TestLoader
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests import ROOT, long_search, planted_error, slow
+from tests import ROOT, long_search, planted_error, slow, suites
 from tests.suites import OWN_STAGES, modules_importing, modules_in, nearest_modules, suite_of, uses_cluster
 from tests.tiny_thresholds import tiny_sources, with_values
 
@@ -48,6 +48,14 @@ class SelectionTests(SynchronousTestCase):
 
         found = [suite_of(case(name)) for case in (Plain, Slow) for name in ("test_plain", "test_long", "test_planted")]
         self.assertEqual(found, ["basic", "searches", "planted", "slow", "searches", "planted"])
+
+    def test_ownStages(self) -> None:
+        """The tests of a folder with its own stage are divided between the suite with its name and C{long}."""
+        self.patch(suites, "_modules_of_stages", lambda *stages: {Path("tests/interop/test_serf.py")})
+        usual, long = ([test.id() for test in getattr(suites, name)] for name in ("interop", "long"))
+        module = TestLoader().loadByName("tests.interop.test_serf")
+        self.assertTrue(usual and long)
+        self.assertCountEqual(usual + long, [test.id() for test in suites._tests(module)])
 
     def test_changed(self) -> None:
         """A changed file selects the tests of its package, but none with a stage of their own."""

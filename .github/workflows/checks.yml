@@ -48,7 +48,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        stage: [real, interop, mesh, browser, released, example, slow, searches, planted, tiny]
+        stage: [real, interop, mesh, browser, released, example, slow, searches, long, planted, tiny]
     steps:
       - uses: actions/checkout@v5
         with:
@@ -57,15 +57,15 @@ jobs:
         with:
           python-version: "3.15"
       - run: git config --global --add safe.directory "$PWD"
-      - if: contains(fromJSON('["real", "interop", "mesh", "browser", "example"]'), matrix.stage)
+      - if: contains(fromJSON('["real", "interop", "mesh", "browser", "example", "long"]'), matrix.stage)
         run: script/debian-packages
-      - if: matrix.stage == 'interop' || matrix.stage == 'browser'
+      - if: contains(fromJSON('["interop", "browser", "long"]'), matrix.stage)
         run: script/npm-packages
-      - if: matrix.stage == 'interop' || matrix.stage == 'mesh'
+      - if: contains(fromJSON('["interop", "mesh", "long"]'), matrix.stage)
         uses: mamba-org/setup-micromamba@v2
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
-      - if: matrix.stage == 'interop' || matrix.stage == 'mesh'
+      - if: contains(fromJSON('["interop", "mesh", "long"]'), matrix.stage)
         run: script/conda-packages
       - run: CI=false .ci/run ${{ matrix.stage }}

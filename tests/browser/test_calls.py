@@ -1,5 +1,6 @@
 """Who calls whom: the topology with routing, other datacenters and gateways, in a browser."""
 
+from tests import long_search
 from tests.browser.meshes import MeshBrowserTestCase
 from tests.browser.scripts import hanging
 
@@ -68,6 +69,7 @@ class CallTests(MeshBrowserTestCase):
         self.says("Leads to cart: loading.")
         self.assertNotIn("routing is not known", self.text())
 
+    @long_search
     def test_failover(self):
         """A failover target is an upstream while it gets the requests, and its own intentions count."""
         self.instance("shop", "cart")
@@ -83,6 +85,7 @@ class CallTests(MeshBrowserTestCase):
         self.open("dc1/services/spare/topology")
         self.says("fails over from cart Leads to spare: in use.")
 
+    @long_search
     def test_otherDatacenter(self):
         """An upstream elsewhere can be denied. The health and default policy of a silent datacenter are not known."""
         self.instance("shop", *[{"DestinationName": name, "Datacenter": "dc2"} for name in ("db", "pay", "zip")])
@@ -93,6 +96,7 @@ class CallTests(MeshBrowserTestCase):
         self.click("Intention from shop to db")
         self.sees("shop → db")
 
+    @long_search
     def test_gateways(self):
         """A gateway lists each of its services and their instances once, also an API gateway."""
         self.instance("db")

@@ -3,6 +3,7 @@
 import json
 import tarfile
 
+from tests import long_search
 from tests.browser.browser import MANAGER, BrowserTestCase, task
 from tests.browser.scripts import refusing
 from tests.real.process import PATIENT_GOSSIP, until
@@ -96,6 +97,7 @@ class ClusterTests(BrowserTestCase):
         self.open("")
         self.sees("1 failing service, 1 failing node", "check of <b>db", "4 of 5 available", "3 of 4 healthy", "moving")
 
+    @long_search
     def test_jobs(self) -> None:
         """
         The overview does not show a job that is being retried as healthy. Without a leader, it shows the last known
@@ -129,6 +131,7 @@ class ClusterTests(BrowserTestCase):
         self.click("Pause")
         self.named("Resume")
 
+    @long_search
     def test_zones(self) -> None:
         """With redundancy zones, each server is listed with its zone, as text."""
         self.run_first(CHANGE_DIAGNOSIS)
@@ -147,6 +150,7 @@ class ClusterTests(BrowserTestCase):
         self.sees("Feature gates", "The feature gate localized-dns has no effect")
         self.assertNotIn("consul-ai", self.text())
 
+    @long_search
     def test_members(self) -> None:
         """A client agent shows both pools. A failed member is forced to leave, but only with the permission."""
         host = self.own_address()[0]

@@ -2,6 +2,7 @@
 
 from base64 import b64encode
 
+from tests import long_search
 from tests.browser.browser import BrowserTestCase
 from tests.browser.scripts import AXE, FAULTS
 
@@ -79,6 +80,7 @@ class FrameTests(BrowserTestCase):
         self.press("ESCAPE")
         self.until(lambda _: "0 results." not in self.text())
 
+    @long_search
     def test_bookmarks(self) -> None:
         """Addresses from Consul's UI open the matching page, even those to which this UI has no link."""
         self.register("web", "critical", "refused")

@@ -2,6 +2,7 @@
 
 from typing import Any
 
+from tests import long_search
 from tests.browser.browser import BrowserTestCase
 from tests.browser.scripts import AXE, COLOURS, FAULTS, refusing, responding
 
@@ -91,6 +92,7 @@ class HistoryTests(BrowserTestCase):
         self.open(f"dc1/nodes/{diagnosis['Agent']}")
         self.sees("unseen", "not seen since")
 
+    @long_search
     def test_skipped_signature(self) -> None:
         """
         The overview shows "works" for a signing probe that took only 30 microseconds, as a skipped one does, and the

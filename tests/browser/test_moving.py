@@ -1,5 +1,6 @@
 """Finding things in the web UI, and moving between its pages and dialogs."""
 
+from tests import long_search
 from tests.browser.browser import BrowserTestCase
 
 #: The list of a folder's keys arrives only when the test calls C{release}.
@@ -61,6 +62,7 @@ class MovingTests(BrowserTestCase):
             self.click(page)
             self.until(lambda _: "Config entries" not in self.text(), "the closed menu")
 
+    @long_search
     def test_tags(self) -> None:
         """A click on a tag shows what has exactly that tag. The heading counts it, and the address has the tag."""
         self.instance("shop", "shop-1", "prod", "a,b")

@@ -8,6 +8,7 @@ from unittest import SkipTest
 
 import jwt
 
+from tests import long_search
 from tests.browser.browser import MANAGER, WindowTestCase
 from tests.net.tls.issued import CA, SERVER, certificate_pem, key_pem
 from tests.providers.mock_openid import rsa_key
@@ -89,6 +90,7 @@ class OIDCTests(WindowTestCase):
         entries = self.browser.execute_cdp_cmd("Page.getNavigationHistory", {})["entries"]
         return " ".join([entry["url"] for entry in entries])
 
+    @long_search
     def test_changeOfLeader(self):
         """The UI and the command begin at one leader, and finish at the next. Both log out, also at the provider."""
         self.start(3, {"token_endpoint_auth_method": "client_secret_post", "userinfo_signed_response_alg": "RS256"})

@@ -3,6 +3,7 @@
 from typing import Any
 from unittest import SkipTest
 
+from tests import long_search
 from tests.browser.browser import MANAGER, BrowserTestCase
 from tests.browser.scripts import AXE, COLOURS, FAULTS, GO
 
@@ -106,6 +107,7 @@ class PageTests(BrowserTestCase):
         errors = [one["message"] for one in self.browser.get_log("browser") if one["level"] == "SEVERE"]
         self.assertEqual([one for one in errors if not any(path in one for path in self.refused)], [])
 
+    @long_search
     def test_accessibility(self) -> None:
         """axe-core finds nothing serious, in light colours, and in dark ones in a narrow window."""
         if not AXE.is_file():

@@ -3,6 +3,7 @@
 import shutil
 from unittest import SkipTest
 
+from tests import long_search
 from tests.browser.browser import MANAGER, BrowserTestCase
 from tests.interop.nginx_configuration import CONFIGURATION
 from tests.real.process import ROOT, fetch
@@ -52,6 +53,7 @@ class ProxyTests(BrowserTestCase):
         self.log_in()
         self.assertEqual(set(self.until(lambda page: page.execute_script("return types"))), {"application/json"})
 
+    @long_search
     def test_prefixes(self) -> None:
         """
         Behind nginx, redirects, links and reloads keep the path prefix, and each prefix has its own login and unsaved

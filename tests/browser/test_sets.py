@@ -2,6 +2,7 @@
 
 from hashlib import sha256
 
+from tests import long_search
 from tests.browser.meshes import MeshBrowserTestCase
 from tests.cli.commands.apply.set_case import PUBLIC_KEY
 from txconsul.cli.commands.apply.marks import META_KEY, make_mark, with_mark
@@ -62,6 +63,7 @@ class SetTests(MeshBrowserTestCase):
         digests = [sha256(text.encode()).hexdigest() for text in texts]
         self.assertEqual(self.browser.execute_async_script(DIGESTS, texts), digests)
 
+    @long_search
     def test_entries(self):
         """An edited entry keeps its mark, and a copy gets none. One that has lost its mark is found in the record."""
         meta = {META_KEY: make_mark("shop", "service-defaults", "Café", {})}
@@ -98,6 +100,7 @@ class SetTests(MeshBrowserTestCase):
         self.fill("Source", "batch")
         self.warns("Save")
 
+    @long_search
     def test_aclObjects(self):
         """No page shows a mark, and a new description keeps it. Binding rules belong to their auth method's set."""
         mark = make_mark("shop", "role", "ci", {})

@@ -15,6 +15,7 @@ from urllib.request import Request, urlopen
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
+from tests import long_search
 from tests.interop.discovering import DiscoveryTestCase
 from tests.real.process import DEADLINE_SECONDS, ROOT, until
 
@@ -121,6 +122,7 @@ class KubernetesTests(DiscoveryTestCase):
         path.write_text(json.dumps(written))
         return str(path)
 
+    @long_search
     def test_join(self) -> None:
         """
         The servers' pods are allowed where pods must be restricted. An agent whose service account may list pods finds

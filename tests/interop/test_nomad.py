@@ -8,6 +8,7 @@ import sys
 from typing import Any
 from unittest import SkipTest
 
+from tests import long_search
 from tests.real.process import DEADLINE_SECONDS, ProcessTestCase, environment, fetch
 
 #: What the operator uses, and what Nomad's own agent has.
@@ -70,6 +71,7 @@ EOF
 """
 
 
+@long_search
 class NomadTests(ProcessTestCase):
     """A Nomad that is server and client, beside an agent with access control."""
 

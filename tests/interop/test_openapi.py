@@ -11,6 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from http_reference.document import make_document
 from http_reference.examples import operation_of
+from tests import long_search
 from tests.api.http.route_samples import SAMPLES, Sample
 from tests.api.http.sample_server import SECURED_SAMPLES, SINGLE_SERVER_SAMPLES, SampleServer
 from tests.interop.discovering import DiscoveryTestCase, needs
@@ -122,6 +123,7 @@ class SampleTests(SynchronousTestCase):
         self.assertEqual(wrong, [])
 
 
+@long_search
 class GeneratedClientTests(DiscoveryTestCase):
     """A client that oazapfts generates, with a real agent."""
 

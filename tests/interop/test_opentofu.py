@@ -7,6 +7,7 @@ import signal
 from random import Random
 from typing import Any
 
+from tests import long_search
 from tests.interop.discovering import DiscoveryTestCase, needs
 from tests.real.cluster import HTTP_PORT, PATIENT, Cluster
 from tests.real.process import Process, ProcessTestCase
@@ -73,6 +74,7 @@ class Project:
         return process
 
 
+@long_search
 class StateTests(DiscoveryTestCase):
     """One agent, with access control."""
 
@@ -130,6 +132,7 @@ class StateTests(DiscoveryTestCase):
         self.assertEqual(self.keys(), ["infra/state-env:blue"])
 
 
+@long_search
 class LockTests(ProcessTestCase):
     """Three servers."""
 

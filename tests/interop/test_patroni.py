@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any
 from unittest import SkipTest
 
+from tests import long_search
 from tests.interop.discovering import needs
 from tests.real.cluster import PATIENT, Cluster
 from tests.real.process import Process, ProcessTestCase, fetch, until
@@ -75,6 +76,7 @@ class Watch(threading.Thread):
         self.join()
 
 
+@long_search
 class PatroniTests(ProcessTestCase):
     """Three nodes, each with Patroni and PostgreSQL."""
 

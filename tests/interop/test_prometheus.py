@@ -7,6 +7,7 @@ import os
 from typing import Any
 from unittest import SkipTest
 
+from tests import long_search
 from tests.interop.discovering import DiscoveryTestCase, needs
 
 PROGRAM = os.environ.get("TXCONSUL_PROMETHEUS", "prometheus-with-consul")
@@ -43,6 +44,7 @@ scrape_configs:
 """
 
 
+@long_search
 class PrometheusTests(DiscoveryTestCase):
     """An agent, and a Prometheus that looks at it."""
 

@@ -20,7 +20,7 @@ from twisted.internet.threads import deferToThread
 from twisted.logger import LogLevel, globalLogPublisher
 from twisted.trial.unittest import TestCase
 
-from tests import tries
+from tests import long_search, tries
 from tests.real.process import Process, environment, own_address
 from tests.waiting import ASK_AGAIN_SECONDS, DEADLINE_SECONDS, eventually
 from txconsul.gossip.pool import GossipPool
@@ -234,6 +234,7 @@ class SerfTests(TestCase):
         one.do(lambda node, now: node.force_leave("s1", now))
         await self.until(lambda: self.pools[1].core.members.get("s1").status is MemberStatus.LEFT)
 
+    @long_search
     async def test_mixed(self) -> None:
         """
         Ten agents of each program agree for a while. Then one of each is killed, and all others detect it. With the
@@ -274,6 +275,7 @@ class SerfTests(TestCase):
         self.assertEqual([pool.keyring.keys for pool in self.pools if pool.keyring is not None], [[NEW], [NEW]])
         self.no_errors()
 
+    @long_search
     async def test_keyringFiles(self) -> None:
         """A keyring that ours wrote is read by C{serf}; new keys are in the files of both, alike to the byte."""
         theirs, own = Path(self.mktemp()).absolute(), Path(self.mktemp()).absolute()
@@ -285,6 +287,7 @@ class SerfTests(TestCase):
         wanted = write_keyring(Keyring([NEW, OLD]))
         await self.until(lambda: own.read_bytes() == wanted == theirs.read_bytes())
 
+    @long_search
     async def test_snapshots(self) -> None:
         """A snapshot of C{serf} is read by ours, and the other way round. With it, a node joins the pool again."""
         theirs, own = Path(self.mktemp()).absolute(), Path(self.mktemp()).absolute()

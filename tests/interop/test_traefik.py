@@ -5,6 +5,7 @@ import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
 
+from tests import long_search
 from tests.interop.discovering import DiscoveryTestCase, needs
 from tests.real.process import AGENT, fetch
 
@@ -43,6 +44,7 @@ class Site(ThreadingHTTPServer):
         self.server_close()
 
 
+@long_search
 class TraefikTests(DiscoveryTestCase):
     """An agent, web sites, and a Traefik before them."""
 

@@ -4,6 +4,7 @@ import json
 import signal
 from typing import Any
 
+from tests import long_search
 from tests.interop.discovering import needs
 from tests.real.cluster import PATIENT, Cluster, ClusterAgent
 from tests.real.process import Answer, Process, ProcessTestCase, fetch, own_address, until
@@ -58,6 +59,7 @@ class Vault:
         return answer.json() if answer.body else None
 
 
+@long_search
 class VaultStorageTests(ProcessTestCase):
     """Two Vault servers, whose storage is a cluster of ours."""
 
@@ -115,6 +117,7 @@ class VaultStorageTests(ProcessTestCase):
         self.comes(self.active, [second.host])
 
 
+@long_search
 class VaultTokensTests(ProcessTestCase):
     """A Vault server that makes tokens of ours."""
 

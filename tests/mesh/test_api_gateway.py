@@ -8,6 +8,7 @@ from pathlib import Path
 from threading import Barrier, Event
 from typing import Any
 
+from tests import long_search
 from tests.mesh.harness import (
     Address,
     MeshTestCase,
@@ -179,6 +180,7 @@ class RouteTests(GatewayTestCase):
         with ThreadPoolExecutor(8) as pool:
             self.assertEqual([*pool.map(lambda _: web.get().status, range(8))], [201] * 8)
 
+    @long_search
     def test_chains(self) -> None:
         """A gateway in the catalog divides requests by weight, and follows the routers and splitters of services."""
         self.backend("shop")
@@ -296,6 +298,7 @@ class TLSTests(GatewayTestCase):
         self.assertRaises(OSError, exchange, broken)
 
 
+@long_search
 class NewerSettingsTests(GatewayTestCase):
     """What Consul 2 has added."""
 

@@ -4,6 +4,7 @@ import json
 import socket
 import ssl
 
+from tests import long_search
 from tests.mesh.envoy_json import envoy_address
 from tests.mesh.harness import Address, MeshTestCase, Response, certificate_files, examples, new_address
 
@@ -19,6 +20,7 @@ class BootstrapTests(MeshTestCase):
         receiver.setblocking(False)
         return Address(*receiver.getsockname()), receiver
 
+    @long_search
     def test_metrics(self) -> None:
         """With the example of the manual, metrics are served and sent with labels. The admin interface stays hidden."""
         prometheus, stats, ready = new_address(), new_address(), new_address()
@@ -43,6 +45,7 @@ class BootstrapTests(MeshTestCase):
             for path in ("/server_info", "/stats/../server_info", "/stats/%2e%2e/server_info"):
                 self.assertEqual(address.get(path).status, 404, path)
 
+    @long_search
     def test_ownJSON(self) -> None:
         """
         A listener and a cluster given as Envoy's own JSON, as in the manual, carry traffic. An extra statistics sink
@@ -70,6 +73,7 @@ class BootstrapTests(MeshTestCase):
         self.assertEventually(lambda: receiver.recv(1 << 16)[:4], b"own.")
         self.assertEqual(web.envoy.stats(r"^cluster\."), {})
 
+    @long_search
     def test_tracing(self) -> None:
         """A listener that asks for tracing sends its spans to the tracer of C{envoy_tracing_json}."""
         zipkin, listener = self.cluster.application("zipkin"), new_address()
@@ -131,6 +135,7 @@ class BootstrapTests(MeshTestCase):
         envoy.admin.get("/server_info")
         self.assertEventuallyIn("GET /server_info", log.read_text)
 
+    @long_search
     def test_template(self) -> None:
         """Envoy runs with a template, gets its configuration, and logs admin requests as C{proxy-defaults} say."""
         logs = {"Enabled": True, "TextFormat": "admin saw %REQ(:PATH)%"}

@@ -1,8 +1,10 @@
 """C{ECDHCurves} of the C{mesh} entry, with real Envoys."""
 
+from tests import long_search
 from tests.mesh.harness import MeshTestCase, examples
 
 
+@long_search
 class CurveTests(MeshTestCase):
     """C{web} calls C{db}."""
 

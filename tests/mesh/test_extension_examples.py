@@ -10,6 +10,7 @@ from collections.abc import Callable
 from typing import Any
 from uuid import uuid4
 
+from tests import long_search
 from tests.mesh import agent_without_extras
 from tests.mesh.harness import Application, MeshTestCase, Response, Service, examples
 from tests.mesh.harness.cluster import Cluster
@@ -102,6 +103,7 @@ class ExampleTests(SharedServicesTestCase):
         authority.stop()
         self.assertEventually(lambda: self.upstream.get().status, 503)
 
+    @long_search
     @with_example("WebAssembly")
     def test_wasm(self, example: Examples) -> None:
         """With the manual's example, a WebAssembly module adds the header C{x-wasm} to requests."""
@@ -149,6 +151,7 @@ class ExampleTests(SharedServicesTestCase):
         self.assertEventually(passing, ({*headers}, set()))
         self.mesh.delete("service-defaults", "web")
 
+    @long_search
     @with_example("Tracing")
     def test_tracing(self, example: Examples) -> None:
         """

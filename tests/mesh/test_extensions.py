@@ -4,6 +4,7 @@ import hashlib
 import json
 from typing import Any
 
+from tests import long_search
 from tests.features.envoy.resources.rules import HAS_RULES
 from tests.mesh.envoy_json import envoy_address
 from tests.mesh.harness import Address, MeshTestCase, Request, Response, Service, new_address
@@ -106,6 +107,7 @@ class ExtensionTests(ExtensionTestCase):
         self.extend("db", "http", "ext-authz", Config=config)
         self.assertEventually(lambda: (upstream.get("/secret").status, upstream.get("/open").status), (403, 200))
 
+    @long_search
     def test_wasm(self) -> None:
         """
         A WebAssembly module from a file changes TCP data and HTTP requests. A module that Envoy downloads from an
@@ -129,6 +131,7 @@ class ExtensionTests(ExtensionTestCase):
         self.assertEventually(lambda: upstream.get().json()["headers"].get("x-wasm"), "wasm,wasm")
 
 
+@long_search
 class OwnJSONTests(ExtensionTestCase):
     """See L{txconsul.features.envoy.resources.builders.custom_resources}."""
 

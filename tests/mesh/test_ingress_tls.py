@@ -2,6 +2,7 @@
 
 import ssl
 
+from tests import long_search
 from tests.mesh.harness import Address, MeshTestCase, certificate_files, examples, new_address
 from tests.mesh.sds_cluster import start_sds_server
 
@@ -49,6 +50,7 @@ class IngressTLSTests(MeshTestCase):
         tls.maximum_version = ssl.TLSVersion.TLSv1_2
         self.assertRaises(OSError, application, "new.example.com")
 
+    @long_search
     def test_sds(self) -> None:
         """
         An ingress gateway serves certificates from an SDS (secret discovery) server. A request for a service with its

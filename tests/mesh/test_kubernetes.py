@@ -3,10 +3,12 @@
 import json
 from typing import Any
 
+from tests import long_search
 from tests.agent.grpc_services.messages import AUTH_METHOD, BINDING_RULE, bearer_token, registration
 from tests.mesh.harness import Envoy, MeshTestCase, examples, new_address
 
 
+@long_search
 class CatalogTests(MeshTestCase):
     """The proxies connect to the server with TLS, and with tokens from logins."""
 

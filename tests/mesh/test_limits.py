@@ -3,6 +3,7 @@
 from concurrent.futures import ThreadPoolExecutor
 from threading import Event
 
+from tests import long_search
 from tests.mesh.harness import Address, MeshTestCase, examples, new_address
 from tests.mesh.harness.messages import Request, Response
 
@@ -51,6 +52,7 @@ class RateLimitTests(MeshTestCase):
         self.assertEventually(lambda: {upstream.get("/").status for _ in range(20)}, {200})
 
 
+@long_search
 class LocalityTests(MeshTestCase):
     """The examples of docs/mesh/traffic.md."""
 
@@ -87,6 +89,7 @@ class LocalityTests(MeshTestCase):
             db.set_health("critical")
 
 
+@long_search
 class GatewayTests(MeshTestCase):
     """An ingress gateway before C{db}."""
 

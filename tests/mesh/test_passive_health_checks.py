@@ -1,8 +1,10 @@
 """Real traffic with passive health checks: docs/mesh/envoy.md."""
 
+from tests import long_search
 from tests.mesh.harness import MeshTestCase, Response, examples, new_address
 
 
+@long_search
 class GatewayFailureTests(MeshTestCase):
     """C{ConsecutiveGatewayFailure} at the proxies that call C{db}."""
 

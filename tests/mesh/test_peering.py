@@ -1,5 +1,6 @@
 """Traffic through the mesh gateways of peered clusters and of other datacenters."""
 
+from tests import long_search
 from tests.mesh.harness import MeshTestCase, examples
 from tests.mesh.peering_steps import connections, export, intend, open_connections, upstream
 
@@ -43,6 +44,7 @@ class PeeringTests(MeshTestCase):
         self.assertEventually(lambda: port.get("/").status, 403)
         self.assertEqual(port.get("/", {XFCC: forged[XFCC].replace("/svc/web", "/svc/shop")}).status, 403)
 
+    @long_search
     def test_resolvers(self) -> None:
         """
         TCP connections fail over to a peer, where the peer's own redirect and subset choose the instance. When that
@@ -142,6 +144,7 @@ class PeeringTests(MeshTestCase):
         self.assertNotIn("api.default.default.dc1.external", str(envoy.config()))
 
 
+@long_search
 class DatacenterTests(MeshTestCase):
     def test_healthBehindGateway(self) -> None:
         """An upstream fails over while the instances behind a healthy gateway are critical."""

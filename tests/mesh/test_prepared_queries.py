@@ -1,8 +1,10 @@
 """A prepared query as the upstream of a real Envoy."""
 
+from tests import long_search
 from tests.mesh.harness import MeshTestCase, examples
 
 
+@long_search
 class PreparedQueryTests(MeshTestCase):
     """The example of the manual."""
 

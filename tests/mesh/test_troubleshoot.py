@@ -3,6 +3,7 @@
 import re
 from collections.abc import Callable
 
+from tests import long_search
 from tests.mesh.harness import Envoy, MeshTestCase, examples
 
 
@@ -37,6 +38,7 @@ class TroubleshootTests(MeshTestCase):
         unknown = self.command(web.envoy, "troubleshoot", "proxy", "-upstream-envoy-id=other")
         self.assertIn(' ! No listener for upstream "other"\n  -> ', unknown())
 
+    @long_search
     def test_routesAndFailover(self) -> None:
         """All targets of a route are checked, and one healthy failover target is enough."""
         cluster = self.cluster

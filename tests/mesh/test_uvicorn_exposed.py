@@ -6,6 +6,7 @@ import signal
 
 import psutil
 
+from tests import long_search
 from tests.interop.discovering import needs
 from tests.mesh.harness import Address, MeshTestCase, new_address
 from tests.mesh.harness.uvicorn import RawCaller, wait_for_instance
@@ -98,6 +99,7 @@ class ExposedTests(MeshTestCase):
         self.assertNotIn("blue", cluster.agent.call("GET", "/v1/agent/services"))
         self.assertNotIn("Traceback", process.output)
 
+    @long_search
     def test_prometheus(self):
         """
         Prometheus scrapes C{/metrics} at the exposed port. Requests at that port have no verified caller despite forged

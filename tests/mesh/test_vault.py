@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from threading import Event, Thread
 
+from tests import long_search
 from tests.interop.dev_vault import dev_vault, unique
 from tests.mesh.harness import Address, MeshTestCase, Service, examples
 
@@ -33,6 +34,7 @@ def flowing(upstream: Address) -> Iterator[Counter[object]]:
         thread.join()
 
 
+@long_search
 class VaultTests(MeshTestCase):
     """The examples of docs/mesh/certificates.md."""
 

@@ -14,7 +14,7 @@ from urllib.parse import urlsplit
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests import ROOT
+from tests import ROOT, long_search
 from tests.cli.invoking import invoke
 from tests.real.process import COMMAND, ProcessTestCase
 from tests.waiting import DEADLINE_SECONDS
@@ -67,6 +67,7 @@ class DemoTests(ProcessTestCase):
         self.assertEqual(len(pids), 12)
         self.assertEqual(self.remains(map(int, pids)), [])
 
+    @long_search
     def test_failingStep(self):
         """A step fails if its command has another output or status than it should."""
         self.patch(Supervisor, "pids", lambda _: {})
@@ -111,6 +112,7 @@ class DemoTests(ProcessTestCase):
         demo.signal(signal.SIGKILL)
         self.comes(lambda: self.remains(pids), [])
 
+    @long_search
     def test_finding(self):
         """
         C{demo status} reports an error if the only demo is not ready or if several run, and does not find the demos of

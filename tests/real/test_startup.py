@@ -5,11 +5,13 @@ Starting with a large state: C{benchmarks/startup.py} measures a million keys, t
 from pathlib import Path
 
 from benchmarks.startup import build, start
+from tests import long_search
 from tests.real.process import ROOT, ProcessTestCase
 
 KEYS = 100_000
 
 
+@long_search
 class StartupTests(ProcessTestCase):
     """A server with a snapshot and a log behind it."""
 

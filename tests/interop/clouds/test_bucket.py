@@ -4,6 +4,7 @@ import shutil
 
 from twisted.trial.unittest import SkipTest, SynchronousTestCase
 
+from tests import long_search
 from tests.real.isolation import run_isolated
 
 
@@ -14,6 +15,7 @@ class IsolatedTests(SynchronousTestCase):
         """The tests of C{bucket_cases} pass against moto, a mock of S3."""
         run_isolated(self, "tests.interop.clouds.bucket_cases", "botocore", "moto")
 
+    @long_search
     def test_minio(self) -> None:
         """The tests of C{minio_cases} pass against a MinIO server."""
         if shutil.which("minio") is None:

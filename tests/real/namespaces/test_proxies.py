@@ -4,12 +4,14 @@ from collections.abc import Callable
 
 from twisted.trial.unittest import SkipTest, SynchronousTestCase
 
+from tests import long_search
 from tests.real.namespaces.network import Agent, Namespace, Site, skip_reason
 from tests.real.process import Process, until
 
 PORT, USER, PASSWORD = 3128, "agents", "not-for-the-log"
 
 
+@long_search
 class FederationTests(SynchronousTestCase):
     """One server in each datacenter, with C{wan = "proxy ..."}."""
 

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from twisted.names import dns
 from twisted.trial.unittest import SkipTest, SynchronousTestCase
 
+from tests import long_search
 from tests.mesh.harness import Envoy, Examples, certificate_files, examples
 from tests.mesh.harness.envoy import envoy_program
 from tests.real.namespaces.mesh import (
@@ -226,6 +227,7 @@ class TransparentProxyTests(NodeTestCase):
         self.assert_reaches(web.to(web.resolve("db.virtual.dc2.consul", SERVER)), "db")
 
 
+@long_search
 class IPv6Tests(NodeTestCase):
     """The agents and the services have IPv6 addresses."""
 

@@ -2,11 +2,13 @@
 
 from twisted.trial.unittest import SkipTest, SynchronousTestCase
 
+from tests import long_search
 from tests.real.namespaces.network import Site, skip_reason
 from tests.real.namespaces.without_udp import observe
 from tests.real.process import PATIENT_GOSSIP
 
 
+@long_search
 class WithoutUDPTests(SynchronousTestCase):
     """The shortest run of L{tests.real.namespaces.without_udp}."""
 

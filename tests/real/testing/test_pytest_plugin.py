@@ -10,6 +10,7 @@ from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import long_search
 from tests.real.isolation import isolated_if_possible
 from tests.waiting import DEADLINE_SECONDS
 
@@ -309,6 +310,7 @@ class PytestTests(SynchronousTestCase):
         self.needs("pytest_asyncio")
         self.assertIn("1 passed", self.run_pytest(ASYNCIO, "-p", "pytest_asyncio.plugin"))
 
+    @long_search
     def test_workers(self) -> None:
         """Each worker of pytest-xdist has its own server."""
         self.needs("xdist")
