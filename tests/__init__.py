@@ -35,14 +35,18 @@ def failed_seeds(search: str) -> list[int]:
     return [int(words[1]) for words in lines if words[:1] == [search]]
 
 
-def new_seeds(number: int) -> range:
-    """Return C{tries(number)} seeds."""
-    return range(SEED_BASE, SEED_BASE + tries(number))
+def new_seeds(number: int, sample: int = 0) -> range:
+    """
+    Return C{tries(number)} seeds.
+
+    @param sample: for a search whose seeds take long: their number while C{TXCONSUL_TRIES} is below 1.
+    """
+    return range(SEED_BASE, SEED_BASE + (sample if sample and _FACTOR < 1 else tries(number)))
 
 
-def seeds(search: str, number: int) -> list[int]:
+def seeds(search: str, number: int, sample: int = 0) -> list[int]:
     """Return the L{failed_seeds} of a search, and its L{new_seeds}."""
-    return [*failed_seeds(search), *new_seeds(number)]
+    return [*failed_seeds(search), *new_seeds(number, sample)]
 
 
 def long_search[Test](test: Test) -> Test:

@@ -8,12 +8,14 @@ import re
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests import ROOT, slow
+from tests import ROOT, long_search, slow
 from tests.credentials.sites import NEW, OLD, Site
 from tests.credentials.tables import CREDENTIALS, RESTARTS
 
 #: The longest time between two runs of anti-entropy, with a margin.
 SYNC_SECONDS = 130
+#: The ways in which the old and the new token come from the same place.
+DIRECT_WAYS = ("file", "command", "api")
 REFUSAL = re.compile("ACL not found|Permission denied|blocked by ACLs", re.IGNORECASE)
 
 
@@ -94,6 +96,16 @@ class ReplacementTests(SynchronousTestCase):
             self.fail("\n- ".join(["", *self.faults]))
 
 
+def _is_in_sample(name, way, reloads=False, waits=False):
+    """
+    Return whether each run has a test. The kinds of C{acl.tokens} differ in their users, but share the code of their
+    ways. So one kind tries all ways with reloads, and the one with the most users tries them without.
+    """
+    if name == "agent" or len(CREDENTIALS[name].ways) < len(CREDENTIALS["agent"].ways):
+        return True
+    return not reloads and (name == "default" or way.name in DIRECT_WAYS)
+
+
 def _add_test(name, way, **variant):
     """Add a test with these arguments of C{replace}."""
 
@@ -102,14 +114,14 @@ def _add_test(name, way, **variant):
 
     test.__name__ = "_".join(["test", name, way.name, *variant])
     test.__doc__ = f"No user of the {name} token fails or keeps the old one."
-    setattr(ReplacementTests, test.__name__, test)
+    setattr(ReplacementTests, test.__name__, test if _is_in_sample(name, way, **variant) else long_search(test))
 
 
 for _name, _credential in CREDENTIALS.items():
     for _way in _credential.ways:
         _add_test(_name, _way)
         _add_test(_name, _way, reloads=True)
-        if _way.name in ("file", "command", "api"):
+        if _way.name in DIRECT_WAYS:
             _add_test(_name, _way, waits=True)
 
 

@@ -10,7 +10,7 @@ from simulation import agents, agents_faults, agents_workloads
 from simulation.agents import AgentsWorld
 from simulation.agents_workloads import Registers
 from simulation.seeds import simulate
-from tests import new_seeds, planted_error, slow
+from tests import new_seeds, planted_error, slow, tries
 from tests.simulation.planted_errors import PlantedErrorCase
 from txconsul.agent.local.antientropy import AntiEntropy
 from txconsul.door.server_context import Term
@@ -30,7 +30,7 @@ class AgentsTests(SynchronousTestCase):
 
     def test_sameSeedSameTranscript(self) -> None:
         """The same seed gives the same run, up to the last response, with either transport."""
-        for seed, tls_share in ((3, 0.0), (4, 1.0)):
+        for seed, tls_share in ((4, 1.0), (3, 0.0))[: tries(2)]:
             self.patch(agents, "TLS_SHARE", tls_share)
             hashes = []
             for _ in range(2):
@@ -42,7 +42,7 @@ class AgentsTests(SynchronousTestCase):
 
     def test_seeds(self) -> None:
         """Simulated clusters of whole agents violate no invariant under random faults."""
-        for seed in new_seeds(10):
+        for seed in new_seeds(10, sample=1):
             report = simulate(seed, kind="agents")
             if report is not None:
                 self.fail("\n" + report)
@@ -57,7 +57,7 @@ class AgentsTests(SynchronousTestCase):
                 self.fail("\n" + report)
 
 
-@slow
+@planted_error
 class MistakeTests(PlantedErrorCase):
     """Planted errors are found. Any change of the agents may change which seed finds one."""
 
@@ -98,7 +98,6 @@ class MistakeTests(PlantedErrorCase):
         with patch.object(Registers, "model_state", late):
             self.assertIn("registers: r", self.found(range(40)))
 
-    @planted_error
     def test_skippedReadIndex(self) -> None:
         """
         The simulation reports a history that is not linearizable if read replicas, or followers with C{follower_reads},
@@ -112,7 +111,6 @@ class MistakeTests(PlantedErrorCase):
                 reports = (simulate(seed, 3, kind="agents") or "" for seed in range(40))
                 self.assertTrue(any("histories_are_linearizable" in report for report in reports))
 
-    @planted_error
     def test_answersTooSoon(self) -> None:
         """
         The simulation reports a violation of C{no_response_from_before} if servers return their own state as soon as
@@ -121,7 +119,6 @@ class MistakeTests(PlantedErrorCase):
         with patch.object(RaftCore, "has_caught_up", lambda core: bool(core.leader)):
             self.assertIn("no_response_from_before", self.found(range(1001, 1040), servers=3))
 
-    @planted_error
     def test_untrueCatalog(self) -> None:
         """
         The simulation reports that a client never sees the right state if agents never compare their services with the
@@ -134,7 +131,6 @@ class MistakeTests(PlantedErrorCase):
         with patch.object(AntiEntropy, "_compare_with_catalog", compare):
             self.assertIn("running0 does not see everything right in 180.0 s", self.found(range(55, 400)))
 
-    @planted_error
     def test_lostEvents(self) -> None:
         """The simulation reports a violation of C{events_are_complete} if servers keep no events of transactions."""
 
@@ -144,7 +140,6 @@ class MistakeTests(PlantedErrorCase):
         with patch.object(agents, "FOLLOWED_SHARE", 1.0), patch.object(kv_event_publisher, "events_of", some):
             self.assertIn("events_are_complete", self.found(range(40)))
 
-    @planted_error
     def test_lostHistory(self) -> None:
         """The simulation reports a violation of C{changes_have_one_row} if a snapshot's rows are not loaded."""
         merged_with = ChangeHistory.merged_with
@@ -154,7 +149,6 @@ class MistakeTests(PlantedErrorCase):
         ):
             self.assertIn("changes_have_one_row", self.found(range(40)))
 
-    @planted_error
     def test_forwardedExpiry(self) -> None:
         """
         The simulation reports a violation of C{renewed_sessions_stay} if a frozen leader's expiries of sessions reach
@@ -166,7 +160,6 @@ class MistakeTests(PlantedErrorCase):
         self.patch(agents_faults, "FAULTS", {"pause_leader": ""})
         self.assertIn("renewed_sessions_stay", self.found(range(40), servers=3))
 
-    @planted_error
     def test_renewalDuringExpiry(self) -> None:
         """
         The simulation reports a violation of C{renewed_sessions_stay} if a leader acknowledges a renewal when it has

@@ -28,7 +28,7 @@ class CollisionTests(SynchronousTestCase):
         """
         Random writes with colliding names, followed by the deletion of everything, violate no rule of L{CollisionRun}.
         """
-        for seed in seeds("collisions", 50):
+        for seed in seeds("collisions", 50, sample=5):
             with MemoryCluster(seed=seed, configuration=CONFIGURATION) as cluster:
                 run = CollisionRun(cluster, self.flushLoggedErrors)
                 try:

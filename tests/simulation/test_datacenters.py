@@ -93,6 +93,7 @@ class DatacentersTests(SynchronousTestCase):
         self.assertNotEqual(first.splitlines()[0], second.splitlines()[0])
 
 
+@planted_error
 class MistakeTests(PlantedErrorCase):
     """Each rule finds a planted error. The worlds have only the clients and faults that matter for it."""
 
@@ -109,7 +110,6 @@ class MistakeTests(PlantedErrorCase):
             reports = (simulate(seed, servers, kind="datacenters") or "" for seed in range(20))
             self.assertTrue(any(f"({rule})" in report for report in reports), "nothing was found")
 
-    @slow
     def test_noWaitForReplication(self) -> None:
         """
         The simulation reports a violation of C{writes_are_usable_at_once} if a secondary responds to a write before it
@@ -118,7 +118,6 @@ class MistakeTests(PlantedErrorCase):
         self.patch(replicated_writes, "WAIT_SECONDS", 0.0)
         self.assertFinds("writes_are_usable_at_once", [ReplicatedWriter])
 
-    @planted_error
     def test_gatewaysFromPrimary(self) -> None:
         """
         The simulation reports a violation of C{secondaries_need_no_primary} if sidecars learn of mesh gateways only
@@ -131,7 +130,6 @@ class MistakeTests(PlantedErrorCase):
         self.patch(upstreams, "mesh_gateways", from_state)
         self.assertFinds("secondaries_need_no_primary", [], absences=1.0)
 
-    @planted_error
     def test_tokensFromPrimary(self) -> None:
         """
         The simulation reports a violation of C{datacenters_are_isolated} if a secondary asks the primary about tokens
@@ -140,7 +138,6 @@ class MistakeTests(PlantedErrorCase):
         self.patch(token_resolver, "has_replicated_tokens", lambda store: False)
         self.assertFinds("datacenters_are_isolated", [LocalClient], fault="silent_datacenter")
 
-    @planted_error
     def test_latePings(self) -> None:
         """
         The simulation reports a violation of C{silent_datacenters_fail_fast} and C{silent_servers_are_avoided} if links
@@ -151,7 +148,6 @@ class MistakeTests(PlantedErrorCase):
         self.patch(silence, "QUIET_SECONDS", 5.0)  # with 3 s, few requests exceed the limit of this rule
         self.assertFinds("silent_servers_are_avoided", [RemoteClient], fault="silent_server", servers=3)
 
-    @planted_error
     def test_unlimitedRenewal(self) -> None:
         """
         The simulation reports a violation of C{cached_tokens_wait_once} if agents wait for a silent primary without a
@@ -161,7 +157,6 @@ class MistakeTests(PlantedErrorCase):
         self.patch(remote_token_resolver, "RENEWAL_SECONDS", 60.0)
         self.assertFinds("cached_tokens_wait_once", [LocalClient], fault="silent_datacenter", TOKEN_REPLICATION_SHARE=0)
 
-    @planted_error
     def test_impatientPings(self) -> None:
         """
         The simulation reports a violation of C{remote_requests_succeed} if links take a slow server for a silent one,
@@ -171,7 +166,6 @@ class MistakeTests(PlantedErrorCase):
         with patch.multiple(silence, QUIET_SECONDS=0.1, SLOW_SECONDS=0.1, STALLED_SECONDS=0.1, STALLED_ROUND_TRIPS=0):
             self.assertFinds("remote_requests_succeed", [RemoteClient])
 
-    @planted_error
     def test_forgottenSuspicion(self) -> None:
         """
         The simulation reports a violation of C{silent_datacenters_fail_fast} if servers send new calls to a suspected
@@ -180,7 +174,6 @@ class MistakeTests(PlantedErrorCase):
         self.patch(Router, "is_suspected", lambda router, server: False)
         self.assertFinds("silent_datacenters_fail_fast", [RemoteClient], fault="silent_link")
 
-    @planted_error
     def test_repeatedWrite(self) -> None:
         """
         The simulation reports a violation of C{writes_are_applied_once} if servers send a write to another server when
@@ -204,7 +197,6 @@ class MistakeTests(PlantedErrorCase):
         self.patch(RemoteRequest, "on_failure", repeat)
         self.assertFinds("writes_are_applied_once", [BusyWriter], fault="silent_server", servers=3)
 
-    @planted_error
     def test_serialFailover(self) -> None:
         """
         The simulation reports a violation of C{queries_fail_over} if prepared queries wait for each datacenter in turn.
@@ -212,7 +204,6 @@ class MistakeTests(PlantedErrorCase):
         with patch.multiple(failover_race, HEAD_START_SECONDS=60.0, PREFERENCE_SECONDS=60.0):
             self.assertFinds("queries_fail_over", [FailoverClient], fault="silent_datacenter")
 
-    @planted_error
     def test_refusedAddress(self) -> None:
         """
         The simulation reports a violation of C{federation_converges} if servers take a member's new address for a
@@ -221,7 +212,6 @@ class MistakeTests(PlantedErrorCase):
         self.patch(MoveChecks, "start", lambda checks, known, other, now: False)
         self.assertFinds("federation_converges", [], "new_addresses")
 
-    @planted_error
     def test_noDeletions(self) -> None:
         """
         The simulation reports a violation of C{federation_converges} if secondaries keep what a restore has removed
@@ -236,7 +226,6 @@ class MistakeTests(PlantedErrorCase):
         self.patch(Replicator, "_differences", only_changed)
         self.assertFinds("federation_converges", [], "restore")
 
-    @planted_error
     def test_anyPrimary(self) -> None:
         """
         The simulation reports a violation of C{empty_primary_wipes_nothing} and C{trust_domain_is_kept} if secondaries
@@ -250,7 +239,6 @@ class MistakeTests(PlantedErrorCase):
         self.assertFinds("empty_primary_wipes_nothing", [], "empty_primary")
         self.assertFinds("trust_domain_is_kept", [MeshClient], "empty_primary", ACL_SHARE=0.0)
 
-    @planted_error
     def test_olderPrimary(self) -> None:
         """
         The simulation reports a violation of C{writes_are_not_undone} if datacenters take each new primary for the
@@ -259,7 +247,6 @@ class MistakeTests(PlantedErrorCase):
         self.patch(VerifiedSource, "_is_newer", lambda source, seen: True)
         self.assertFinds("writes_are_not_undone", [], changes=1.0)
 
-    @planted_error
     def test_forgottenSource(self) -> None:
         """
         The simulation reports a violation of C{last_copies_stay} if a datacenter forgets the cluster from which it has
@@ -269,7 +256,6 @@ class MistakeTests(PlantedErrorCase):
         self.patch(changing_primaries, "STEPS", ("lose",))
         self.assertFinds("last_copies_stay", [], changes=1.0)
 
-    @planted_error
     def test_outdatedTokens(self) -> None:
         """
         The simulation reports a violation of C{deleted_tokens_stay_deleted} if a former primary without token
@@ -279,7 +265,6 @@ class MistakeTests(PlantedErrorCase):
         self.patch(changing_primaries, "STEPS", ("promote",))
         self.assertFinds("deleted_tokens_stay_deleted", [], changes=1.0, TOKEN_REPLICATION_SHARE=0.5)
 
-    @planted_error
     def test_unsharedTokens(self) -> None:
         """
         The simulation reports a violation of C{last_copies_stay} if a former primary deletes the tokens which its
@@ -289,7 +274,6 @@ class MistakeTests(PlantedErrorCase):
         self.patch(changing_primaries, "STEPS", ("promote",))
         self.assertFinds("last_copies_stay", [], changes=1.0, TOKEN_REPLICATION_SHARE=0)
 
-    @planted_error
     def test_undistributedRoot(self) -> None:
         """
         The simulation reports a violation of C{certificates_are_trusted} if a new primary signs with its root before
@@ -302,7 +286,6 @@ class MistakeTests(PlantedErrorCase):
         self.patch(PrimaryAuthority, "_is_distributed", is_distributed)
         self.assertFinds("certificates_are_trusted", [MeshClient] * 3, "promotion")
 
-    @planted_error
     def test_noTakeover(self) -> None:
         """
         The simulation reports a violation of C{federation_converges} if a new primary never activates a root of its

@@ -26,7 +26,7 @@ class ExpiryTests(SynchronousTestCase):
     @slow
     def test_seeds(self) -> None:
         """No key expires early, nor late while a leader works."""
-        for seed in seeds("expiry", 6):
+        for seed in seeds("expiry", 6, sample=1):
             report = simulate(seed, kind="agents")
             if report is not None:
                 self.fail("\n" + report)

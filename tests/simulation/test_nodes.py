@@ -16,7 +16,7 @@ class NodesTests(SynchronousTestCase):
     @slow
     def test_seeds(self) -> None:
         """Simulated clusters with rebuilt and renamed nodes violate no rule under random faults."""
-        for seed in new_seeds(6):
+        for seed in new_seeds(6, sample=1):
             report = simulate(seed, kind="nodes")
             if report is not None:
                 self.fail("\n" + report)

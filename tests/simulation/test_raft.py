@@ -61,7 +61,7 @@ class RaftTests(SynchronousTestCase):
 
     def test_seeds(self) -> None:
         """Simulated Raft groups violate no invariant under random faults."""
-        for seed in seeds("raft", 20):
+        for seed in seeds("raft", 20, sample=1):
             report = simulate(seed)
             if report is not None:
                 self.fail("\n" + report)

@@ -29,7 +29,7 @@ class ReplicationTests(SynchronousTestCase):
     def test_seeds(self) -> None:
         """The copies never return to an earlier value, and are equal after the faults. Every third world has more
         servers."""
-        for seed in seeds("replication", 6):
+        for seed in seeds("replication", 6, sample=1):
             report = simulate(seed, None if seed % 3 else 3, kind="agents")
             if report is not None:
                 self.fail("\n" + report)
@@ -66,6 +66,7 @@ class ReplicationTests(SynchronousTestCase):
         self.patch(key_replication, "differences", late)
         self.assertFound("copies_do_not_go_back")
 
+    @planted_error
     def test_excluded(self) -> None:
         """The simulation reports a violation of C{excluded_keys_stay} if a leader deletes excluded keys, too."""
 

@@ -107,6 +107,7 @@ class TruthTests(SynchronousTestCase):
         self.assertRight(world)
 
 
+@planted_error
 class MistakeTests(SynchronousTestCase):
     """Each mistake is found."""
 
@@ -117,7 +118,6 @@ class MistakeTests(SynchronousTestCase):
                 world.round(lambda change=change: change(world))
         return "\n".join(world.findings)
 
-    @slow
     def test_permissions(self):
         """
         The comparison finds an outdated cached response and a stuck blocking query if nothing watches the permissions
@@ -128,7 +128,6 @@ class MistakeTests(SynchronousTestCase):
         self.assertIn("settled: GET /v1/health/service/web?cached at server1", found)
         self.assertIn("still waiting: GET /v1/health/service/web?index=0 at server1", found)
 
-    @planted_error
     def test_indexBeforeRestore(self):
         """
         The comparison finds a stuck blocking query and an outdated cached response if a request with an index from
@@ -140,7 +139,6 @@ class MistakeTests(SynchronousTestCase):
         self.assertIn("still waiting: GET /v1/health/service/web?index=0&stale at client1", found)
         self.assertIn("settled: GET /v1/health/service/web?cached at client1", found)
 
-    @planted_error
     def test_otherToken(self):
         """The comparison finds a wrong cached DNS answer if DNS watches its request without the token that it uses."""
         self.patch(DefaultToken, "watch", lambda self, calls, callback: self._door.watch(calls, callback))
@@ -152,7 +150,6 @@ class MistakeTests(SynchronousTestCase):
         found = self.findings("^web.service.consul", set_tokens(""), set_tokens("app"), *moves)
         self.assertRegex(found, "DNS web.service.consul A at .* with use_cache")
 
-    @planted_error
     def test_datacenters(self):
         """
         The comparison finds a wrong DNS answer if DNS caches the empty result of a prepared query until the state
@@ -168,21 +165,18 @@ class MistakeTests(SynchronousTestCase):
         self.patch(Lookups, "query", cacheable)
         self.assertIn("DNS far.query.consul", self.findings("^far.query", TruthWorld.join_or_leave))
 
-    @planted_error
     def test_watchKeys(self):
         """The comparison finds a wrong DNS answer if a prepared query does not watch its instances."""
         self.patch(query_execution, "_watch_keys", lambda server, request: (table("prepared-queries"),))
         found = self.findings("^imported.query", TruthWorld.import_from_peer, TruthWorld.import_from_peer)
         self.assertIn("DNS imported.query.consul", found)
 
-    @planted_error
     def test_anyAge(self):
         """The comparison finds an outdated response if a cached prepared query is never executed again."""
         self.patch(cache_options, "DEFAULT_MAX_AGE_SECONDS", 1e9)
         found = self.findings("^query/imported", TruthWorld.import_from_peer)
         self.assertIn("settled: GET /v1/query/imported/execute?cached", found)
 
-    @planted_error
     def test_pauses(self):
         """The comparison finds a wrong response if long reads share one list across their pauses."""
         shared = []

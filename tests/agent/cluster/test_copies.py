@@ -97,7 +97,7 @@ class CopyTests(OperatedTestCase):
         """
         A copy that starts while a server is paused replaces it in the member lists only until that server resumes.
         """
-        for seed in seeds("copies", 10):
+        for seed in seeds("copies", 10, sample=1):
             self.check_original_returns(seed, MemoryAgent.pause)
 
     @slow
@@ -110,7 +110,7 @@ class CopyTests(OperatedTestCase):
             self.cluster.part([agent.name], {*self.cluster.agents, "copy"} - {agent.name})
             self.cluster.clock.callLater(seconds, self.cluster.mend)
 
-        for seed in seeds("copies", 10):
+        for seed in seeds("copies", 10, sample=1):
             self.check_original_returns(seed, cut_off)
 
     def test_otherNodeAtFormerAddress(self):

@@ -53,7 +53,7 @@ class RandomWriteTests(SynchronousTestCase):
 
     def test_restOfLog(self):
         """A server that loads a snapshot and applies the rest of the log has the rows of one that applied it all."""
-        for seed in seeds("rest-of-log", 10):
+        for seed in seeds("rest-of-log", 10, sample=1):
             replayed = Driven()
             commands = Commands(Random(seed), replayed.store)
             for command in START:

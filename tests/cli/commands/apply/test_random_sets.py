@@ -187,7 +187,7 @@ class RandomSetTests(SetTestCase):
 
     def test_sequences(self):
         """Each set is reached, also if a run with it or with another set was cut off before."""
-        for seed in seeds("sets", 20):
+        for seed in seeds("sets", 20, sample=1):
             random = Random(seed)
             for _ in range(5):
                 files = random_set(random)
