@@ -102,6 +102,13 @@ class LaggingSecondaryTests(_ColleagueTestCase):
             id = self.write(f"acl/token?dc={dc}", {"Local": is_local})["AccessorID"]
             self.command(status, "acl", "token", "update", f"-accessor-id={id}", "-description=new")
 
+    def test_undoOfLocalToken(self):
+        """The undo of a local token's change reads and writes it in its own datacenter."""
+        path = "acl/token/" + self.write("acl/token", {"Local": True, "Description": "old"})["AccessorID"]
+        self.describe(path, "new")
+        self.command(0, "undo", self.last())
+        self.assertEqual(self.read(path)["Description"], "old")
+
 
 @slow
 class ApplyTests(SetTestCase):
