@@ -6,13 +6,14 @@ from msgspec.structs import replace
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.agent.lifecycle.one_agent import INVITATION
+from tests.agent.lifecycle.one_agent import INVITATION, OneAgentTestCase
 from txconsul.agent.secure.agent_file import AgentFile
 from txconsul.assembly.startup_validation import load_and_validate
 from txconsul.configuration import ConfigurationError, agent_flags
 from txconsul.configuration.own_files import SECURED_AGENT_FILE
 from txconsul.records.secure.cluster import DATACENTER, SERVER, PublicAuthority, encode
 from txconsul.records.secure.setup import Credentials
+from txconsul.system.process.child_processes import INVITATION_VARIABLE
 
 VAULT = """connect {
   ca_provider = "vault"
@@ -94,3 +95,11 @@ class LearnedNamesTests(SynchronousTestCase):
             self.load(hcl)
         for hcl in ('kv_replication = [{ prefix = "a/" }]', 'alt_domain = "node.a"', VAULT.replace("address", "a")):
             self.assertRaises(ConfigurationError, self.load, hcl)
+
+
+class StartTests(OneAgentTestCase):
+    def test_beforeRedemption(self):
+        """An agent refuses a setting that is wrong in its invitation's datacenter before it asks a server."""
+        self.settings = {}
+        self.host.variables[INVITATION_VARIABLE] = replace(INVITATION, datacenter="dc2").line()
+        self.assertIn("alt_domain cannot start with", self.refusal(alt_domain="dc2.example"))
