@@ -1,13 +1,17 @@
 """When a restore keeps the mesh's running CA."""
 
+from twisted.logger import capturedLogs
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.api.methods.serving import Served
 from tests.leader.restoring import freeze, restore, upload_of
 from txconsul.leader.restore import OpenRestore
 from txconsul.leader.restored_ca import KEPT_LOCKOUT, SavedCA, has_newer_roots
+from txconsul.records.catalog.nodes import RegisterRequest
+from txconsul.records.command import Command
 from txconsul.records.mesh.ca import CAConfiguration, CARoot
 from txconsul.records.mesh.closing_mark import with_closing_mark
+from txconsul.state import snapshot_editing
 
 
 def roots(ids, index, mark=0):
@@ -22,6 +26,7 @@ def server_with(own, domain="domain"):
         served.store.tables.ca_config.put("", CAConfiguration(cluster_id=domain, provider="consul"))
     for root in own:
         served.store.tables.ca_roots.put(root.id, root)
+    served.context.propose(Command.REGISTER, RegisterRequest(node="other-record", address="a"))
     return served
 
 
@@ -64,6 +69,7 @@ class OpenTests(SynchronousTestCase):
         """Return the IDs of the roots after a restore, and its notices."""
         served = server_with(own, domain)
         self.upload = upload_of(freeze(server_with(saved)), index=index, id=f"1-{index}-{seconds}000")
+        self.patch(snapshot_editing, "_STEP_RECORDS", 1)
         notices = restore(self, served, OpenRestore(served.context), self.upload)
         return "".join(sorted(served.store.tables.ca_roots.rows)), notices
 
@@ -71,6 +77,13 @@ class OpenTests(SynchronousTestCase):
         """Roots that a lockout has dropped stay dropped, also if the snapshot has their successor."""
         for saved in (roots("a", 1), roots("ba", 1), roots("a", 1, mark=40)):
             self.assertEqual(self.restore(roots("b", 10, mark=100), saved), ("b", (KEPT_LOCKOUT,)))
+
+    def test_logged(self):
+        """The leader logs that it keeps the CA, and nothing if it does not."""
+        for mark, expected in ((40, 2), (100, 0)):
+            with capturedLogs() as events:
+                self.restore(roots("b", 10, mark=100), roots("a", 1, mark=mark))
+            self.assertEqual(len([one for one in events if one["log_namespace"] == "txconsul.leader"]), expected)
 
     def test_indexOrTimeIsLater(self):
         """A lockout holds if only the snapshot's time is later, or only its index, as after a return to older data."""

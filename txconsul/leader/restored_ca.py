@@ -57,7 +57,7 @@ class SavedCA:
                 self.add(record)
 
     def add(self, record: FoundRecord) -> None:
-        """Add a record of one of the L{CA_TYPES}, if it belongs to the CA."""
+        """Add a record if it belongs to the CA. It must not be a key of the key-value store."""
         if record.type == Command.CONNECT_CA:
             self.roots.append(from_wire(CARoot)(record.value))
         elif record.type == Command.CONNECT_CA_CONFIG:

@@ -20,7 +20,7 @@ from txconsul.leader.secure.restored_tokens import (
     choose_tokens,
 )
 from txconsul.leader.secure.saved_contents import SavedContents
-from txconsul.records.acl.builtin_policies import MANAGEMENT
+from txconsul.records.acl.builtin_policies import ANONYMOUS, MANAGEMENT
 from txconsul.records.acl.objects import ACLLink, ACLPolicy, ACLRole, ACLTemplatedPolicy, ACLToken
 from txconsul.records.operator.autopilot import SystemMetadataEntry
 from txconsul.records.raft.log import NO_TIME
@@ -194,11 +194,24 @@ class KeptWriterTests(ChoiceTestCase):
         self.save(self.run_with(token("a", self.policy(id_of("p"), datacenters=("dc2",)))))
         self.assertEqual(self.choose(caller=id_of("a")).notices, [notice(PROMOTED, "a")])
 
+    def test_callerFromSnapshot(self):
+        """A caller that is a writer in the snapshot is restored as it was there, whatever its present policy."""
+        self.policy(id_of("p"), datacenters=("dc2",))
+        self.save(token("a"))
+        self.run_with(token("a", id_of("p")))
+        self.assertEqual(self.choose(caller=id_of("a")).kept, [])
+
     def test_callerNarrowedMeanwhile(self):
         """A caller that has lost its C{acl:write} for this datacenter during the upload is not kept."""
         self.running.acl.policies.put(digits(id_of("p")), ACLPolicy(id=id_of("p"), rules=WRITE, datacenters=("dc2",)))
         self.run_with(token("a", id_of("p")))
         self.assertEqual(self.choose(caller=id_of("a")).notices, [notice(DROPPED, "a")])
+
+    def test_anonymous(self):
+        """The anonymous token loses later C{acl:write}, although it is the caller's and would be the last writer."""
+        self.delete_last_manager()
+        self.run_with(replace(token("anon"), accessor_id=ANONYMOUS))
+        self.assertEqual(self.choose(caller=ANONYMOUS).notices, [notice(REVIVED, "both"), f"{DROPPED}: {ANONYMOUS}"])
 
     def test_otherCluster(self):
         """With another cluster's snapshot, present writers stay unless that cluster has deleted or narrowed them."""
@@ -241,6 +254,11 @@ class OwnTokenTests(ChoiceTestCase):
         changes, expected = self.choose(own_tokens=[own], new_index=7), token("agent", harmless, modify_index=7)
         self.assertEqual(changes.kept, [replace(expected, hash=token_hash(expected))])
         self.assertEqual(changes.notices, [notice(DROPPED_RIGHTS, "agent")])
+
+    def test_ordinary(self):
+        """A token without C{acl:write} stays exactly as it is."""
+        own = self.run_with(token("agent", self.policy(id_of("p"), "")))
+        self.assertEqual(self.choose(own_tokens=[own], new_index=7).kept, [own])
 
     def test_writerInSnapshot(self):
         """A token keeps the C{acl:write} that it has in the snapshot too, also as the caller's."""

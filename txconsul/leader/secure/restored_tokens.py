@@ -26,7 +26,7 @@ from txconsul.api.methods.acl.acl_writers import ACLWriters
 from txconsul.basics.steps import Steps
 from txconsul.language.go.time import unpack_time
 from txconsul.leader.secure.saved_contents import SavedContents
-from txconsul.records.acl.builtin_policies import MANAGEMENT
+from txconsul.records.acl.builtin_policies import ANONYMOUS, MANAGEMENT
 from txconsul.records.acl.objects import ACLLink, ACLPolicy, ACLRole, ACLToken, expires
 from txconsul.state.acl.deletion_notes import is_noted, is_noted_as_writer
 from txconsul.state.acl.hashes import token_hash
@@ -106,6 +106,25 @@ def accessor_lines(text: str, tokens: list[ACLToken]) -> Iterator[str]:
         yield from _notice(text, batch)
 
 
+class _Decisions(NamedTuple):
+    """
+    What the rule makes of the tokens of both sides.
+
+    @ivar saved: the snapshot's tokens. C{deleted}, C{left_out} and C{revived} are among them.
+    @ivar present: the running writers.
+    @ivar kept: those of them that stay although the snapshot says otherwise. That includes C{promoted}.
+    """
+
+    saved: _Tokens
+    saved_writers: _Tokens
+    present: _Tokens
+    deleted: _Tokens
+    left_out: _Tokens
+    revived: _Tokens
+    kept: _Tokens
+    promoted: _Tokens
+
+
 class _Choice:
     """
     The decisions about the tokens of one restore. It ignores tokens that have expired.
@@ -123,64 +142,76 @@ class _Choice:
         self._writers_if_kept = ACLWriters(self._all_roles, {**policies, **saved.policies})
 
     def make(self) -> Steps[TokenChanges]:
-        """Apply the three exceptions in their order, and describe the result."""
-        dropped = self._circumstances.dropped_accessors
-        saved = yield from self._select(self._saved.tokens, lambda token: token.accessor_id not in dropped)
-        saved_writers = yield from self._select(saved, lambda token: token in self._saved_writers)
-        present = yield from self._select(self._running.acl.tokens.rows, lambda token: token in self._writers_now)
+        """Make the decisions, and describe their result."""
+        decided = yield from self._decide()
+        added = (yield from self._own_tokens(decided.saved_writers)) | decided.kept
+        roles, policies = yield from self._missing_objects(added, decided.kept)
 
-        deleted = yield from self._select(_without(saved, present | self._own), self._counts_as_deleted)
-        left_out = yield from self._select(deleted, lambda token: self._was_writer(token, saved_writers))
-        restored = _without(saved_writers, left_out)
-
-        callers = yield from self._select(present, lambda token: self._is_caller_at_risk(token, restored))
-        promoted = {secret: self._promoted(token) for secret, token in callers.items() if not self._would_write(token)}
-        kept = callers | promoted
-        settled = {*restored, *kept, self._circumstances.replication_token}
-        others = yield from self._select(_without(present, settled), self._can_stay)
-        if not self._circumstances.is_same_cluster:  # the operator may have no token of the snapshot
-            kept |= _without(others, saved)
-
-        revived: _Tokens = {}
-        if not (yield from self._lasting(restored | kept)):
-            kept |= yield from self._lasting(others)
-        if not (yield from self._lasting(restored | kept)):
-            revived = yield from self._lasting(_among(saved_writers, left_out))
-        left_out = _without(left_out, revived)
-
-        added = (yield from self._own_tokens(saved_writers)) | kept
-        roles, policies = yield from self._missing_objects(added, kept)
         accessors = {token.accessor_id for token in added.values()}
-        after = yield from self._select(_without(saved, left_out), lambda token: token.accessor_id not in accessors)
-        after |= added
+        restored = _without(decided.saved, decided.left_out)
+        after = (yield from self._select(restored, lambda token: token.accessor_id not in accessors)) | added
         writers = ACLWriters(self._saved.roles | roles, self._saved.policies | policies)
         writers_after = yield from self._select(after, lambda token: token in writers)
 
-        # Replication brings a copy back.
-        lost = yield from self._select(_without(present, writers_after), lambda token: not self._is_copy(token))
-        noted = yield from self._select(left_out, self._is_noted)
-        returned = _without(_without(_among(deleted, after), writers_after), self._running.acl.tokens.rows)
-        named = {
-            REVIVED: revived,
-            LEFT_OUT: noted,
-            MISSING: _without(left_out, noted),
-            REGAINED: _without(writers_after, present | revived),
-            KEPT: _without(kept, promoted),
-            PROMOTED: promoted,
-            DROPPED: _without(lost, after),
-            DROPPED_RIGHTS: _among(lost, after),
-        }
-        notices = [notice for text, tokens in named.items() for notice in _notice(text, tokens.values())]
-        if returned:
+        notices = yield from self._describe(decided, after, writers_after)
+        returned = _without(_among(decided.deleted, after), writers_after)
+        if returned := _without(returned, self._running.acl.tokens.rows):
             notices.append(f"{RETURNED}: {len(returned):,}. {HOW_TO_LIST}")
         return TokenChanges(
             kept=[*added.values()],
             roles=[*roles.values()],
             policies=[*policies.values()],
-            left_out=[*left_out.values()],
+            left_out=[*decided.left_out.values()],
             returned=[*returned.values()],
             notices=notices,
         )
+
+    def _decide(self) -> Steps[_Decisions]:
+        """Apply the three exceptions in their order."""
+        dropped = self._circumstances.dropped_accessors
+        saved = yield from self._select(self._saved.tokens, lambda token: token.accessor_id not in dropped)
+        saved_writers = yield from self._select(saved, lambda token: token in self._saved_writers)
+        present = yield from self._select(self._running.acl.tokens.rows, lambda token: token in self._writers_now)
+
+        # 1. A deleted writer stays deleted.
+        deleted = yield from self._select(_without(saved, present | self._own), self._counts_as_deleted)
+        left_out = yield from self._select(deleted, lambda token: self._was_writer(token, saved_writers))
+        restored = _without(saved_writers, left_out)
+
+        # 2. The caller stays a writer. The anonymous token never stays one, since everybody has it.
+        candidates = yield from self._select(present, lambda token: token.accessor_id != ANONYMOUS)
+        callers = yield from self._select(candidates, lambda token: self._is_caller_at_risk(token, restored))
+        promoted = {secret: self._promoted(token) for secret, token in callers.items() if not self._would_write(token)}
+        kept = callers | promoted
+        settled = {*restored, *kept, self._circumstances.replication_token}
+        others = yield from self._select(_without(candidates, settled), self._can_stay)
+        if not self._circumstances.is_same_cluster:  # the operator may have no token of the snapshot
+            kept |= _without(others, saved)
+
+        # 3. A writer without an expiry remains.
+        revived: _Tokens = {}
+        if not (yield from self._lasting(restored | kept)):
+            kept |= yield from self._lasting(others)
+        if not (yield from self._lasting(restored | kept)):
+            revived = yield from self._lasting(_among(saved_writers, left_out))
+        return _Decisions(saved, saved_writers, present, deleted, _without(left_out, revived), revived, kept, promoted)
+
+    def _describe(self, decided: _Decisions, after: _Tokens, writers_after: _Tokens) -> Steps[list[str]]:
+        """Return the notices of each exception, and of each token that gains or loses C{acl:write}."""
+        noted = yield from self._select(decided.left_out, self._is_noted)
+        lost = _without(decided.present, writers_after)
+        lost = yield from self._select(lost, lambda token: not self._is_copy(token))  # replication brings a copy back
+        named = {
+            REVIVED: decided.revived,
+            LEFT_OUT: noted,
+            MISSING: _without(decided.left_out, noted),
+            REGAINED: _without(writers_after, decided.present | decided.revived),
+            KEPT: _without(decided.kept, decided.promoted),
+            PROMOTED: decided.promoted,
+            DROPPED: _without(lost, after),
+            DROPPED_RIGHTS: _among(lost, after),
+        }
+        return [notice for text, tokens in named.items() for notice in _notice(text, tokens.values())]
 
     # ---- the snapshot's tokens that are no writers now ----
 

@@ -70,6 +70,11 @@ class NoteTests(SynchronousTestCase):
         others = object(), metadata_request("delete", "other"), metadata_request("upsert", key)
         self.assertEqual(self.count_above_limit(*others), 2)
 
+    def test_loginAboveLimit(self):
+        """A deletion without a note does not search for notes to drop."""
+        count = self.count_above_limit()
+        self.assertEqual(len(self.notes_after(ACLToken(auth_method="m"))), count)
+
     def test_droppedOnce(self):
         """Simultaneous deletions do not all drop the same notes."""
         self.assertEqual(self.count_above_limit(metadata_request("delete", note_key(ACLToken()))), 5)
