@@ -1,7 +1,7 @@
 """
 What the record of calls costs Envoy, a Python service and the leader.
 
-    python -m benchmarks.observed_calls [--only envoy|python|leader] [--previous PROGRAM] [--requests N] [--pairs N]
+    python -m benchmarks.observed_calls [--only TABLE] [--previous PROGRAM] [--requests N] [--pairs N]
 
 envoy: the CPU time of two sidecars, one with txconsul_observe_calls. They get the same requests in turns, over one
 connection and then each over a new one.
@@ -12,6 +12,12 @@ python: the CPU time of a FastAPI application under connect uvicorn, beside the 
 leader: a server with one instance for each five pairs, four on each node, and ten of each service. Each node sends its
 report by RPC: first with new callers, which are written, and then as in each later minute. Then half of
 the pairs get an intention, and the commands that read the record are timed.
+
+routes: the same with 6,000 pairs, 300 services and a transparent proxy. A third of the services have a failover, a
+third a splitter, and one router leads to all.
+
+jobs: the log entries of a cluster in memory in which 1,000 jobs that never report end in an hour. With fewer pairs,
+these two tables are smaller too.
 """
 
 import argparse
@@ -28,6 +34,7 @@ from contextlib import closing, suppress
 from http.client import HTTPConnection, HTTPException, HTTPSConnection
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import msgspec
 
@@ -38,7 +45,9 @@ from benchmarks.timed_agent import TimedAgent
 from tests.mesh.harness import Cluster, new_address
 from tests.mesh.harness.agent import new_directory
 from tests.real.process import until
-from txconsul.records.mesh.call_constants import PATH, SETTING
+from txconsul.features.calls import storage
+from txconsul.records.mesh.call_constants import PATH, REPORT_PATH, SETTING
+from txconsul.testing import MemoryCluster
 
 ROUNDS, RPC_PORT = 10, 8300
 SERVICES = "spiffe://a.consul/ns/default/dc/dc1/svc/"
@@ -118,11 +127,11 @@ def measure_python(cluster: Cluster, context: Any, requests: int, previous: str)
 class Leader:
     """A server with a catalog, and the reports of its nodes."""
 
-    def __init__(self, directory: Path, pairs: int) -> None:
+    def __init__(self, directory: Path, pairs: int, instances_of_service: int) -> None:
         settings = {"node_name": "leader", "bind_addr": address(1), "server": True, "bootstrap": True}
         self.agent = TimedAgent(directory, settings | {"ports": {"dns": -1, "grpc_tls": -1}}, stacks=True)
         self._instances = range(pairs // CALLERS_OF_INSTANCE)
-        self._services = max(len(self._instances) // INSTANCES_OF_SERVICE, 1)
+        self._services = max(len(self._instances) // instances_of_service, 1)
         self._nodes = [self._instances[at : at + INSTANCES_OF_NODE] for at in self._instances[::INSTANCES_OF_NODE]]
 
     def ask(self, method: str, path: str, body: object = None) -> Any:
@@ -180,10 +189,25 @@ class Leader:
             entry = {"Kind": "service-intentions", "Name": self._service(service), "Sources": sources}
             assert self.ask("PUT", "/v1/config", entry)
 
-    def rows(self, rehearsal: object = None) -> int:
+    def add_routes(self) -> None:
+        """Write failovers, splitters and a router, and register a transparent proxy."""
+        names = [self._service(number) for number in range(self._services)]
+        routes = [{"Match": {"HTTP": {"PathPrefix": f"/{name}"}}, "Destination": {"Service": name}} for name in names]
+        entries: list[dict[str, Any]] = [{"Kind": "proxy-defaults", "Name": "global", "Config": {"protocol": "http"}}]
+        for first, second, third in zip(names[::3], names[1::3], names[2::3], strict=False):
+            splits = [{"Weight": 90}, {"Weight": 10, "Service": first}]
+            entries.append({"Kind": "service-resolver", "Name": first, "Failover": {"*": {"Service": second}}})
+            entries.append({"Kind": "service-splitter", "Name": third, "Splits": splits})
+        for entry in *entries, {"Kind": "service-router", "Name": "front", "Routes": routes}:
+            assert self.ask("PUT", "/v1/config", entry)
+        proxy = {"DestinationServiceName": "web", "Mode": "transparent"}
+        service = {"Service": "web-proxy", "Kind": "connect-proxy", "Port": 80, "Proxy": proxy}
+        assert self.ask("PUT", "/v1/catalog/register", {"Node": "web", "Address": "10.2.0.1", "Service": service})
+
+    def rows(self, rehearsal: object = None, period: int = 0) -> int:
         page, count = {"Next": ""}, 0
         while "Next" in page:
-            page = self.ask("POST" if rehearsal else "GET", f"{PATH}?after={page['Next']}", rehearsal)
+            page = self.ask("POST" if rehearsal else "GET", f"{PATH}?period={period}&after={page['Next']}", rehearsal)
             count += len(page["Calls"])
         return count
 
@@ -199,10 +223,12 @@ def measure_commands(leader: Leader) -> None:
         print_row(f"`{words}`", *(f"{one:.2f}" for one in seconds), done.stdout.count(b"\n"), done.returncode)
 
 
-def measure_leader(pairs: int) -> None:
-    print_header("the leader", "CPU s", "longest turn ms", "memory MiB", "rows")
+def measure_leader(pairs: int, *, has_routes: bool = False) -> None:
+    print_header(
+        "the leader, with routes" if has_routes else "the leader", "CPU s", "longest turn ms", "memory MiB", "rows"
+    )
     with tempfile.TemporaryDirectory() as directory:
-        leader = Leader(Path(directory), pairs)
+        leader = Leader(Path(directory), pairs, 4 if has_routes else INSTANCES_OF_SERVICE)
         agent = leader.agent
 
         def measure(title: str, work: Callable[[], int | None]) -> None:
@@ -216,11 +242,14 @@ def measure_leader(pairs: int) -> None:
         try:
             until(leader.is_up, agent.log.read_text)
             measure("the catalog", leader.register)
+            if has_routes:
+                leader.add_routes()
             measure("the first reports", leader.report)
             measure("the reports of one minute", leader.report)
             measure("a list of all calls", leader.rows)
             measure("a rehearsal of default deny", lambda: leader.rows({"DefaultPolicy": "deny"}))
             measure("a rehearsal that cuts off nobody", lambda: leader.rows({"DefaultPolicy": "allow"}))
+            measure("all that the callers may need", lambda: leader.rows(period=3600))
             measure("a minute with one review", lambda: time.sleep(min(60, pairs / 1000)))
             leader.allow_half()
             measure_commands(leader)
@@ -228,15 +257,47 @@ def measure_leader(pairs: int) -> None:
             agent.kill()
 
 
+def count_entries(names: list[str], *, has_reports: bool) -> int:
+    """Return the log entries of the record while some jobs run, one after the other, each for 3 of 3.6 seconds."""
+    cluster = MemoryCluster(1, 0).start()
+
+    def register(name: str) -> None:
+        service = {"Name": name, "Port": 80, "Connect": {"Native": True}}
+        assert cluster["server1"].ask("PUT", "/v1/agent/service/register", service).status == 200
+
+    try:
+        cluster.advance(5)
+        register("db")
+        with patch.object(storage, "metadata_request", wraps=storage.metadata_request) as writes:
+            for name in names:
+                if has_reports:
+                    assert cluster["server1"].ask("POST", REPORT_PATH, {"Service": "db", "ID": "db"}).json()
+                register(name)
+                cluster.advance(3)
+                assert cluster["server1"].ask("PUT", f"/v1/agent/service/deregister/{name}").status == 200
+                cluster.advance(0.6)
+            cluster.advance(60)
+        return writes.call_count
+    finally:
+        cluster.stop()
+
+
+def measure_jobs(jobs: int) -> None:
+    print_header(f"log entries for {jobs:,} silent jobs", "nothing reports", "another service reports")
+    for title, different in ("each with a new name", jobs), ("with ten names", 10):
+        names = [f"job-{number % different}" for number in range(jobs)]
+        print_row(title, *(count_entries(names, has_reports=has_reports) for has_reports in (False, True)))
+
+
 def main() -> None:
     """Print the tables."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--only", choices=("envoy", "python", "leader"), help="one of the tables")
+    parser.add_argument("--only", choices=("envoy", "python", "leader", "routes", "jobs"), help="one of the tables")
     parser.add_argument("--previous", default="", help="the program of an earlier release; by default this one")
     parser.add_argument("--requests", type=int, default=10_000, help="for each server")
     parser.add_argument("--pairs", type=int, default=100_000, help="of callers and destinations")
     options = parser.parse_args()
-    if options.only != "leader":
+    if options.only in (None, "envoy", "python"):
         cluster = Cluster()
         try:
             cluster.start()
@@ -250,6 +311,10 @@ def main() -> None:
             cluster.stop()
     if options.only in (None, "leader"):
         measure_leader(options.pairs)
+    if options.only in (None, "routes"):
+        measure_leader(min(options.pairs, 6000), has_routes=True)
+    if options.only in (None, "jobs"):
+        measure_jobs(min(options.pairs // 20, 1000))
 
 
 if __name__ == "__main__":
