@@ -118,6 +118,7 @@ class CallMemory:
     def note_restore(self) -> None:
         """Note that a snapshot has replaced the entries. What is in memory is newer, and must be written again."""
         self._is_outdated = True
+        self.is_needed |= self._storage.history() is not None
         self.history.stored_at = 0
         for record in self.records.values():
             record.rewrite_at = -inf
@@ -209,32 +210,32 @@ class CallMemory:
         """
         store = self._server.store
         now = self.now()
-        keys = store.tables.mesh_keys(name)
+        has_instance = store.tables.can_reach(name)
         is_changed = name in self.changed.names
-        if not (keys or is_changed or name in self.records or self._storage.has(name)):
+        if not (has_instance or is_changed or name in self.records or self._storage.has(name)):
             return DestinationReview(None)
         review = DestinationReview(record := self._record(name))
         self.reviewed.add(name)
         if is_changed:
             self.changed.names.remove(name)
             record.handle(RecordEvent.HAS_INSTANCE, now)
-        record.note_catalog(keys, now)
+        record.handle(RecordEvent.HAS_INSTANCE if has_instance else RecordEvent.HAS_NO_INSTANCE, now)
         if (is_changed or not wants_gaps) and (yield from has_transparent_proxy(store, name)):
             self.history.note_transparent(now)
         if wants_gaps or record.instances or record.is_complete:
-            yield from self._review_instances(review, record, keys)
+            yield from self._review_instances(name, record, review)
         else:
-            review.instances = len(keys)
+            review.instances = store.tables.services_by_mesh_name.count(name)
         if now < record.full_until:
             review.gaps[GapReason(GapCode.FULL)] = []
         if record.is_complete:
             record.note_allows(allowed_sources(store, name), now)
         return review
 
-    def _review_instances(
-        self, review: DestinationReview, record: DestinationRecord, keys: list[_InstanceKey]
-    ) -> Steps[None]:
+    def _review_instances(self, name: str, record: DestinationRecord, review: DestinationReview) -> Steps[None]:
         store = self._server.store
+        keys = store.tables.mesh_keys(name)
+        record.note_catalog(keys, self.now())
         is_followed = bool(record.instances) or record.is_complete
         is_watched = is_blind = False
         for key in keys:

@@ -87,8 +87,7 @@ class RehearsalPage:
         change = self._change(name)
         question = yield from self._question(name, change)
         yield from self._add_calls(question, change.after)
-        may_read = self._authorizer.may("read", "intention", name)
-        if may_read and not (yield from _is_at_stake(question)):
+        if not (yield from self._is_at_stake(question)):
             return
         if not conditions.is_readable(question, self._authorizer):
             self._is_hidden = True
@@ -100,7 +99,7 @@ class RehearsalPage:
     def _add_all_others(self, *, has_records: bool) -> Steps[None]:
         """Add the record of all names that have none. It is known for how long they have had no instance."""
         question = yield from self._question(ANY, self._change(ANY))
-        if (yield from _is_at_stake(question)):
+        if (yield from self._is_at_stake(question)):
             since = conditions.known_since(question) if has_records else None
             self._destinations.append(replace(self._destination(question), since=packed(since) if since else None))
 
@@ -143,6 +142,12 @@ class RehearsalPage:
             if (yield from change.is_stricter(peer)):
                 return True
         return False
+
+    def _is_at_stake(self, question: NameQuestion) -> Steps[bool]:
+        """Return whether the conditions apply to a name. A change that is known to allow only more needs no record."""
+        if question.change is None or not self._authorizer.may("read", "intention", question.name):
+            return True
+        return question.harms_peers or (yield from question.change.is_stricter())
 
     # ---- answers ----
 
@@ -191,11 +196,6 @@ class RehearsalPage:
             unwatched_seconds=int(sum(review.record.unwatched for review in reviews if review.record)),
             old_allows=() if question.change else conditions.old_allows(question),
         )
-
-
-def _is_at_stake(question: NameQuestion) -> Steps[bool]:
-    """Return whether the conditions apply to a name. A change that only allows more needs no record."""
-    return question.change is None or question.harms_peers or (yield from question.change.is_stricter())
 
 
 def _stays_denied(caller: CallerKey, rules: DestinationRules, defaults: set[bool]) -> bool:
