@@ -1,12 +1,9 @@
 """What L{txconsul.client.web.uvicorn} refuses before it serves, and what L{caller_of} refuses without it."""
 
-import sys
-from importlib.util import find_spec
 from unittest.mock import Mock
 
 import uvicorn
 from twisted.trial.unittest import SynchronousTestCase
-from uvicorn.importer import import_from_string
 from uvicorn.protocols.http import h11_impl
 
 from txconsul.client.web import exposed_server, native_app
@@ -74,14 +71,11 @@ class StartTests(SynchronousTestCase):
 
     def test_changedCycle(self):
         """A release is refused if it lacks a name by which a stream of HTTP/2 is ended."""
-        if find_spec("zttp") is None:
-            self.skipTest("zttp is not installed")
-        protocol = import_from_string("uvicorn.protocols.http.zttp_h2_impl:ZttpH2Protocol")
-        mesh_uvicorn._check_protocols(protocol, None)
-        self.patch(sys.modules[protocol.__module__], "RequestResponseCycle", h11_impl.RequestResponseCycle)
-        self.assertIn(
-            "abort_stream", str(self.assertRaises(UnsafeServer, mesh_uvicorn._check_protocols, protocol, None))
+        fields = {"__module__": h11_impl.__name__, "alpn_protocols": ["h2"]}
+        error = self.assertRaises(
+            UnsafeServer, mesh_uvicorn._check_endings, type("H2", (h11_impl.H11Protocol,), fields)
         )
+        self.assertIn("abort_stream", str(error))
 
 
 class ExposedApplicationTests(SynchronousTestCase):

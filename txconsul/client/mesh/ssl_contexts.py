@@ -6,7 +6,7 @@ import ssl
 import weakref
 from collections.abc import Callable
 from contextlib import suppress
-from functools import partial
+from functools import cache, partial
 from typing import Any, NamedTuple
 
 from txconsul.client.mesh.credentials import MeshCredentials, MeshIdentity
@@ -172,21 +172,16 @@ class _VerifiedObject:
 
     def __init__(self, connection: ssl.SSLObject, verifier: _Verifier) -> None:
         self._connection = connection
-        self._verifier = verifier
-        self._check: Callable[[], None] | None = None
+        self._verify = cache(partial(verifier.verify, connection))
 
     def do_handshake(self) -> None:
-        self._verified_check()
-
-    def _verified_check(self) -> Callable[[], None]:
-        self._check = self._check or self._verifier.verify(self._connection)
-        return self._check
+        self._verify()
 
     def read(self, *args: Any) -> Any:
-        return _read(partial(self._connection.read, *args), self._verified_check())
+        return _read(partial(self._connection.read, *args), check=self._verify())
 
     def write(self, data: bytes) -> int:
-        return _write(partial(self._connection.write, data), self._verified_check())
+        return _write(partial(self._connection.write, data), check=self._verify())
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._connection, name)

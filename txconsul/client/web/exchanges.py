@@ -13,7 +13,7 @@ from txconsul.client.web.mesh_connection import MeshConnection
 from txconsul.system.sockets import is_send_buffer_full
 
 
-class Exchange:
+class ServedExchange:
     """
     A request and its response, which have a connection to themselves.
 
@@ -33,7 +33,7 @@ class Exchange:
         self.connection.abort()
 
 
-class _HTTP1Exchange(Exchange):
+class _HTTP1Exchange(ServedExchange):
     def __init__(self, connection: MeshConnection, cycle: Any) -> None:
         super().__init__(connection)
         self._cycle = cycle
@@ -49,7 +49,7 @@ class _HTTP1Exchange(Exchange):
         return self._has_backlog
 
 
-class _HTTP2Exchange(Exchange):
+class _HTTP2Exchange(ServedExchange):
     def __init__(self, connection: MeshConnection, cycle: Any) -> None:
         super().__init__(connection)
         self.channel = self._cycle = cycle
@@ -70,10 +70,10 @@ class _HTTP2Exchange(Exchange):
         protocol.handle_rst_stream(self._cycle.stream)  # it reads only the stream_id of its event
 
 
-def exchange_of(connection: MeshConnection, scope: Message, receive: Receive) -> Exchange:
+def exchange_of(connection: MeshConnection, scope: Message, receive: Receive) -> ServedExchange:
     """Return the exchange of a request or a WebSocket. @param receive: as uvicorn has passed it."""
     if scope["type"] == "websocket":
         connection.is_websocket = True
-        return Exchange(connection)
+        return ServedExchange(connection)
     kind = _HTTP2Exchange if scope["http_version"] == "2" else _HTTP1Exchange
     return kind(connection, receive.__self__)  # type: ignore[attr-defined]

@@ -18,7 +18,7 @@ from txconsul.client.mesh.request_paths import RedirectedPath, normalized, path_
 from txconsul.client.mesh.rules import IntentionRules
 from txconsul.client.web.asgi import Application, Message, Receive, Send
 from txconsul.client.web.caller import KEY, MeshCaller
-from txconsul.client.web.exchanges import Exchange, exchange_of
+from txconsul.client.web.exchanges import ServedExchange, exchange_of
 from txconsul.client.web.mesh_connection import ConnectedService, MeshConnection
 from txconsul.client.web.mesh_listener import MeshListener
 from txconsul.connect.ca.spiffe import ServiceID, parse_spiffe_id
@@ -40,7 +40,7 @@ class _Allowed(NamedTuple):
 
     peer: ConnectedService
     request: JudgedRequest
-    exchange: Exchange
+    exchange: ServedExchange
 
 
 class GuardedApp:
@@ -99,7 +99,7 @@ class GuardedApp:
         else:
             del self._running[channel], self._inbound.calls.open[channel]
 
-    async def _admit(self, exchange: Exchange, scope: Message) -> tuple[ConnectedService, JudgedRequest, str]:
+    async def _admit(self, exchange: ServedExchange, scope: Message) -> tuple[ConnectedService, JudgedRequest, str]:
         """Return the caller, the judged request and the service's protocol. @raise TxconsulError: it is refused."""
         connection = exchange.connection
         if (peer := connection.peer) is None:
