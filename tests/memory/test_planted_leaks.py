@@ -6,7 +6,7 @@ import weakref
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests import slow
+from tests import planted_error, slow
 from tests.memory import leak_search
 from tests.memory.churn import Churn
 from tests.memory.cycles import garbage_cycles
@@ -22,7 +22,7 @@ def one_server() -> Churn:
     return Churn(cluster, "", cluster.servers)
 
 
-@slow
+@planted_error
 class PlantedLeakTests(SynchronousTestCase):
     def test_leaks(self) -> None:
         """

@@ -29,7 +29,8 @@ class CacheListTests(SynchronousTestCase):
     def test_modules(self) -> None:
         """Each module with a cache is named."""
         modules = {path.relative_to(PACKAGE).as_posix(): path for path in PACKAGE.rglob("*.py")}
-        caching = [name for name, path in modules.items() if CACHING.search(path.read_text())]
+        sources = {name: path.read_text() for name, path in modules.items()}
+        caching = [name for name, source in sources.items() if "cache" in source.lower() and CACHING.search(source)]
         self.assertIn("door/cached_reads.py", caching)
         self.assertEqual(
             [name for name in caching if f"`{name}`" not in self.tables and not name.startswith(OTHERS)],

@@ -7,7 +7,6 @@ counts if it has any result. Functions that only notify may have defaults.
 
 import ast
 import re
-from functools import cache
 
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -181,7 +180,6 @@ def statements_of(node):
             yield from statements_of(child)
 
 
-@cache
 def found():
     """Return the optional and the replaced guards of the package, without its simulations and its tools for tests."""
     trees = [
@@ -196,12 +194,10 @@ def found():
 
 class GuardTests(SynchronousTestCase):
     def test_required(self) -> None:
-        """No guard has a default, and none is put into an object that exists already."""
-        self.assertEqual(sorted(found() - OPTIONAL.keys()), [], HINT)
-
-    def test_exceptions(self) -> None:
-        """Each exception is still needed."""
-        self.assertEqual(sorted(OPTIONAL.keys() - found()), [], "remove these from OPTIONAL")
+        """Only the listed guards have a default, or are put into an object that exists already."""
+        guards = found()
+        self.assertEqual(sorted(guards - OPTIONAL.keys()), [], HINT)
+        self.assertEqual(sorted(OPTIONAL.keys() - guards), [], "remove these from OPTIONAL")
 
     def test_findsEachForm(self) -> None:
         """The check finds each way to make a guard optional, and accepts notifications and required arguments."""

@@ -1,6 +1,7 @@
 """Only "not found" means that a path is missing. Python's own tests of a path return False after every error."""
 
 import ast
+import re
 
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -25,6 +26,8 @@ MAY_HIDE_ERRORS = {
 
 def hiding_tests(source):
     """Yield the tests of a path that hide errors. Those of an C{entry} of C{os.scandir} do not."""
+    if not re.search(r"\.(l?exists|is_?file|is_?dir)\b", source):
+        return
     for node in ast.walk(ast.parse(source)):
         match node:
             case ast.Attribute(ast.Attribute(ast.Name("os"), "path"), "exists" | "lexists" | "isfile" | "isdir"):

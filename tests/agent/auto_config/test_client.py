@@ -11,6 +11,7 @@ from tests import slow
 from tests.agent.auto_config.datacenter import GOSSIP_KEY, ROOT, DatacenterTestCase
 from tests.agent.auto_config.intro_tokens import intro_token
 from tests.agent.certificates.issued import CA, CLIENT, SERVER
+from tests.idling import idle
 from tests.net.tls.issued import STRANGER
 from txconsul.agent.auto_config.messages import decode_file
 from txconsul.errors import ConfigurationError
@@ -327,7 +328,7 @@ class ExpiryTests(DatacenterTestCase):
 
     def test_renewed(self) -> None:
         """The certificate is renewed in time, without the JWT."""
-        self.cluster.advance(0.91 * 3600)
+        idle(self.cluster, 0.91 * 3600)
         self.assertNotEqual(self.serial_number(), self.first)
         self.assertEqual(len(self.logged("auto_config: configured")), 1)
         self.assert_registers()
@@ -335,7 +336,7 @@ class ExpiryTests(DatacenterTestCase):
     def test_expiredWhileOff(self) -> None:
         """An agent that starts with an expired certificate asks again, and keeps its token."""
         self.client.kill()
-        self.cluster.advance(3550)
+        idle(self.cluster, 3550)
         self.client.wall_offset += 100
         self.start_client()
         self.assertNotEqual(self.serial_number(), self.first)
@@ -350,7 +351,7 @@ class ExpiryTests(DatacenterTestCase):
         self.server.ask("DELETE", f"/v1/acl/token/{self.token['AccessorID']}", headers=ROOT)
         self.settings["intro_token"] = intro_token("client1", exp=1)
         self.cluster.result(self.agent.reloading.reload())
-        self.cluster.advance(3620)
+        idle(self.cluster, 3620)
         self.assertEqual(self.serial_number(), self.first)
         self.assertTrue(self.logged("token is expired"))
         self.settings["intro_token"] = intro_token("client1")

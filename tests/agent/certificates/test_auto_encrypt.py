@@ -13,6 +13,7 @@ from zope.interface import implementer
 from simulation.agents_tls import openssl_time
 from tests import slow
 from tests.agent.certificates.issued import BEHIND, CA, SERVER, VERIFIED, Files
+from tests.idling import idle
 from tests.net.tls.issued import STRANGER
 from tests.rpc.connections import disconnect
 from txconsul.errors import PeerMisbehaved, RemoteError
@@ -167,9 +168,9 @@ class AutoEncryptTests(Files):
         self.quiet()
         client = self.start()
         first = self.shown()
-        self.cluster.advance(0.57 * 3600)  # its validity began a minute before it was signed
+        idle(self.cluster, 0.57 * 3600)  # its validity began a minute before it was signed
         self.assertEqual(self.shown(), first)
-        self.cluster.advance(0.34 * 3600)
+        idle(self.cluster, 0.34 * 3600)
         self.assertNotEqual(self.shown(), first)
         self.assertEqual(client.ask("PUT", "/v1/kv/a", "1").text, "true")
 
@@ -183,7 +184,7 @@ class AutoEncryptTests(Files):
         self.start()
         first = self.shown()
         self.cluster.part(["client1"], ["server1"])
-        self.cluster.advance(3700)
+        idle(self.cluster, 3700)
         self.assertEqual(self.shown(), first)
         self.cluster.mend()
         self.cluster.advance(100)

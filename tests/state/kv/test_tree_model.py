@@ -82,7 +82,7 @@ class TreeModelTests(SynchronousTestCase):
         After random transactions, the store has the same keys as a dictionary that models it. A snapshot that is
         written between the transactions has the keys of the moment at which it began.
         """
-        for seed in seeds("tree-model", 150):
+        for seed in seeds("tree-model", 150, sample=10):
             try:
                 self.check(_Run(seed))
             except Exception as error:

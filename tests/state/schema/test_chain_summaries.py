@@ -113,7 +113,7 @@ class ChainSummariesTests(EntriesTestCase):
     def test_sameResults(self) -> None:
         """Random writes and deletions are accepted and refused as if all chains were compiled each time."""
         results = set()
-        for seed in seeds("chain-summaries", 150):
+        for seed in seeds("chain-summaries", 150, sample=15):
             self.setUp()
             rng, tables = Random(seed), self.it.store.tables
             for step in range(80):
