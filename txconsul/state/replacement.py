@@ -1,0 +1,40 @@
+"""Reads the last replacement of a secured cluster's secrets from the state. Its changes wake C{CLUSTER_WATCH}."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from txconsul.records.secure.cluster import StoredReplacement
+from txconsul.state.secure import secure_state
+
+if TYPE_CHECKING:
+    from txconsul.state.store import Store
+
+_NONE = StoredReplacement()
+
+
+def last_replacement(store: Store) -> StoredReplacement:
+    """Return the last replacement that this datacenter has begun. Its number is 0 if there was none."""
+    cluster = secure_state(store).cluster
+    return _NONE if cluster is None else cluster.replacement
+
+
+def due_replacement(store: Store) -> StoredReplacement | None:
+    """Return the requested replacement if its management token exists, and the primary has not yet stored its index."""
+    cluster = secure_state(store).cluster
+    wanted = None if cluster is None else cluster.wanted_replacement
+    if wanted is None or store.acl_tokens.of(wanted.management_accessor)[1] is None:
+        return None
+    return wanted
+
+
+def precedes_replacement(store: Store, index: int, accessor: str | None = None) -> bool:
+    """
+    Return whether a leaked token may have made or seen the write with an index, such as the creation of a token.
+
+    @param accessor: the accessor ID of that token. The management token of the replacement never precedes it.
+    """
+    if (due := due_replacement(store)) is not None:
+        return accessor != due.management_accessor
+    last = last_replacement(store)
+    return 0 < index <= last.index and accessor != last.management_accessor
