@@ -75,6 +75,8 @@ class OutputTests(SetTestCase):
             *("update role ci", '    Description: (not set) -> "new"'),
             *("create service-defaults web", "update key shop/colour", "    value: 4 -> 5 bytes"),
             *("delete role old", "Set shop: 5 changes to make, 2 unchanged."),
+            "It is not known whether a caller would be cut off.",
+            "Only intentions are rehearsed, and not the change of service-defaults/web.",
         ]
         files = CHANGED | {path: FILES[path] for path in ("auth-methods/ci.json", "config/db.json")}
         output = self.apply(files | entries(defaults("web")), "-dry-run", "-prune", status=2)

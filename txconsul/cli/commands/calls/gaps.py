@@ -98,7 +98,8 @@ def _grouped(gaps: Iterator[_DestinationGap]) -> Iterator[Gap]:
             yield from (Gap(code, f"Calls of {gap.destination} are not known: {gap.text}") for gap in group)
         else:
             which = f"{len(names)} destinations, such as {', '.join(names[:SEPARATE_GAPS_MAX])}"
-            instances = f"{count} instances: " if (count := sum(gap.instances for gap in group)) else ""
+            count = sum(gap.instances for gap in group)
+            instances = f"{count} instances: " if count > 1 else ""
             yield Gap(code, f"Calls of {which}, are not known: {instances}{reason}")
 
 

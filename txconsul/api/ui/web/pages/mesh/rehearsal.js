@@ -91,11 +91,12 @@ const List = ({ title, items }) =>
   html`<strong>${title}</strong>
     <ul tabindex="0" aria-label=${title}>${items.map((item) => html`<li>${item}</li>`)}</ul>`;
 
-const Result = ({ certain, uncertain, gaps, age }) => html`<div class="rehearsal">
+const Result = ({ certain, uncertain, gaps, age, period }) => html`<div class="rehearsal">
   <${List} title="This cuts off:" items=${certain} /><${List} title="This may cut off:" items=${uncertain} />
   <${List} title="Not all callers are known." items=${gaps} />
   <p>${!(certain.length || uncertain.length || gaps.length) && "It cuts off no caller that was seen. "}
-    ${age !== null && `The record of calls reaches back ${duration(age)}.`}</p></div>`;
+    ${age !== null && `The record of calls reaches back ${duration(age)}.`}
+    ${gaps.length > 0 && period && ` The period that it must cover is ${duration(period)}.`}</p></div>`;
 
 // entry: a whole service-intentions entry, or a promise of it. Without Sources, it stands for a deletion.
 // onlyAllows: it is clear without a leader that nothing gets stricter.
@@ -111,7 +112,7 @@ export async function rehearseEntry(dc, entry, onlyAllows = false) {
   const callers = callersOf(dc, pages);
   const gaps = isStricter ? gapsOf(answers) : [];
   return {
-    details: html`<${Result} ...${callers} gaps=${gaps} age=${ageOf(pages)} />`,
+    details: html`<${Result} ...${callers} gaps=${gaps} age=${ageOf(pages)} period=${pages[0]?.Period} />`,
     isRisky: callers.certain.length + callers.uncertain.length + gaps.length > 0,
   };
 }
