@@ -40,10 +40,11 @@ async function readPage(dc, { kind, name, source, by, author, since }, previous,
     signal,
   );
   const wanted = author.trim().toLowerCase();
-  const isByAuthor = ({ Name, AccessorID }) => Name.toLowerCase().includes(wanted) || AccessorID.startsWith(wanted);
+  const mayBeAuthor = ({ Type, Name, AccessorID }) =>
+    Type === "unknown" || Name.toLowerCase().includes(wanted) || AccessorID.startsWith(wanted);
   return {
     ...page,
-    Changes: page.Changes.filter((row) => row.Action === "gap" || row.Author.Type === "unknown" || isByAuthor(row.Author)),
+    Changes: page.Changes.filter((row) => row.Action === "gap" || mayBeAuthor(row.Author)),
     hidesAuthors: page.Changes.some(({ Author }) => Author.Type === "token" && !Author.AccessorID),
   };
 }
