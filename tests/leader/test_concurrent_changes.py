@@ -3,16 +3,15 @@
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow
+from tests.clusters import MemoryClusterTestCase
 from tests.leader.old_data import add_intentions
 from txconsul.raft.autopilot import promotions
 from txconsul.testing import MemoryCluster
 
 
-class ConcurrentChangeTests(SynchronousTestCase):
+class ConcurrentChangeTests(MemoryClusterTestCase):
     def setUp(self):
-        self.cluster = MemoryCluster().start()
-        self.addCleanup(self.cluster.stop)
-        self.cluster.advance(2)
+        self.start(seconds=2)
         self.leader = self.cluster.leader()
         self.server = self.leader.agent.delegate.server
         self.consensus = self.server.consensus

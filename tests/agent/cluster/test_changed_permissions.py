@@ -1,8 +1,6 @@
 """Cached responses and waiting requests follow the permissions of their token, with the default ACL settings."""
 
-from twisted.trial.unittest import SynchronousTestCase
-
-from txconsul.testing import MemoryCluster
+from tests.clusters import MemoryClusterTestCase
 
 ROOT, APP = "7d1c5a0e-9a0f-4c1e-8f43-0c6d4f1f2b6a", "00000000-aaaa-4aaa-8aaa-000000000002"
 RULES = """
@@ -14,13 +12,12 @@ peering = "read"
 CACHED = "catalog/service/db?cached"
 
 
-class ChangedPermissionsTests(SynchronousTestCase):
+class ChangedPermissionsTests(MemoryClusterTestCase):
     """A server and a client agent, and a token that may read the service C{db}."""
 
     def setUp(self):
         acl = {"enabled": True, "default_policy": "deny", "tokens": {"initial_management": ROOT, "agent": ROOT}}
-        self.cluster = MemoryCluster(1, 1, configuration={"acl": acl}).start()
-        self.addCleanup(self.cluster.stop)
+        self.start(1, 1, configuration={"acl": acl})
         self.server, self.client = self.cluster["server1"], self.cluster["client1"]
         self.cluster.advance(5)
         self.write("catalog/register", {"Node": "box", "Address": "192.0.2.1", "Service": {"Service": "db"}})

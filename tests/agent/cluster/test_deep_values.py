@@ -3,6 +3,7 @@
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow
+from tests.clusters import MemoryClusterTestCase
 from txconsul.api.rpc import subscribe_events
 from txconsul.api.rpc.methods import SERVED
 from txconsul.records.acl.objects import ACLAuthMethod, ACLAuthMethodBatchSetRequest
@@ -14,7 +15,6 @@ from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry
 from txconsul.records.config_entry.requests import ConfigEntryRequest
 from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
 from txconsul.state.commands import decode_command, encode_command
-from txconsul.testing import MemoryCluster
 
 
 def nested(depth):
@@ -60,15 +60,13 @@ PATHS = (
 
 
 @slow
-class CommittedTests(SynchronousTestCase):
+class CommittedTests(MemoryClusterTestCase):
     """A value has one level too many."""
 
     DEPTH = 201
 
     def setUp(self):
-        self.cluster = MemoryCluster(2, 1).start()
-        self.addCleanup(self.cluster.stop)
-        self.cluster.advance(15)
+        self.start(2, 1, seconds=15)
         self.leader, config = self.cluster.leader(), deep_config(self.DEPTH)
         method = ACLAuthMethodBatchSetRequest(auth_methods=(ACLAuthMethod(name="m", type="jwt", config=config),))
         commands = [(Command.REGISTER, registration(config)), (Command.ACL_AUTH_METHOD_SET, method)]

@@ -3,12 +3,11 @@
 from datetime import datetime
 from typing import Any
 
-from twisted.trial.unittest import SynchronousTestCase
-
 from tests import slow
 from tests.agent.cluster.secured import ROOT, ask
+from tests.clusters import MemoryClusterTestCase
 from txconsul.api.methods.catalog import large_removals
-from txconsul.testing import MemoryAgent, MemoryCluster
+from txconsul.testing import MemoryAgent
 
 ROUTE = "txconsul/health/failing"
 
@@ -23,12 +22,11 @@ def columns(rows: list[dict[str, Any]], *names: str) -> list[tuple[Any, ...]]:
     return [tuple([row[name] for name in names]) for row in rows]
 
 
-class FailingTests(SynchronousTestCase):
+class FailingTests(MemoryClusterTestCase):
     def setUp(self) -> None:
         acl = {"enabled": True, "default_policy": "deny", "tokens": {"initial_management": ROOT, "agent": ROOT}}
         configuration = {"acl": acl, "performance": {"raft_multiplier": 1}}
-        self.cluster = MemoryCluster(servers=3, clients=1, configuration=configuration).start()
-        self.addCleanup(self.cluster.stop)
+        self.start(servers=3, clients=1, configuration=configuration)
         self.client = self.cluster.clients[0]
         self.cluster.advance(10)
 

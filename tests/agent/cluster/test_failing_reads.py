@@ -1,12 +1,10 @@
 """A bug in a read that a write has woken fails only that read."""
 
-from twisted.trial.unittest import SynchronousTestCase
-
 from tests import slow
+from tests.clusters import MemoryClusterTestCase
 from txconsul.door.cached_reads import Views
 from txconsul.state.kv.keys import KVStore
 from txconsul.state.kv_events.history import EventHistory
-from txconsul.testing import MemoryCluster
 
 
 def _bug(*arguments):
@@ -14,10 +12,9 @@ def _bug(*arguments):
 
 
 @slow
-class WokenReadTests(SynchronousTestCase):
+class WokenReadTests(MemoryClusterTestCase):
     def setUp(self):
-        self.cluster = MemoryCluster(3, 1, configuration={"kv_events": {"enabled": True}}).start()
-        self.addCleanup(self.cluster.stop)
+        self.start(3, 1, configuration={"kv_events": {"enabled": True}})
         self.leader = self.cluster.leader()
         self.leader.ask("PUT", "/v1/kv/a", b"1")
         self.index = self.leader.ask("GET", "/v1/kv/a").json()[0]["ModifyIndex"]

@@ -4,10 +4,9 @@ import os
 from pathlib import Path
 from typing import Any, NoReturn
 
-from twisted.trial.unittest import SynchronousTestCase
-
 from tests import slow
 from tests.agent.cluster.job_statuses import statuses
+from tests.clusters import MemoryClusterTestCase
 from txconsul.agent.snapshots.archive_names import ArchiveNames
 from txconsul.errors import ConfigurationError
 from txconsul.leader import replication
@@ -15,28 +14,21 @@ from txconsul.leader.kv import tombstones
 from txconsul.leader.peering import stream
 from txconsul.metrics import jobs
 from txconsul.records.operator.jobs import OK, WAITING, JobStatus
-from txconsul.testing import MemoryAgent, MemoryCluster
+from txconsul.testing import MemoryAgent
 
 #: Seconds within which a fault must show.
 SHOWN_SECONDS = 15
 MANAGEMENT = "5d6f1c0e-7b52-4c1e-9a3d-0c8e2f4b6a71"
 
 
-class JobsTestCase(SynchronousTestCase):
+class JobsTestCase(MemoryClusterTestCase):
     def begin(self, *sizes: int, datacenters: tuple[str, ...] = ("dc1",), **configuration: Any) -> None:
-        self.cluster = MemoryCluster(*sizes, datacenters=datacenters, configuration=configuration).start()
-        self.addCleanup(self.cluster.stop)
-        self.cluster.advance(5)
+        self.start(*sizes, datacenters=datacenters, configuration=configuration, seconds=5)
 
     def leader(self, datacenter: str = "dc1") -> MemoryAgent:
         leader = self.cluster.leader(datacenter)
         assert leader is not None
         return leader
-
-    def ask(self, agent: MemoryAgent, method: str, path: str, body: Any = b"") -> Any:
-        response = agent.ask(method, f"/v1/{path}", body)
-        self.assertEqual(response.status, 200, response.body)
-        return response.json() if response.body else None
 
     def failing(self) -> dict[tuple[str, str, str], str]:
         """The errors of all failing jobs, by agent, name and subject."""

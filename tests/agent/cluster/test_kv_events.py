@@ -3,11 +3,10 @@
 import json
 from typing import Any
 
-from twisted.trial.unittest import SynchronousTestCase
-
 from tests import slow
+from tests.clusters import MemoryClusterTestCase
 from txconsul.state.kv_events import changes
-from txconsul.testing import MemoryAgent, MemoryCluster
+from txconsul.testing import MemoryAgent
 
 EVENTS = "/v1/txconsul/kv/events"
 #: A snapshot leaves almost nothing of the log.
@@ -23,12 +22,11 @@ def after(agent: MemoryAgent, index: int, query: str = "") -> list[tuple[int, st
     return [(line["Index"], event["Key"]) for line in lines for event in line.get("Events", ())]
 
 
-class EventsTests(SynchronousTestCase):
+class EventsTests(MemoryClusterTestCase):
     """Three servers and a client agent."""
 
     def setUp(self) -> None:
-        self.cluster = MemoryCluster(3, 1, configuration=CONFIGURATION).start()
-        self.addCleanup(self.cluster.stop)
+        self.start(3, 1, configuration=CONFIGURATION)
 
     def put(self, *keys: str) -> list[Any]:
         """Write keys. @return: their indexes and names."""

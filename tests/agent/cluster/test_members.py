@@ -2,24 +2,20 @@
 
 from typing import Any
 
-from twisted.trial.unittest import SynchronousTestCase
-
 from tests import slow
-from txconsul.testing import MemoryCluster
+from tests.clusters import MemoryClusterTestCase
 
 ROOT = "7d1c5a0e-9a0f-4c1e-8f43-0c6d4f1f2b6a"
 MANAGER = {"X-Consul-Token": ROOT}
 
 
-class MembersTests(SynchronousTestCase):
+class MembersTests(MemoryClusterTestCase):
     """Three servers and a client agent, which deny by default."""
 
     def setUp(self) -> None:
         """Start them, and let them settle."""
         acl = {"enabled": True, "default_policy": "deny", "tokens": {"initial_management": ROOT, "agent": ROOT}}
-        self.cluster = MemoryCluster(3, 1, configuration={"acl": acl, "ports": {"serf_wan": 8302}}).start()
-        self.addCleanup(self.cluster.stop)
-        self.cluster.advance(30)
+        self.start(3, 1, configuration={"acl": acl, "ports": {"serf_wan": 8302}}, seconds=30)
         self.client = self.cluster.clients[0]
 
     def get(self, path: str, headers: dict[str, str] = MANAGER) -> Any:

@@ -1,21 +1,14 @@
 """A check with C{alias_node} follows a failure through other aliases, and cycles of such checks recover."""
 
-from twisted.trial.unittest import SynchronousTestCase
-
 from tests import slow
-from txconsul.testing import MemoryCluster
+from tests.clusters import MemoryClusterTestCase
 
 #: The agents with a service C{web}. So all their checks have the same names.
 NODES = ("server1", "client1")
 
 
 @slow
-class NodeAliasTests(SynchronousTestCase):
-    def start(self, **configuration):
-        self.cluster = MemoryCluster(1, 1, configuration=configuration).start()
-        self.addCleanup(self.cluster.stop)
-        self.cluster.advance(5)
-
+class NodeAliasTests(MemoryClusterTestCase):
     def put(self, node, path, body=b""):
         self.assertEqual(self.cluster[node].ask("PUT", f"/v1/agent/{path}", body).status, 200)
 
@@ -26,7 +19,7 @@ class NodeAliasTests(SynchronousTestCase):
         return [by_node.get(node) for node in NODES]
 
     def start_cycle(self, **configuration):
-        self.start(**configuration)
+        self.start(1, 1, configuration=configuration, seconds=5)
         for node, other in NODES, reversed(NODES):
             own = {"CheckID": "own", "Name": "web", "TTL": "1h", "Status": "passing"}
             alias = {"CheckID": "alias", "Name": "web", "AliasNode": other, "AliasService": "web"}
@@ -43,7 +36,7 @@ class NodeAliasTests(SynchronousTestCase):
 
     def test_sidecar(self):
         """An alias of a sidecar is critical while the sidecar's service is."""
-        self.start()
+        self.start(1, 1, seconds=5)
         sidecar = {"Checks": [{"AliasService": "web"}]}
         web = {"Name": "web", "Port": 80, "Check": {"CheckID": "own", "TTL": "1h"}}
         self.put("client1", "service/register", {**web, "Connect": {"SidecarService": sidecar}})

@@ -3,16 +3,15 @@
 from collections.abc import Callable
 from typing import Any
 
-from twisted.trial.unittest import SynchronousTestCase
-
 from tests import slow
 from tests.agent.cluster.job_statuses import statuses
+from tests.clusters import MemoryClusterTestCase
 from tests.leader.old_data import OLD_KEY_IDS, add_default_protocol, add_intentions, move_key
 from tests.state.driving import rows
 from txconsul.records.command import Command
 from txconsul.records.mesh.ca import CAConfiguration
 from txconsul.state.store import Store
-from txconsul.testing import MemoryAgent, MemoryCluster
+from txconsul.testing import MemoryAgent
 
 
 def store_of(server: MemoryAgent) -> Store:
@@ -27,12 +26,7 @@ def is_allowed(agent: MemoryAgent, source: str = "web") -> bool:
     return allowed
 
 
-class OldSnapshotTests(SynchronousTestCase):
-    def start(self, *sizes: int, **more: Any) -> None:
-        self.cluster = MemoryCluster(*sizes, **more).start()
-        self.addCleanup(self.cluster.stop)
-        self.cluster.advance(2)
-
+class OldSnapshotTests(MemoryClusterTestCase):
     def leader(self, datacenter: str = "dc1") -> MemoryAgent:
         leader = self.cluster.leader(datacenter)
         assert leader is not None
@@ -59,7 +53,7 @@ class OldSnapshotTests(SynchronousTestCase):
             add_intentions(store, "web db deny")
             move_key(store, OLD_KEY_IDS[0])
 
-        self.start(3)
+        self.start(3, seconds=2)
         self.restore(make_old)
         self.cluster.advance(3)
         for server in self.cluster.servers:
@@ -81,7 +75,7 @@ class OldSnapshotTests(SynchronousTestCase):
             for id in [*store.tables.ca_roots.rows]:
                 store.tables.ca_roots.remove(id)
 
-        self.start(1)
+        self.start(1, seconds=2)
         self.restore(make_old)
         self.assertEqual(self.leader().ask("GET", "/v1/agent/connect/ca/leaf/web").status, 200)
 
@@ -90,7 +84,7 @@ class OldSnapshotTests(SynchronousTestCase):
         The leader converts intentions of the old format only once no restore is running. Until then the old intentions
         still apply.
         """
-        self.start(1)
+        self.start(1, seconds=2)
         agent: Any = self.leader().agent
         restoring = self.patch(type(agent.delegate.server.context.consensus), "is_restoring", True)
         self.restore(lambda store: add_intentions(store, "web db deny"))
@@ -103,7 +97,7 @@ class OldSnapshotTests(SynchronousTestCase):
     @slow
     def test_secondary(self) -> None:
         """A secondary keeps its old intentions until the primary has converted its own, and it has the entries."""
-        self.start(1, datacenters=("dc1", "dc2"), configuration={"primary_datacenter": "dc1"})
+        self.start(1, datacenters=("dc1", "dc2"), configuration={"primary_datacenter": "dc1"}, seconds=2)
         primary, secondary = self.leader(), self.leader("dc2")
         agent: Any = primary.agent
         duty = next(

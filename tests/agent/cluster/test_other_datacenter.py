@@ -3,10 +3,10 @@
 from ipaddress import ip_address
 
 from twisted.internet.protocol import DatagramProtocol
-from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow
 from tests.api.dns.asking import question
+from tests.clusters import MemoryClusterTestCase
 from txconsul.api.dns.message import AAAA, CNAME, SRV, A, decode, format_name
 from txconsul.connect.gateway_instances import host_and_port
 from txconsul.records.catalog.nodes import CheckServiceNode
@@ -86,7 +86,7 @@ ROUTES = {
 NAMES = ("{}.service.dc2", "_{}._tcp.service.dc2", "{}.connect.dc2", "{}.query.dc2", "{}.query")
 
 
-class TwoDatacentersTestCase(SynchronousTestCase):
+class TwoDatacentersTestCase(MemoryClusterTestCase):
     """Each has a server and a client agent."""
 
     def setUp(self):
@@ -96,12 +96,6 @@ class TwoDatacentersTestCase(SynchronousTestCase):
         self.far.configuration["advertise_addr_wan"] = NODE_WAN
         self.addCleanup(cluster.stop)
         cluster.start().advance(10)
-
-    def ask(self, agent, method, path, body=b""):
-        """Return the JSON of a successful response."""
-        response = agent.ask(method, f"/v1/{path}", body)
-        self.assertEqual(response.status, 200, (path, response.text))
-        return response.json() if response.body else None
 
 
 class WANAddressTests(TwoDatacentersTestCase):

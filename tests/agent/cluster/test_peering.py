@@ -8,11 +8,11 @@ from typing import Any
 
 from twisted.internet.protocol import Factory, Protocol, connectionDone
 from twisted.python.failure import Failure
-from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow
 from tests.agent.cluster.connected import Connected
 from tests.cli.invoking import invoke
+from tests.clusters import MemoryClusterTestCase
 from txconsul.records.catalog.nodes import RegisterRequest
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.command import Command
@@ -23,13 +23,11 @@ from txconsul.testing import MemoryCluster
 SHARED = {"Kind": "exported-services", "Name": "default", "Services": [{"Name": "web", "Consumers": [{"Peer": "two"}]}]}
 
 
-class TwoClusters(SynchronousTestCase):
+class TwoClusters(MemoryClusterTestCase):
     """The cluster C{one} has a service C{web} that C{two} may use, and another one."""
 
     def setUp(self) -> None:
-        self.cluster = MemoryCluster(3, 1, datacenters=("dc1", "dc2")).start()
-        self.addCleanup(self.cluster.stop)
-        self.cluster.advance(5)
+        self.start(3, 1, datacenters=("dc1", "dc2"), seconds=5)
 
     def peer(self) -> list[str]:
         """Make them peers; C{two} dials. Return the addresses in the token."""
@@ -37,12 +35,6 @@ class TwoClusters(SynchronousTestCase):
         self.ask("dc2-server3", "POST", "peering/establish", {"PeerName": "one", "PeeringToken": token})
         self.cluster.advance(1)
         return list(json.loads(base64.b64decode(token))["ServerAddresses"])
-
-    def ask(self, agent: str, method: str, path: str, body: Any = b"") -> Any:
-        """A request that is answered well."""
-        answer = self.cluster[agent].ask(method, f"/v1/{path}", body)
-        self.assertEqual(answer.status, 200, answer.body)
-        return answer.json() if answer.body else None
 
     def share(self) -> None:
         """Have the services, and share the one."""

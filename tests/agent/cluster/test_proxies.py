@@ -7,6 +7,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow
 from tests.agent.cluster.envoys import ANONYMOUS, PATH, PORTS, SECRET, Calling, hosts
+from tests.clusters import MemoryClusterTestCase
 from tests.features.envoy.resources.envoy import Envoy
 from txconsul.connect.proxies.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, ROUTE
 from txconsul.connect.proxies.envoy_protobuf import SECRET as CERTIFICATE
@@ -333,20 +334,12 @@ class EnvoysTests(SynchronousTestCase):
         self.assertEqual([name.partition(".")[0] for name in mesh.has[CLUSTER]], ["db", "dc1"])
 
 
-class PeersTests(SynchronousTestCase):
+class PeersTests(MemoryClusterTestCase):
     """C{web} in one cluster, and C{shop} in its peer, with an upstream C{api} that is redirected to C{web}."""
-
-    def ask(self, agent: str, method: str, path: str, body: Any) -> Any:
-        """Send a request that succeeds."""
-        response = self.cluster[agent].ask(method, f"/v1/{path}", body)
-        self.assertEqual(response.status, 200, response.body)
-        return response.json() if response.body else None
 
     def test_redirected(self) -> None:
         """The proxy gets the gateway of the other cluster as soon as the service is exported."""
-        self.cluster = MemoryCluster(1, 0, datacenters=("dc1", "dc2"), configuration=PORTS).start()
-        self.addCleanup(self.cluster.stop)
-        self.cluster.advance(5)
+        self.start(1, 0, datacenters=("dc1", "dc2"), configuration=PORTS, seconds=5)
         token = self.ask("server1", "POST", "peering/token", {"PeerName": "two"})["PeeringToken"]
         self.ask("dc2-server1", "POST", "peering/establish", {"PeerName": "one", "PeeringToken": token})
         gateway = {"Kind": "mesh-gateway", "Name": "mesh", "Address": "10.0.0.9", "Port": 8443}

@@ -1,23 +1,16 @@
 """A proxy shows the virtual address of its own service, also after that was released."""
 
-from twisted.trial.unittest import SynchronousTestCase
-
 from tests import slow
+from tests.clusters import MemoryClusterTestCase
 from txconsul.records.catalog.nodes import DeregisterRequest, RegisterRequest
 from txconsul.records.catalog.services import ConnectProxyConfig, NodeService
 from txconsul.records.command import Command
 from txconsul.records.operator.autopilot import SystemMetadataEntry, SystemMetadataRequest
 from txconsul.state.catalog.virtual_ips import IPV6_SWITCH, TAG
-from txconsul.testing import MemoryCluster
 
 
 @slow
-class RemainingProxyTests(SynchronousTestCase):
-    def start(self, servers=1):
-        self.cluster = MemoryCluster(servers).start()
-        self.addCleanup(self.cluster.stop)
-        self.cluster.advance(5)
-
+class RemainingProxyTests(MemoryClusterTestCase):
     @property
     def server(self):
         return self.cluster.leader().agent.server
@@ -52,21 +45,21 @@ class RemainingProxyTests(SynchronousTestCase):
 
     def test_takenAddress(self):
         """A proxy gets a new address when another service has got the one that it shows."""
-        self.start()
+        self.start(seconds=5)
         self.pass_address_on()
         self.cluster.advance(3)
         self.assertOwnAddresses()
 
     def test_imported(self):
         """A proxy that is imported from a peer gets a new address too."""
-        self.start()
+        self.start(seconds=5)
         self.pass_address_on("East")
         self.cluster.advance(3)
         self.assertOwnAddresses("East")
 
     def test_newLeader(self):
         """A new leader corrects the addresses that the last one has left."""
-        self.start(3)
+        self.start(3, seconds=5)
         self.pass_address_on()
         self.cluster.leader().kill()
         self.cluster.advance(30)
@@ -74,7 +67,7 @@ class RemainingProxyTests(SynchronousTestCase):
 
     def test_addressThroughOtherProxy(self):
         """A proxy is corrected if another proxy has meanwhile got a new address for its service."""
-        self.start()
+        self.start(seconds=5)
         self.pass_address_on()
         proxy = ConnectProxyConfig(destination_service_name="shop")
         other = NodeService(id="other", service="other", kind="connect-proxy", port=81, proxy=proxy)
@@ -84,7 +77,7 @@ class RemainingProxyTests(SynchronousTestCase):
 
     def test_proxyFollowsItsService(self):
         """The address stays free if the proxy is deregistered a moment after its service."""
-        self.start()
+        self.start(seconds=5)
         self.register("shop")
         self.cluster.advance(3)
         self.deregister("shop")
@@ -95,7 +88,7 @@ class RemainingProxyTests(SynchronousTestCase):
 
     def test_otherForm(self):
         """A proxy that shows the IPv6 form of its address is not written again."""
-        self.start()
+        self.start(seconds=5)
         entry = SystemMetadataEntry(key=IPV6_SWITCH, value="true")
         self.write(Command.SYSTEM_METADATA, SystemMetadataRequest(op="upsert", entry=entry))
         self.register("shop")

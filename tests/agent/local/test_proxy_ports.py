@@ -3,9 +3,8 @@
 from typing import Any
 
 from twisted.logger import formatEvent, globalLogPublisher
-from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.testing import MemoryCluster
+from tests.clusters import MemoryClusterTestCase
 
 DB = {"DestinationName": "db", "LocalBindPort": 7000}
 OTHER = {"DestinationName": "other", "LocalBindPort": 7000}
@@ -32,7 +31,7 @@ def web(port: int, proxy: dict[str, Any]) -> dict[str, Any]:
     return {"Name": "web", "Port": 80, "Connect": {"SidecarService": {"Port": port, "Proxy": proxy}}}
 
 
-class ProxyPortTests(SynchronousTestCase):
+class ProxyPortTests(MemoryClusterTestCase):
     """One agent, whose file has a sidecar with an upstream at its own port."""
 
     def setUp(self) -> None:
@@ -41,8 +40,7 @@ class ProxyPortTests(SynchronousTestCase):
         self.events: list[Any] = []
         globalLogPublisher.addObserver(self.events.append)
         self.addCleanup(globalLogPublisher.removeObserver, self.events.append)
-        self.cluster = MemoryCluster(1, configuration=configuration).start()
-        self.addCleanup(self.cluster.stop)
+        self.start(1, configuration=configuration)
         self.agent = self.cluster.servers[0]
 
     def test_existing(self) -> None:

@@ -11,6 +11,7 @@ from twisted.internet.protocol import DatagramProtocol, Factory, Protocol
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.clusters import MemoryClusterTestCase
 from tests.waiting import DEADLINE_SECONDS
 from txconsul.agent.monitoring.metric_sinks import MetricSink, sinks_for
 from txconsul.metrics.metrics import Gauge, Metrics, Reported
@@ -135,7 +136,7 @@ class _Lines(Protocol):
         self.factory.got += data  # type: ignore[union-attr]
 
 
-class SinkTests(SynchronousTestCase):
+class SinkTests(MemoryClusterTestCase):
     """A server with the three sinks, which run on another host."""
 
     def setUp(self) -> None:
@@ -147,8 +148,7 @@ class SinkTests(SynchronousTestCase):
             "statsite_address": "test:9126",
             "disable_hostname": True,
         }
-        self.cluster = MemoryCluster(1, configuration={"telemetry": telemetry}).start()
-        self.addCleanup(self.cluster.stop)
+        self.start(1, configuration={"telemetry": telemetry})
 
     def test_sent(self) -> None:
         """

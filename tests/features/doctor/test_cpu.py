@@ -1,20 +1,19 @@
 """The doctor and a server that lacks CPU time."""
 
 from twisted.internet.defer import Deferred
-from twisted.trial.unittest import SynchronousTestCase
 
+from tests.clusters import MemoryClusterTestCase
 from txconsul.agent.environment import Environment
 from txconsul.features.doctor.reports.examiner import Examiner
 from txconsul.records.raft.status import ProcessLimits
-from txconsul.testing import MemoryCluster, memory_agent
+from txconsul.testing import memory_agent
 
 
-class ShortageTests(SynchronousTestCase):
+class ShortageTests(MemoryClusterTestCase):
     def setUp(self):
         limits = ProcessLimits(millicores=100, memory_max=1 << 27, memory_used=1 << 26)
         self.patch(memory_agent, "Environment", lambda **keys: Environment(**keys, limits=lambda: limits))
-        self.cluster = MemoryCluster(1, 1).start()
-        self.addCleanup(self.cluster.stop)
+        self.start(1, 1)
         self.server = self.cluster["server1"]
 
     def throttle(self):

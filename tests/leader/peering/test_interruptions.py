@@ -1,19 +1,15 @@
 """No imported data is lost or left over when a stream, an import or a deletion is interrupted."""
 
-from twisted.trial.unittest import SynchronousTestCase
-
 from tests import slow
-from txconsul.testing import MemoryCluster
+from tests.clusters import MemoryClusterTestCase
 
 
 @slow
-class InterruptionTests(SynchronousTestCase):
+class InterruptionTests(MemoryClusterTestCase):
     """The cluster C{one} has just exported ten instances to C{two}, which has a slow disk."""
 
     def setUp(self):
-        self.cluster = MemoryCluster(datacenters=("dc1", "dc2")).start()
-        self.addCleanup(self.cluster.stop)
-        self.cluster.advance(5)
+        self.start(datacenters=("dc1", "dc2"), seconds=5)
         self.one, self.two = self.cluster.servers
         token = self.one.ask("POST", "/v1/peering/token", {"PeerName": "two"}).json()
         self.request = {"PeerName": "one", **token}

@@ -1,20 +1,16 @@
 """A peer that has generated the token, and has missed the deletion of the peering, loses its imports."""
 
-from twisted.trial.unittest import SynchronousTestCase
-
 from tests import slow
+from tests.clusters import MemoryClusterTestCase
 from txconsul.leader.peering import withdrawals
-from txconsul.testing import MemoryCluster
 
 
 @slow
-class WithdrawalTests(SynchronousTestCase):
+class WithdrawalTests(MemoryClusterTestCase):
     """The importer has generated the token, and has an instance of the exporter's service."""
 
     def setUp(self):
-        self.cluster = MemoryCluster(datacenters=("dc1", "dc2")).start()
-        self.addCleanup(self.cluster.stop)
-        self.cluster.advance(5)
+        self.start(datacenters=("dc1", "dc2"), seconds=5)
         self.exporter, self.importer = self.cluster.servers
         self.establish(self.new_token())
         self.exporter.ask("PUT", "/v1/agent/service/register", {"Name": "db", "Port": 5432})
