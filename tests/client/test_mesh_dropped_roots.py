@@ -1,5 +1,6 @@
 """Programs without a proxy, whose other side keeps its old certificate and its connections after a drop of roots."""
 
+import ssl
 from functools import partial
 from random import Random
 from types import SimpleNamespace
@@ -10,13 +11,17 @@ from twisted.web.server import Site
 from tests import slow
 from tests.agent.certificates.lockout import LOCK_OUT, run_ca
 from tests.agent.cluster.memory_mesh import ACL
+from tests.client.mesh.roots import OLD, verified_by
 from tests.client.mesh_programs import Page, ProgramsTestCase
 from txconsul.cli.proxy.local_agent import ProxyAgent
 from txconsul.cli.proxy.proxy import BuiltinProxy
 from txconsul.cli.proxy.settings import BuiltinProxySettings, UpstreamPort
 from txconsul.client.mesh.admission import CallerAdmission
+from txconsul.client.mesh.credentials import MeshIdentity
 from txconsul.client.mesh.data_plane import UNUSED_SECONDS
 from txconsul.client.mesh.lockout import CALLER_SECONDS, Verification
+from txconsul.client.mesh.ssl_contexts import LockoutCheck
+from txconsul.client.mesh.subscriber import Subscriber
 from txconsul.client.mesh.upstream_connections import UpstreamConnections
 from txconsul.client.web.twisted import MeshAgent
 from txconsul.net.http_client.agent_settings import ClientSettings
@@ -74,6 +79,18 @@ class RefusedTokenTests(LockoutTestCase):
 
         self.patch(CallerAdmission, "_close", lambda admission, transports: None)
         self.assertEndsWithDrop("web", restarts_agent=True, call=call_by_proxy)
+
+    def test_library(self):
+        """A connection of httpx or requests fails at its next read, although it holds no subscription."""
+        lockout = LockoutCheck(Subscriber(self.client("web")._connection), MeshIdentity("web"))
+        verification = verified_by(OLD)
+        self.ca("replace-key")
+        token = self.ask("GET", f"acl/token/self?token={self.token('web')}").json()
+        self.ask("DELETE", f"acl/token/{token['AccessorID']}")
+        lockout.check(verification)
+        self.ca("distrust", "-force", "-timeout=5s")
+        self.cluster.advance(CALLER_SECONDS + 3)
+        self.assertRaises(ssl.SSLError, lockout.check, verification)
 
     def test_server(self):
         """A server whose stream is still open closes its connection."""
