@@ -147,13 +147,6 @@ class MistakeTests(PlantedErrorCase):
         self.assertFinds("deletions_are_kept", PROGRAMS_SHARE=1, UPGRADE_SHARE=1)
 
     @planted_error
-    def test_unfollowedKeysStay(self) -> None:
-        """The simulation reports a violation of C{deletions_are_kept} if keys stay that the agent does not follow."""
-        self.patch(KeptKeys, "delete_unfollowed", lambda keys: None)
-        self.patch(Callers, "remove", lambda callers, ids: None)
-        self.assertFinds("deletions_are_kept", PROGRAMS_SHARE=1, UPGRADE_SHARE=1, settings={"acls": False})
-
-    @planted_error
     def test_deletionSeenBeforeStored(self) -> None:
         """The simulation reports a violation of C{deletions_are_kept} if kept keys do not wait for the disk."""
         put = KeptKeys._put

@@ -21,7 +21,7 @@ from txconsul.basics.sized_cache import Budget
 from txconsul.door.read_responses import ReadResponse
 from txconsul.records.catalog.requests import ServiceSpecificRequest
 from txconsul.records.catalog.services import NodeService
-from txconsul.records.kv.keys import KeyRequest
+from txconsul.records.kv.keys import KeyListRequest
 from txconsul.records.query import Context, QueryOptions
 from txconsul.testing.cache_disk import CacheDisk
 
@@ -92,7 +92,7 @@ class DeletionTests(SynchronousTestCase):
             self.assertEqual(len(cache), kept)
 
     def test_notCached(self):
-        """Releasing a key/value read, which is never cached, leaves the cache's other entry in place."""
+        """Releasing a read of the names of keys, which is never cached, leaves the cache's other entry in place."""
         cache = self.cache_after_read(PROXY_SOURCE)
-        cache.release("", "KVS.Get", KeyRequest())
+        cache.release("", "KVS.ListKeys", KeyListRequest())
         self.assertEqual(len(cache), 1)

@@ -1,8 +1,17 @@
 """Programs that only call services in the mesh, and whose machine reboots while the servers are down."""
 
+from types import SimpleNamespace
+
+from twisted.trial.unittest import SynchronousTestCase
+from twisted.web.server import Site
+
 from tests import slow
-from tests.client.mesh_programs import ProgramsTestCase
-from txconsul.client import MeshClientEndpoint
+from tests.client.mesh_programs import Page, ProgramsTestCase
+from txconsul.agent.stored.cleanup import RETURN_SECONDS
+from txconsul.client import Client, MeshClientEndpoint, MeshServerEndpoint
+from txconsul.client.web.twisted import MeshAgent
+from txconsul.testing import MemoryCluster
+from txconsul.testing.cache_disk import CacheDisk
 
 
 @slow
@@ -59,3 +68,45 @@ class CallerTests(ProgramsTestCase):
         self.ask("DELETE", f"acl/token/{token['AccessorID']}")
         self.cluster.advance(35)
         self.assertEqual({*self.disk.contents}, files)
+
+
+@slow
+class OtherDatacenterTests(SynchronousTestCase):
+    """There are no ACLs. Each datacenter has three servers, and C{db} serves HTTP in the second one."""
+
+    def setUp(self):
+        self.cluster = cluster = MemoryCluster(
+            3, 1, datacenters=("dc1", "dc2"), configuration={"primary_datacenter": "dc1"}
+        )
+        self.agent, far_agent = cluster.clients
+        self.agent.cache_disk = CacheDisk()
+        self.addCleanup(cluster.stop)
+        cluster.start().advance(5)
+        self.host = host = cluster.wire.host("programs", "10.9.0.1")
+        plain = SimpleNamespace(listen=lambda factory: host.listen("tcp:8443:interface=10.9.0.1", factory))
+        site = Site(Page("far"), reactor=cluster.clock)
+        port = self.successResultOf(MeshServerEndpoint(self.client(far_agent), "db", plain).listen(site))
+        self.addCleanup(lambda: cluster.result(port.stopListening()))
+        cluster.advance(5)
+
+    def client(self, agent):
+        return Client(f"{agent.address}:8500", network=self.host, environment={}, idle_max=0)
+
+    def run_job(self):
+        http = MeshAgent(self.cluster.clock, source="web", make_client=lambda: self.client(self.agent))
+        response = self.cluster.result(http.request(b"GET", b"http://db.service.dc2.consul/"))
+        self.assertEqual(response.headers.getRawHeaders("Version"), ["far"])
+        self.cluster.result(http.close())
+        self.cluster.advance(6)
+
+    def test_meshAgent(self):
+        """A job runs long after a reboot while one server remains without a leader, and again when all are down."""
+        self.run_job()
+        own_servers = self.cluster.servers[:3]
+        for failing in (own_servers[1:], own_servers[:1]):
+            for server in failing:
+                server.kill()
+            self.agent.kill(silent=True)
+            self.agent.start()
+            self.cluster.advance(RETURN_SECONDS + 15)
+            self.run_job()
