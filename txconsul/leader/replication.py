@@ -21,6 +21,7 @@ from txconsul.language.duration import SECOND
 from txconsul.metrics.jobs import Job
 from txconsul.records.operator.replication_sources import PendingDeletions
 from txconsul.records.query import QueryOptions
+from txconsul.state.replacement import last_replacement
 from txconsul.system.scheduling.alarm import Alarm
 from txconsul.system.scheduling.query_loop import Incomplete, follow
 
@@ -118,7 +119,7 @@ class Replication(Service, ABC):
         self._job = job
         self.jobs = [job]
         self._problem = ""
-        self._first_token = ""  # of the running loop
+        self._first_secrets = "", 0  # of the running loop
         self._is_writing = False
         self._token_alarm = Alarm(server.clock, self._use_new_token)
         server.acl.listen_to_tokens(self._notice_new_token)
@@ -136,7 +137,7 @@ class Replication(Service, ABC):
         self._stop_loop()
 
     def _start_loop(self) -> None:
-        self._first_token, self._is_writing = self._token(), False
+        self._first_secrets, self._is_writing = self._secrets(), False
         self._copying = follow(
             self._update, self._server.clock, self.backoff, job=self._job, failed=self._on_error, interval=self.pause
         )
@@ -151,8 +152,12 @@ class Replication(Service, ABC):
         """Return the secret for requests to the source; empty for none."""
         return self._server.acl.replication_token()
 
+    def _secrets(self) -> tuple[str, int]:
+        """Return the token, and the number of the last replacement of all secrets, which has deleted copies here."""
+        return self._token(), last_replacement(self._server.store).number
+
     def _notice_new_token(self) -> None:
-        if self.running and self._token() != self._first_token:
+        if self.running and self._secrets() != self._first_secrets:
             self._token_alarm.set(self._server.clock.seconds())
 
     def _use_new_token(self) -> None:

@@ -36,5 +36,4 @@ def precedes_replacement(store: Store, index: int, accessor: str | None = None) 
     """
     if (due := due_replacement(store)) is not None:
         return accessor != due.management_accessor
-    last = last_replacement(store)
-    return 0 < index <= last.index and accessor != last.management_accessor
+    return last_replacement(store).follows(index, accessor)

@@ -1,4 +1,4 @@
-"""Connects the removal of agents and the rotation of roots with a secured server."""
+"""Connects the removal of agents, the rotation of roots and the replacement of all secrets with a secured server."""
 
 from __future__ import annotations
 
@@ -9,13 +9,15 @@ from twisted.application.service import Service
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.pools.tags import wan_name_of
 from txconsul.agent.secure.guards import SecuredGuards
-from txconsul.agent.secure.renewal import VERSION_TAG
+from txconsul.agent.secure.renewal import VERSION_TAG, version_of
 from txconsul.agent.secure.setup_service import SetupService
 from txconsul.agent.server.server import ServerService
 from txconsul.gossip.pool import GossipPool
 from txconsul.leader.catalog.member_index import node_id_of
 from txconsul.leader.guards import Admission
 from txconsul.leader.secure.removal import AgentRemoval
+from txconsul.leader.secure.replacement.phases import SecretReplacement
+from txconsul.leader.secure.replacement.status import AgentInPool
 from txconsul.leader.secure.root_rotation import RootRotation
 from txconsul.metrics.jobs import NoJob
 from txconsul.records.secure.cluster import SERVER, AgentRecord, RemovedKey
@@ -23,17 +25,20 @@ from txconsul.serf.members import Member
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.node import SerfNode
 from txconsul.serf.outputs import Event, EventKind, MemberEvent
+from txconsul.serf.server_members import release_of
 
 
 def add_operator_parts(server: ServerService, guards: SecuredGuards, setup: SetupService, pools: Pools) -> None:
     """
-    Give a secured server the parts that remove agents and replace the root certificate. Call this before the server
-    starts.
+    Give a secured server the parts that remove agents, and replace the root certificate and the other secrets. Call
+    this before the server starts.
     """
     writer, remove = guards.writer, server.duties.membership.remove
     force_leave = partial(_force_leave, pools, server.context.status.datacenter)
     writer.removal = removal = AgentRemoval(writer, server.consensus.id, guards.identify, force_leave, remove)
     writer.rotation = rotation = RootRotation(writer, partial(_outdated_agents, pools, guards.admission))
+    writer.replacement = replacement = SecretReplacement(writer, partial(_find_member, pools.lan, guards.admission))
+    setup.add_duty(replacement)
     setup.add_duty(removal)
     setup.add_duty(rotation)
     unadmitted = UnadmittedMembers(pools.lan, guards.admission)
@@ -98,6 +103,13 @@ def _force_leave(pools: Pools, datacenter: str, agent: AgentRecord | RemovedKey)
 
 def _expel(name: str, node: SerfNode, now: float) -> None:
     node.expel(name, now)
+
+
+def _find_member(lan: GossipPool, admission: Admission, agent: AgentRecord) -> AgentInPool | None:
+    member = None if lan.node is None else lan.core.members.get(agent.name)
+    if member is None or not admission.is_admitted(member):
+        return None
+    return AgentInPool(member.status, release_of(member.tags.get("build", "")), version_of(member))
 
 
 def _outdated_agents(pools: Pools, admission: Admission, version: int) -> list[str]:

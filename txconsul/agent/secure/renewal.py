@@ -31,6 +31,7 @@ from txconsul.records.secure.cluster import ServerAddresses
 from txconsul.records.secure.setup import RENEW, SetupRefused, SetupRequest
 from txconsul.rpc.dialer import Peer
 from txconsul.rpc.setup.client import ExpectedServer
+from txconsul.serf.members import Member
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.outputs import Event, MemberEvent
 from txconsul.serf.server_members import server_of
@@ -52,6 +53,12 @@ REMIND_SECONDS = 3600.0
 TLS_ERROR_SECONDS = 10.0
 
 _log = Logger("txconsul.agent")
+
+
+def version_of(member: Member) -> int:
+    """Return the version of the authority that a member announces; 0 for none."""
+    tag = member.tags.get(VERSION_TAG, "")
+    return int(tag[:18]) if tag.isascii() and tag.isdigit() else 0
 
 
 class CredentialsRenewal(Service):
@@ -159,11 +166,10 @@ class CredentialsRenewal(Service):
             return
         self._alive.pop(member.name, None)
         if member.status is MemberStatus.ALIVE:
-            tag = member.tags.get(VERSION_TAG, "")
             addresses = ServerAddresses(
                 name=member.name, rpc=server.address, lan=join_address(server.host, member.port)
             )
-            self._alive[member.name] = addresses, int(tag[:18]) if tag.isascii() and tag.isdigit() else 0
+            self._alive[member.name] = addresses, version_of(member)
         if self.running:
             self._alarm.start(0)
 

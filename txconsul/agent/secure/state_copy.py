@@ -10,6 +10,7 @@ from twisted.logger import Logger
 from txconsul.agent.secure.secured_agent import SecuredAgent
 from txconsul.door.server_context import ServerContext
 from txconsul.errors import DiskFailed, DiskFull
+from txconsul.leader.secure.tokens import secret_of
 from txconsul.leader.state_watcher import StateWatcher
 from txconsul.metrics.jobs import NoJob
 from txconsul.records.secure.cluster import ServerCopy
@@ -56,5 +57,7 @@ class StateCopy(StateWatcher):
             in_background(self._copy(copy), self._log, "Copying the CA to the agent's file failed")
 
     async def _copy(self, copy: ServerCopy) -> None:
+        own = secure_state(self._store).agent_with_key(self._secured.file.key)
+        tokens = () if own is None else (secret_of(self._store, one) for one in (own.token_accessor, own.dns_accessor))
         with suppress(DiskFull, DiskFailed):
-            await self._secured.copy_state(copy)
+            await self._secured.copy_state(copy, *tokens)

@@ -20,6 +20,7 @@ from txconsul.api.methods.secure.errors import (
     InvitationNotFound,
     NotSecured,
     RemovalRefused,
+    ReplacementRefused,
     RotationRefused,
     TooManyInvitations,
 )
@@ -52,7 +53,7 @@ _ERROR_CLASSES: tuple[tuple[str, type[errors.TxconsulError]], ...] = (
     (errors.EventsGone.text, errors.EventsGone),
     *((kind.text, kind) for kind in (NotSecured, BadInvitationRequest, InvitationNotFound, TooManyInvitations)),
     (CannotForgetDatacenter.text, CannotForgetDatacenter),
-    *((kind.text, kind) for kind in (AgentNotFound, RemovalRefused, RotationRefused)),
+    *((kind.text, kind) for kind in (AgentNotFound, RemovalRefused, ReplacementRefused, RotationRefused)),
 )
 #: The beginnings of other errors, by their class. They count before the parts above, since they may go on with a
 #: user's text.

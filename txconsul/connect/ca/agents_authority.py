@@ -110,18 +110,20 @@ def link(root: str, signer_root: str, signer_key: str, now: float, entropy: Entr
     )
 
 
-def with_new_root(cluster: SecureCluster, now: float, entropy: Entropy) -> SecureCluster:
+def with_new_root(cluster: SecureCluster, now: float, entropy: Entropy, *, sends_links: bool = False) -> SecureCluster:
     """
     Make a new root the active one. The earlier roots stay trusted.
 
     Its validity begins with that of the present root: if this clock is ahead, the agents must still accept each other
     after it is set back.
+
+    @param sends_links: see L{PublicAuthority}. It lasts until the next new root.
     """
     old = cluster.authority
     backdate_seconds = max(now - read_certificate(old.roots[-1]).not_valid_before_utc.timestamp(), 0.0)
     root, key = new_root(old.datacenter, now, entropy, backdate_seconds)
     links = (*old.links, link(root, old.roots[-1], cluster.private_key, now, entropy, backdate_seconds))[-LINKS_MAX:]
-    authority = replace(old, roots=(*old.roots, root), links=links, version=old.version + 1)
+    authority = replace(old, roots=(*old.roots, root), links=links, sends_links=sends_links, version=old.version + 1)
     return replace(cluster, authority=authority, private_key=key)
 
 
@@ -269,10 +271,11 @@ def credentials_for(
 
 
 def ordinary_chain(certificate: str, authority: PublicAuthority) -> tuple[str, ...]:
-    """An agent's certificate, and the links that a trusted root has signed, the newest first."""
+    """An agent's certificate, and the links that a trusted root has signed (C{sends_links}: all), the newest first."""
     trusted = {read_certificate(root).subject for root in authority.roots}
     links = ((pem, read_certificate(pem)) for pem in reversed(authority.links))
-    return (certificate, *(pem for pem, link in links if link.issuer != link.subject and link.issuer in trusted))
+    signed = ((pem, link) for pem, link in links if link.issuer != link.subject)
+    return (certificate, *(pem for pem, link in signed if authority.sends_links or link.issuer in trusted))
 
 
 def setup_chain(certificate: str, authority: PublicAuthority) -> tuple[str, ...]:

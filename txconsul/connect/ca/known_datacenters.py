@@ -23,6 +23,7 @@ from txconsul.records.secure.cluster import (
     PublicAuthority,
     SecureCluster,
     ServerAddresses,
+    StoredReplacement,
 )
 from txconsul.records.secure.datacenters import DatacenterReport
 from txconsul.records.secure.gossip import RingRotation
@@ -53,6 +54,7 @@ def report_of(cluster: SecureCluster, servers: Iterable[ServerAddresses], *, is_
         report,
         wan_keys=cluster.wan_keys,
         wan_rotation=cluster.wan_rotation,
+        replacement=cluster.replacement.number,
         replication_token=cluster.replication_token,
     )
 
@@ -136,7 +138,11 @@ def as_secondary(founding: Founding, report: DatacenterReport) -> Founding:
     """Turn the founding of a cluster into that of a further datacenter, by the primary's response to its invitation."""
     own = founding.cluster.authority.datacenter
     cluster = _with_shared_secrets(replace(founding.cluster, forgotten=report.forgotten), report)
-    cluster = replace(cluster, lan_rotation=RingRotation(number=report.wan_rotation.number))  # its key is new
+    cluster = replace(  # its own secrets are new
+        cluster,
+        lan_rotation=RingRotation(number=report.wan_rotation.number),
+        replacement=StoredReplacement(number=report.replacement),
+    )
     for known in (KnownDatacenter(authority=report.authority, servers=report.servers), *report.datacenters):
         if known.name != own:
             cluster = _with_known(cluster, known)

@@ -70,10 +70,10 @@ class NameTakeover(Service):
         Take an agent's report that it runs, or leaves. Only a change between these two is written.
 
         @param accessor: the accessor ID of the caller's token.
-        @raise PermissionDenied: the token is not the one that the agent got at its admission.
+        @raise PermissionDenied: the token is not one that the servers have given to the agent.
         """
         agent = self._writer.state.agent(name)
-        if agent is None or agent.token_accessor != accessor:
+        if agent is None or accessor not in (agent.token_accessor, *agent.former_tokens):
             raise PermissionDenied("Permission denied: only an agent itself reports its presence")
         self.hear(agent)
         if agent.has_left != is_leaving:

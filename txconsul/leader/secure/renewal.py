@@ -7,11 +7,10 @@ from collections.abc import Callable, Sequence
 from msgspec.structs import replace
 
 from txconsul.connect.ca.agents_authority import credentials_for, sign_agent
-from txconsul.leader.secure.failure_limit import FailureLimit
 from txconsul.leader.secure.tokens import secret_of
 from txconsul.leader.secure.writer import NotYetFounded, SecureWriter
-from txconsul.records.secrets import same_secret
 from txconsul.records.secure.cluster import AgentRecord, SecureCluster, ServerAddresses, ServerCopy
+from txconsul.records.secure.replacement import WRITING
 from txconsul.records.secure.setup import Credentials, SetupRefused, SetupRequest
 from txconsul.remedies.invitations import invite_again
 from txconsul.rpc.setup.server import SetupCaller
@@ -43,14 +42,13 @@ class CredentialsIssuer:
         servers: Callable[[], Sequence[ServerAddresses]],
     ) -> None:
         """
-        Keep the sources from which credentials are made, and begin with no failed attempts.
+        Keep the sources from which credentials are made.
 
         @param copy: returns the copy of the state that this server's file has.
         """
         self._writer = writer
         self._copy = copy
         self._servers = servers
-        self._failures = FailureLimit(writer.server.clock.seconds)
 
     def newest_cluster(self) -> SecureCluster:
         """
@@ -68,9 +66,10 @@ class CredentialsIssuer:
 
     def renew(self, request: SetupRequest, caller: SetupCaller) -> Credentials:
         """
-        Return new credentials for an agent that already belongs to the secured cluster.
+        Return new credentials for an agent that already belongs to the secured cluster. Its key decides, and not its
+        token: that may have leaked, or may have been replaced while the agent was off.
 
-        @raise SetupRefused: the caller's public key, node name or ACL token is not that of an admitted agent.
+        @raise SetupRefused: the caller's public key or node name is not that of an admitted agent.
         """
         state, server, cluster = self._writer.state, self._writer.server, self.newest_cluster()
         refuse_removed(state, caller.key)
@@ -81,11 +80,6 @@ class CredentialsIssuer:
             raise SetupRefused("this agent is not known here: it was removed, or is of another cluster", is_leader)
         if request.node_name != agent.name:
             raise SetupRefused(f"this agent was invited as {agent.name}: another node name needs a new invitation")
-        self._failures.check(caller.key)
-        secret = secret_of(server.store, agent.token_accessor)
-        if secret and not same_secret(secret, request.token):
-            self._failures.add(caller.key)
-            raise SetupRefused(f"this is not the token of the node {agent.name}")
         return self.issue(agent, caller)
 
     def _renew_from_copy(self, cluster: SecureCluster, caller: SetupCaller) -> Credentials:
@@ -108,6 +102,8 @@ class CredentialsIssuer:
         """
         store = self._writer.server.store
         token = secret_of(store, agent.token_accessor)
+        if not token and self._writer.cluster.replacement.phase == WRITING:
+            raise SetupRefused(f"the new token of the node {agent.name} has not been written yet", is_final=False)
         if not token:
             raise SetupRefused(
                 f"the token of the node {agent.name} was deleted: invite it again. {invite_again(agent.name)}"

@@ -28,6 +28,7 @@ from txconsul.language.go.time import unpack_time
 from txconsul.leader.secure.saved_contents import SavedContents
 from txconsul.records.acl.builtin_policies import ANONYMOUS, MANAGEMENT
 from txconsul.records.acl.objects import ACLLink, ACLPolicy, ACLRole, ACLToken, expires
+from txconsul.records.secure.cluster import StoredReplacement
 from txconsul.state.acl.deletion_notes import is_noted, is_noted_as_writer
 from txconsul.state.acl.hashes import token_hash
 from txconsul.state.db.uuid_keys import digits
@@ -63,6 +64,7 @@ class Circumstances(NamedTuple):
     @ivar own_tokens: the running tokens of the agents and of the cluster itself.
     @ivar replication_token: the secret of the one of them that needs C{acl:write}.
     @ivar dropped_accessors: those of the snapshot's tokens that the restore leaves out for other reasons.
+    @ivar replacement: the last one of all secrets. The servers refuse a writer that is older.
     """
 
     is_same_cluster: bool
@@ -74,6 +76,7 @@ class Circumstances(NamedTuple):
     own_tokens: Collection[ACLToken] = ()
     replication_token: str = ""
     dropped_accessors: Collection[str] = ()
+    replacement: StoredReplacement = StoredReplacement()
 
 
 class TokenChanges(NamedTuple):
@@ -305,7 +308,11 @@ class _Choice:
 
     def _lasting(self, writers: _Tokens) -> Steps[_Tokens]:
         """Return the writers with which an operator can manage this datacenter for good."""
-        return self._select(_without(writers, self._own), lambda token: not expires(token) and self._would_write(token))
+        return self._select(_without(writers, self._own), self._lasts)
+
+    def _lasts(self, token: ACLToken) -> bool:
+        is_older = self._circumstances.replacement.follows(token.create_index, token.accessor_id)
+        return not expires(token) and not is_older and self._would_write(token)
 
     def _select(self, tokens: Mapping[str, ACLToken], condition: Callable[[ACLToken], bool]) -> Steps[_Tokens]:
         """Return the tokens that meet a condition and have not expired."""

@@ -35,7 +35,7 @@ POLL_SECONDS = 0.5
 _NAMES_MAX = 10
 
 
-async def begin_distrust(writer: SecureWriter, cluster: SecureCluster) -> None:
+async def begin_distrust(writer: SecureWriter, cluster: SecureCluster, *, sends_links: bool = False) -> None:
     """
     Give this datacenter's agents a new root certificate, and record that all earlier roots will soon stop being
     trusted.
@@ -44,10 +44,11 @@ async def begin_distrust(writer: SecureWriter, cluster: SecureCluster) -> None:
 
     @param cluster: the cluster's record, to which the new root is added. Any changes that the caller has made to it are
         stored too.
+    @param sends_links: see L{txconsul.records.secure.cluster.PublicAuthority}.
     """
-    for invitation in list(writer.state.invitations.values()):
-        await writer.delete(invitation)
-    await writer.put(replace(with_new_root(cluster, writer.now(), writer.entropy), distrusts=True))
+    await writer.delete_invitations()
+    rotated = with_new_root(cluster, writer.now(), writer.entropy, sends_links=sends_links)
+    await writer.put(replace(rotated, distrusts=True))
 
 
 def unconfirmed_datacenters(cluster: SecureCluster) -> list[str]:

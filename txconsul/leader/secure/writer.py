@@ -8,16 +8,18 @@ and that work ends with its term.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Coroutine, Iterable
 from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import Deferred, FirstError, gatherResults
 from twisted.python.failure import Failure
 
 from txconsul.door.server_context import Term
 from txconsul.errors import NoLeader, Unavailable
-from txconsul.records.acl.objects import ACLToken, ACLTokenBatchDeleteRequest
+from txconsul.language.duration import SECOND
+from txconsul.language.go.time import unpack_time
+from txconsul.records.acl.objects import ACLToken, ACLTokenBatchDeleteRequest, expires
 from txconsul.records.base import Record
 from txconsul.records.command import Command
 from txconsul.records.secure.cluster import DNS_POLICY_ID, SecureCluster
@@ -30,11 +32,16 @@ if TYPE_CHECKING:
         DatacenterAccess,
         InvitationAccess,
         RemovalAccess,
+        ReplacementAccess,
         RotationAccess,
         ServerContext,
         StoredGossipKeys,
         TakeoverAccess,
     )
+
+#: The seconds for which a replacement of all secrets leaves the former token for DNS between datacenters. The servers
+#: use it for half of that time, in which the other datacenters get the new one.
+FORMER_DNS_SECONDS = 20.0
 
 
 class NotYetFounded(Unavailable):
@@ -60,6 +67,7 @@ class SecureWriter:
     removal: RemovalAccess
     takeover: TakeoverAccess
     rotation: RotationAccess
+    replacement: ReplacementAccess
     gossip_keys: StoredGossipKeys
 
     def __init__(self, server: ServerContext, now: Callable[[], float], entropy: Callable[[int], bytes]) -> None:
@@ -102,7 +110,15 @@ class SecureWriter:
         """
         cluster = self.state.cluster
         is_for_dns = any(link.id == DNS_POLICY_ID for link in local.policies or ()) and local.expiration_time is None
-        return cluster.global_dns_token if cluster is not None and is_for_dns else ""
+        if cluster is None or not is_for_dns:
+            return ""
+        former = self.server.store.tables.acl.tokens.rows.get(cluster.replacement.former_dns_token)
+        return former.secret_id if former is not None and self._is_still_used(former) else cluster.global_dns_token
+
+    def _is_still_used(self, former: ACLToken) -> bool:
+        if former.expiration_time is None or not expires(former):  # this secondary has not replicated the change yet
+            return True
+        return unpack_time(former.expiration_time) / SECOND - self.now() > FORMER_DNS_SECONDS / 2
 
     def exclusively[T](self, work: Callable[[], Awaitable[T]]) -> Deferred[T]:
         """
@@ -149,6 +165,13 @@ class SecureWriter:
         assert self._began_in is not None, "only inside exclusively"
         await self._began_in.propose(command, record, author)
 
+    async def together(self, writes: Iterable[Coroutine[Any, Any, None]]) -> None:
+        """Propose several writes in their order, and wait for all. They share their round trips and disk writes."""
+        try:
+            await gatherResults([*map(Deferred.fromCoroutine, writes)], consumeErrors=True)
+        except FirstError as error:
+            error.subFailure.raiseException()
+
     async def put(self, row: Row, author: ChangeAuthor = LEADER) -> None:
         """Store a record of the secured cluster, such as an agent or an invitation, through Raft."""
         await self.propose(Command.SYSTEM_METADATA, secure.upsert(row), author)
@@ -160,9 +183,14 @@ class SecureWriter:
         """
         await self.propose(Command.SYSTEM_METADATA, secure.delete(row), author)
 
-    async def delete_tokens(self, accessors: Iterable[str]) -> None:
+    async def delete_invitations(self) -> None:
+        """Delete all invitations through Raft."""
+        for invitation in [*self.state.invitations.values()]:
+            await self.delete(invitation)
+
+    async def delete_tokens(self, accessors: Iterable[str], author: ChangeAuthor = LEADER) -> None:
         """Delete the ACL tokens with the given accessor IDs through Raft. The tokens need not exist."""
-        await self.propose(Command.ACL_TOKEN_DELETE, ACLTokenBatchDeleteRequest(token_ids=tuple(accessors)))
+        await self.propose(Command.ACL_TOKEN_DELETE, ACLTokenBatchDeleteRequest(token_ids=tuple(accessors)), author)
 
     async def change_cluster(self, **fields: object) -> None:
         """

@@ -43,6 +43,8 @@ class ChangeAuthor(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 LEADER = ChangeAuthor("leader")
 REPLICATION = ChangeAuthor("replication")
+#: The leader replaces the tokens of all agents. These changes get no rows, since they would push out others.
+UNRECORDED = ChangeAuthor("unrecorded")
 #: A request whose token was not checked.
 NOBODY = ChangeAuthor("none")
 #: The end of a session has deleted or released a key.

@@ -21,7 +21,7 @@ from txconsul.records.secure.cluster import StoredInvitation
 from txconsul.state.acl.links import Links, Rows, refresh_links
 from txconsul.state.db.table import Change
 from txconsul.state.db.uuid_keys import digits
-from txconsul.state.history.authors import UNKNOWN, ChangeAuthor
+from txconsul.state.history.authors import UNKNOWN, UNRECORDED, ChangeAuthor
 from txconsul.state.secure import invitation_info, parse_entry
 
 if TYPE_CHECKING:
@@ -61,6 +61,8 @@ def changed_objects(
     tables: Tables, journal: Iterable[Change], command: int, index: int, time: int, author: ChangeAuthor
 ) -> Iterator[ChangedObject]:
     """Yield the objects in a command's part of the journal, in the order of their rows."""
+    if author == UNRECORDED:
+        return
     # Logins, logouts and expiries are left out. So are the tokens that go with their auth method.
     skips_logins = author.type != "token" or command == Command.ACL_AUTH_METHOD_DELETE
     records: dict[tuple[str, str], list[Any]] = {}

@@ -1,9 +1,11 @@
-"""The agents of a secured cluster, and their authority. Consul has no such methods."""
+"""The agents of a secured cluster, their authority and their secrets. Consul has no such methods."""
 
 from __future__ import annotations
 
 from types import NoneType
 from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
 
 from txconsul.api.methods.secure.errors import require_secured
 from txconsul.door.authorizer import Authorizer
@@ -18,6 +20,7 @@ from txconsul.records.secure.operator import (
     RemovedAgent,
     RotateAuthorityRequest,
 )
+from txconsul.records.secure.replacement import ReplacementRequest, ReplacementStatus
 
 if TYPE_CHECKING:
     from txconsul.door.server_context import ServerContext
@@ -79,3 +82,30 @@ async def rotate_authority(
     """
     authorizer.require("write", "acl")
     return await require_secured(server.secure).rotation.rotate(request.distrust)
+
+
+def _to_primary(request: ReplacementRequest, server: ServerContext) -> ReplacementRequest:
+    return replace(request, datacenter=server.primary)
+
+
+@server("Operator.ReplaceSecrets", ReplacementRequest, Rule.WRITE, redirect=_to_primary, reply=ReplacementStatus)
+async def replace_secrets(
+    server: ServerContext, request: ReplacementRequest, authorizer: Authorizer
+) -> ReplacementStatus:
+    """
+    Replace all tokens with C{acl:write} by one, and begin to replace the tokens and roots of the agents in all
+    datacenters. The caller needs C{acl:write}.
+    """
+    authorizer.require("write", "acl")
+    replacement = require_secured(server.secure).replacement
+    server.check_shared_write()
+    return await replacement.begin(request.secret_id, authorizer.author)
+
+
+@server("Operator.SecretReplacement", ReplacementRequest, Rule.WRITE, changes=False, reply=ReplacementStatus)
+async def secret_replacement(
+    server: ServerContext, request: ReplacementRequest, authorizer: Authorizer
+) -> ReplacementStatus:
+    """Return the progress of one datacenter's last replacement of all secrets. The caller needs C{acl:read}."""
+    authorizer.require("read", "acl")
+    return await require_secured(server.secure).replacement.status(authorizer.accessor)

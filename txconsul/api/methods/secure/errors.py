@@ -61,6 +61,12 @@ class RotationRefused(Conflict):
     text = "The authority cannot be rotated"
 
 
+class ReplacementRefused(Conflict):
+    """The cluster's secrets cannot be replaced now, and nothing was changed. The message ends with the causes."""
+
+    text = "The secrets cannot be replaced"
+
+
 def require_secured(secure: SecureAccess | None) -> SecureAccess:
     """
     Return C{secure}, a server's access to the management of its secured cluster, after checking that it is not None.
