@@ -15,6 +15,7 @@ from tests.memory.cycles import garbage_cycles
 from tests.memory.limits import LIMITS
 from tests.memory.scenarios import Scenario
 from txconsul.agent.memory.garbage_collector import release_failures
+from txconsul.features.calls import mesh_history, record
 from txconsul.leader.kv import tombstones
 
 #: A difference of up to this many items is no leak. Larger ones are often none either, but timers and calls.
@@ -39,6 +40,8 @@ def running(scenario: Scenario) -> Iterator[Churn]:
         patch.object(globalLogPublisher, "_observers", []),  # they keep events, which refer to their sources
         patch.object(read_check, "ROWS_MAX", -1),
         patch.object(tombstones, "TTL_SECONDS", 60.0),
+        patch.object(record, "IDLE_RECORDS_MAX", 0),  # otherwise the names of ended jobs stay for 100 days
+        patch.object(mesh_history, "DELETED_CHAINS_MAX", 0),
     ):
         gc.freeze()
         churn = scenario.start()
