@@ -6,16 +6,14 @@ from random import Random
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow
+from tests.features.calls.judging import PATHS, allowed_paths
 from tests.features.calls.observing import ObservingCase
-from txconsul.client.mesh.request_matchers import JudgedRequest
-from txconsul.client.mesh.rules import IntentionRules
-from txconsul.connect.ca.spiffe import ServiceID
 from txconsul.features.calls.verdicts import DestinationRules, IndexedEntry, effect_of
 from txconsul.records.codec.json import from_json
 from txconsul.records.config_entry.intentions import ServiceIntentionsConfigEntry
 from txconsul.records.mesh.call_constants import DENIED, DEPENDS, PATH
 
-SOURCES, DESTINATIONS, PATHS = ("web", "cron", "shop", "mail"), ("db", "api", "cache"), ("/a", "/b", "/c")
+SOURCES, DESTINATIONS = ("web", "cron", "shop", "mail"), ("db", "api", "cache")
 
 
 def random_entry(random, name, *, has_permissions):
@@ -31,17 +29,6 @@ def random_entry(random, name, *, has_permissions):
 
     sources = [{"Name": source, **rule()} for source in (*SOURCES, "*") if random.random() < 0.4]
     return {"Kind": "service-intentions", "Name": name, "Sources": sources}
-
-
-def allowed_paths(entries, source, destination, *, default_allows):
-    """Return the paths on which a sidecar lets a caller in. Sources are listed by their precedence."""
-    intentions = [
-        {"SourceName": one["Name"], "DestinationName": name, **{key: one[key] for key in one.keys() - {"Name"}}}
-        for name in (destination, "*")
-        for one in entries[name]["Sources"]
-    ]
-    rules, caller = IntentionRules(destination, intentions, default_allows), ServiceID("a.consul", "dc1", source)
-    return {path for path in PATHS if rules.sidecar_allows(caller, JudgedRequest(b"GET", path.encode(), b"", []))}
 
 
 def rules_of(entries, destination="db"):

@@ -1,15 +1,20 @@
 """What the record of calls writes to the log, and what the next leader makes of it."""
 
 import json
+from unittest.mock import Mock
 
 import msgspec
+from twisted.internet.defer import Deferred, ensureDeferred, gatherResults, succeed
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.features.calls.leading import CallLeader
+from tests.features.calls.observing import uri
 from txconsul.errors import NoLeader
 from txconsul.features.calls import storage
 from txconsul.features.calls.storage import KEYS, NEW_CALLERS_KEYS
 from txconsul.records.command import Command
+from txconsul.records.mesh.calls import CallReport, SeenCall
 from txconsul.records.operator.autopilot import metadata_request
 
 CALLERS = ["a", "b", "c", "d"]
@@ -133,3 +138,22 @@ class JobTests(SynchronousTestCase):
         leader = CallLeader()
         leader.serve("db")
         self.assertEqual(self.writes_for(leader, ["job"] * 10), 2)
+
+
+@slow
+class SlowDiskTests(SynchronousTestCase):
+    def test_manyWaiting(self):
+        """Hundreds of reports wait for a write that is under way, and share the next one."""
+        leader = CallLeader()
+        leader.serve("db")
+        leader.wait(60)
+        disk = Deferred()
+        writes = Mock(side_effect=[disk, succeed(True)])
+        self.patch(storage, "_write", writes)
+        seen = [SeenCall(instance="db", destination="db", caller_uri=uri(f"c{n}"), allowed=True) for n in range(500)]
+        reports = [ensureDeferred(leader.record.take(CallReport(node="db", calls=(call,)))) for call in seen]
+        self.assertNoResult(reports[-1])
+        disk.callback(True)
+        leader.served.clock.advance(0)
+        self.successResultOf(gatherResults(reports))
+        self.assertEqual(writes.call_count, 2)

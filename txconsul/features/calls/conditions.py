@@ -25,7 +25,7 @@ from typing import NamedTuple
 from txconsul.door.authorizer import Authorizer
 from txconsul.features.calls.destination import KEEP_SECONDS, CallerKey, CallerRow
 from txconsul.features.calls.listing import CallEvidence, DestinationReview, GapReason
-from txconsul.features.calls.routes import NameRoutes, Route
+from txconsul.features.calls.routes import NameRoutes, RouteReason
 from txconsul.features.calls.verdicts import EITHER, RuleChange
 from txconsul.records.mesh.call_constants import DEPENDS, REPORT_SECONDS, SEEN_SECONDS, GapCode, RouteKind
 
@@ -62,7 +62,7 @@ class NameQuestion:
     period: CallPeriod
     change: RuleChange | None
     routes: NameRoutes
-    partners: Mapping[str, Route]
+    partners: Mapping[str, RouteReason]
     reviews: dict[str, DestinationReview]
     harms_peers: bool
 
@@ -167,7 +167,7 @@ class CallerLoss(NamedTuple):
     """What a change does to a caller. @ivar route: why it may need the name; None if it has called that itself."""
 
     effect: str
-    route: Route | None
+    route: RouteReason | None
 
 
 def loss_of(question: NameQuestion, place: str, caller: CallerKey) -> CallerLoss | None:
@@ -191,7 +191,7 @@ def loss_of(question: NameQuestion, place: str, caller: CallerKey) -> CallerLoss
     if (place == name or place in routes.targets) and _may_be_transparent(question, caller):  # an allow for its route
         defaults = {question.evidence.allows} if caller.datacenter == question.evidence.datacenter else EITHER
         if change is None or change.ends_route(caller.source, defaults):
-            return CallerLoss(DEPENDS if change else "", Route(RouteKind.TRANSPARENT, name))
+            return CallerLoss(DEPENDS if change else "", RouteReason(RouteKind.TRANSPARENT, name))
     return None
 
 

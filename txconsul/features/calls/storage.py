@@ -12,9 +12,10 @@ from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from itertools import batched
 from math import inf
+from weakref import WeakValueDictionary
 
 import msgspec
-from twisted.internet.defer import Deferred, DeferredLock, FirstError, gatherResults
+from twisted.internet.defer import Deferred, FirstError, gatherResults
 
 from txconsul.basics.steps import Steps
 from txconsul.door.server_context import ServerContext, Term
@@ -22,6 +23,7 @@ from txconsul.features.calls.destination import CallerKey, DestinationRecord, St
 from txconsul.features.calls.mesh_history import MeshHistory
 from txconsul.records.command import Command
 from txconsul.records.operator.autopilot import SystemMetadataEntry, metadata_request
+from txconsul.system.scheduling.flat_lock import FlatLock
 
 #: The prefixes of the keys of a destination's two entries.
 KEYS, NEW_CALLERS_KEYS = "txconsul-calls/", "txconsul-new-calls/"
@@ -39,7 +41,8 @@ class CallStorage:
 
     def __init__(self, server: ServerContext) -> None:
         self._server = server
-        self._locks: dict[str, DeferredLock] = {}
+        #: Those of the destinations that are being written.
+        self._locks = WeakValueDictionary[str, FlatLock]()
 
     @property
     def _entries(self) -> Mapping[str, SystemMetadataEntry]:
@@ -100,14 +103,9 @@ class CallStorage:
     async def _write_if_due(
         self, term: Term, name: str, record: DestinationRecord, now: float, only_urgent: bool
     ) -> None:
-        lock = self._locks.setdefault(name, DeferredLock())
-        try:
-            async with lock:  # the reports that wait here share the next write
-                if _needs_write(record, now, only_urgent):
-                    await self._write_record(term, name, record, now)
-        finally:
-            if not lock.locked:
-                self._locks.pop(name, None)
+        async with self._locks.setdefault(name, FlatLock()):  # the reports that wait here share the next write
+            if _needs_write(record, now, only_urgent):
+                await self._write_record(term, name, record, now)
 
     async def _write_record(self, term: Term, name: str, record: DestinationRecord, now: float) -> None:
         may_divide = len(record.rows) > NEW_CALLERS_MAX and not self.has_older_servers()
