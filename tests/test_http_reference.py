@@ -11,7 +11,7 @@ from http_reference.operations import OPERATIONS
 from http_reference.pages import make_index, make_pages
 from http_reference.parameters import PARAMETERS
 from http_reference.permissions import PERMISSION_NOTES
-from tests import ROOT, slow
+from tests import ROOT, long_search, slow
 from txconsul.api.http.kv.extensions import WRITE
 
 #: Parameters of all routes, other spellings, and those of Consul Enterprise.
@@ -68,11 +68,13 @@ class PageTests(SynchronousTestCase):
         differing = set(stored) ^ set(make_index(with_examples(), has_pages=False).splitlines())
         self.assertEqual(sorted(differing), [], "run script/generate")
 
+    @long_search
     def test_example(self) -> None:
         """The reference of C{GET /v1/kv/{key}} shows the required permission, a curl command and its response."""
         section = make_pages(with_examples())["keys.md"].partition("## `GET /v1/kv/{key}`")[2].partition("## ")[0]
         self.assertRegex(section, r'(?s)`key:read`.*\$ curl localhost:8500/v1/kv/shop/a\n.*"Value": "MQ=="')
 
+    @long_search
     def test_pages(self) -> None:
         """A page shows a route's bodies, parameters and blocking. The site's navigation has all pages."""
         pages = make_pages(with_examples())

@@ -2,7 +2,7 @@
 
 import re
 
-from tests import slow
+from tests import long_search, slow
 from tests.features.doctor.faults import KEY, FaultTestCase, SecuredFaultTestCase
 from tests.remedies import follows
 from tests.remedies.membership_case import Membership
@@ -60,7 +60,7 @@ class FormerServer(Membership):
         self.follow(self.after_recovery())
 
 
-@slow
+@long_search
 class PlainFormerServerTests(FormerServer, FaultTestCase):
     def test_returnedEmpty(self):
         """If one server returns empty and leads, the client agents still report the one that has the data."""

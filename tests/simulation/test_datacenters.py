@@ -78,6 +78,7 @@ class DatacentersTests(SynchronousTestCase):
         if reports:
             self.fail("\n" + "\n".join(reports))
 
+    @long_search
     def test_sharedStart(self) -> None:
         """A seed gives the same run alone as in a copy of a federation that was started for several seeds."""
         run = world.DatacentersWorld.run

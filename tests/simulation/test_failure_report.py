@@ -10,7 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from simulation.__main__ import main, simulate
 from simulation.failure_report import Transcript
-from tests import slow
+from tests import long_search
 from tests.mutations.hunt import hunt
 from tests.mutations.mistakes import MISTAKES
 
@@ -45,14 +45,14 @@ class ReportTests(SynchronousTestCase):
             status, output = self.run_main(*again[1].split(), "--lines", "12")
         self.assertEqual((status, output.strip()), (1, report))
 
-    @slow
+    @long_search
     def test_nothingFound(self) -> None:
         """Without a failure, the summary says so, and the status is 0."""
         status, output = self.run_main("raft", "--seeds", "2", "--first", "1")
         self.assertEqual(status, 0)
         self.assertRegex(output, r"(?m)^2 seeds from 1: 0 failed, 6 histories are linearizable, \d+ s\n\Z")
 
-    @slow
+    @long_search
     def test_severalProcesses(self) -> None:
         """The same worlds can run in several processes, however Python starts them."""
         command = [sys.executable, "-m", "simulation", "raft", "--seeds", "2", "--first", "1", "--jobs", "2"]

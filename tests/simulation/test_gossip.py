@@ -50,6 +50,7 @@ class GossipWorldTests(SynchronousTestCase):
             alive = {len([one for one in node.members if not one.is_gone]) for node in world.nodes if node is not None}
             self.assertEqual(alive, {29})
 
+    @long_search
     def test_dissemination(self) -> None:
         """A message reaches a thousand nodes within 1.8 s, and reaches all nodes with a packet loss of one in four."""
         world = experiments.dissemination(1000, 5)
@@ -60,12 +61,14 @@ class GossipWorldTests(SynchronousTestCase):
         """Failed members are suspected, and declared dead after the shortest suspicion."""
         self.assertRegex(experiments.detection(10, 1, 2, 1), r"dead 4\.00 s later .*, 0 not found")
 
+    @long_search
     def test_lifeguard(self) -> None:
         """With Lifeguard, slow nodes cause almost no false failures; without it, they do."""
         off = experiments._false_positives(experiments.WITHOUT_LIFEGUARD, 3, NODES, 5, NODES)
         on = experiments._false_positives(LAN, 3, NODES, 5, NODES)
         self.assertGreater(off, 50 * max(1, on))
 
+    @long_search
     def test_pruning(self) -> None:
         """Dead members that are pruned immediately are removed everywhere, and none returns."""
         report = experiments.measure_pruning(NODES, 1, seconds=300.0)
@@ -73,6 +76,7 @@ class GossipWorldTests(SynchronousTestCase):
         self.assertIn("forgotten by all after", report)
         self.assertIn("0 came back, at the end 0 nodes hold any", report)
 
+    @long_search
     def test_replacing(self) -> None:
         """When half of the members are replaced, queues stay short, and all nodes agree a minute later."""
         report = experiments.measure_replacement(NODES, 1, seconds=NODES)

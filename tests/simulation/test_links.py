@@ -4,7 +4,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from simulation.links.world import SCENARIOS
 from simulation.seeds import simulate
-from tests import new_seeds, planted_error, slow, tries
+from tests import long_search, new_seeds, planted_error, slow, tries
 from txconsul.agent.routing import leader_checks
 from txconsul.api.rpc import health_subscriptions
 from txconsul.net.grpc.pings import PingTimer
@@ -17,11 +17,18 @@ from txconsul.rpc.suspicion import ServerMonitor
 class LinksTests(SynchronousTestCase):
     """The rules hold."""
 
+    def assertHolds(self, seeds):
+        self.assertEqual("\n".join(filter(None, (simulate(seed, kind="links") for seed in seeds))), "")
+
     @slow
     def test_seeds(self):
-        """The simulation of network links violates no rule, with enough seeds to try each of its faults."""
-        reports = [simulate(seed, kind="links") for seed in new_seeds(10 * len(SCENARIOS) // 3)]
-        self.assertEqual("\n".join(filter(None, reports)), "")
+        """The simulation of network links violates no rule."""
+        self.assertHolds(new_seeds(10 * len(SCENARIOS) // 3, sample=3))
+
+    @long_search
+    def test_eachFault(self):
+        """No fault of network links violates a rule. Consecutive seeds have different ones."""
+        self.assertHolds(range(len(SCENARIOS)))
 
     @slow
     def test_agentMovesSubscriptions(self):

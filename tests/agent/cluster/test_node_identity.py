@@ -4,7 +4,7 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests import slow
+from tests import long_search, slow
 from txconsul.testing import MemoryAgent, MemoryCluster
 
 ROOT = "11111111-2222-3333-4444-555555555555"
@@ -196,7 +196,7 @@ class CaseTests(IdentityTestCase):
         agent.start()
         return agent
 
-    @slow
+    @long_search
     def test_formerNode(self) -> None:
         """
         The node C{CLIENT1} keeps its service and session after an earlier C{client1} has failed or left, and when that

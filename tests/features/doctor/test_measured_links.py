@@ -166,6 +166,7 @@ class PlainTests(LinkFaults, ProbeTestCase):
 
 @slow
 class MeasuredLinkTests(LinkFaults, FaultTestCase):
+    @long_search
     def test_idleServers(self):
         """Healthy servers measure nothing by themselves."""
         self.start()

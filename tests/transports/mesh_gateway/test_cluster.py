@@ -7,7 +7,7 @@ from typing import Any
 from twisted.internet.defer import fail, succeed
 from zope.interface import implementer
 
-from tests import slow
+from tests import long_search, slow
 from tests.agent.cluster.gossip_files import keep_gossip_files
 from tests.agent.cluster.job_statuses import statuses
 from tests.net.live_objects import count
@@ -83,6 +83,7 @@ class ThreeServersTests(FederationTestCase):
         self.until(lambda: self.can_write("dc1", "dc2") and self.can_write("dc2", "dc1"), 60)
         self.until_all_alive()
 
+    @long_search
     def test_gatewayLostSilently(self) -> None:
         """
         If each datacenter loses one of its two gateways without a connection reset, all servers stay alive, and writes

@@ -7,7 +7,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from tests import slow
+from tests import long_search, slow
 from tests.agent.cache.streaming.watching import (
     ACL,
     ALL_NODES,
@@ -244,6 +244,7 @@ class LifetimeTests(StreamsTestCase):
             self.get(f"tag={idle}&index=1")
             self.assertEqual(len(calls[0][0]._groups), 1 + min(idle, 3))
 
+    @long_search
     def test_lostServer(self) -> None:
         """
         When the subscribed server dies, a waiting request keeps waiting and gets the next change from another server.
