@@ -29,6 +29,8 @@ from txconsul.records.query import Context
 from txconsul.records.secrets import same_secret
 from txconsul.state.db.uuid_keys import digits
 from txconsul.state.db.watches import table
+from txconsul.state.replacement import precedes_replacement
+from txconsul.state.secure import CLUSTER_WATCH
 
 if TYPE_CHECKING:
     from txconsul.door.acl_context import PrimaryTokenCache
@@ -41,6 +43,10 @@ _TOKENS = (table("acl-tokens"),)
 _MANAGEMENT_KEY = digits(MANAGEMENT)
 _NOT_BOOTSTRAPPED = (
     "ACL system must be bootstrapped before making any requests that require authorization: ACL not found"
+)
+_MAY_HAVE_LEAKED = (
+    "the token has acl:write, but it or its auth method is older than the last replace-secrets, so replace it:"
+    " ACL not found"
 )
 _SYNTHESIZED = ACLToken(accessor_id=ANONYMOUS, secret_id=ANONYMOUS_SECRET, description="synthesized anonymous token")
 
@@ -231,6 +237,8 @@ class StateTokenResolver:
         effective = token or _SYNTHESIZED
         policies = tuple(policies_of(effective, self._role_by_id, self._policy_by_id, self._datacenter))
         decision = self._decisions.of(policies, default=self._default)
+        if decision.may("write", "acl") and self._may_have_leaked(effective):
+            raise ACLNotFound(_MAY_HAVE_LEAKED)
         until = unpack_time(effective.expiration_time) if effective.expiration_time and expires(effective) else None
         cached = _CachedToken(
             TokenAuthorizer(
@@ -247,6 +255,13 @@ class StateTokenResolver:
         )
         self._cache.put(presented, cached, TOKEN_BYTES)
         return cached
+
+    def _may_have_leaked(self, token: ACLToken) -> bool:
+        """Return whether a token, or the auth method of its login, is older than the last replacement of secrets."""
+        if precedes_replacement(self._store, token.create_index, token.accessor_id):
+            return True
+        method = self._store.acl_logins.method(token.auth_method)[1] if token.auth_method else None
+        return method is not None and precedes_replacement(self._store, method.modify_index)
 
     def _role_by_id(self, id: str) -> ACLRole | None:
         return self._store.tables.acl.roles.rows.get(digits(id))
@@ -266,10 +281,10 @@ class StateTokenResolver:
             self._followed_table = tokens
             self._cache.clear()
             tokens.follow(self)
-        self._store.derived.wait((table("acl-policies"), table("acl-roles")), self._on_policy_change)
+        self._store.derived.wait((table("acl-policies"), table("acl-roles"), CLUSTER_WATCH), self._on_policy_change)
 
     def _on_policy_change(self) -> None:
-        """Invalidate all cached tokens, since a changed policy or role may belong to any of them."""
+        """Invalidate all cached tokens, since a changed policy or role, or a replacement, may affect any of them."""
         self._policy_version += 1
         self._watch_acl_tables()
 

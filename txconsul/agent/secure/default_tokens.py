@@ -4,6 +4,8 @@ Keeps a secured agent from giving a management token to requests that have no to
 Any token with C{acl:write} counts as one, since it can make one. Only the servers know the permissions of a token. So
 the agent asks them before a change, and refuses the change if none responds. It must start without servers, so it only
 warns of a token that it has had since its start.
+
+Only a management token may set the recovery token, since that secret outlasts the token that sets it.
 """
 
 from __future__ import annotations
@@ -16,6 +18,7 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import deferLater
 from twisted.logger import Logger
 
+from txconsul.acl.recovery_token import RECOVERY
 from txconsul.agent.agent_warnings import AgentWarnings
 from txconsul.agent.tokens.agent_tokens import DEFAULT_KINDS, AgentTokens, kind_of
 from txconsul.api.methods.acl import queries, tokens
@@ -23,7 +26,14 @@ from txconsul.basics.backoff import Backoff
 from txconsul.door.door_context import Ask
 from txconsul.door.method_registry import call_method
 from txconsul.door.token_resolver import RootDenied
-from txconsul.errors import BadRequest, ConfigurationError, TxconsulError, Unavailable, is_acl_not_found
+from txconsul.errors import (
+    BadRequest,
+    ConfigurationError,
+    PermissionDenied,
+    TxconsulError,
+    Unavailable,
+    is_acl_not_found,
+)
 from txconsul.metrics.jobs import NoJob
 from txconsul.records.acl.requests import (
     BY_SECRET,
@@ -40,7 +50,9 @@ from txconsul.system.scheduling.timers import cancel, in_background
 RECHECK = Backoff(1.0, 60.0)
 
 _ANY_SERVER = QueryOptions(allow_stale=True)
+_LEADER = QueryOptions()
 _WRITE_ACLS = (ACLAuthorizationRequest(access="write", resource="acl"),)
+_NEEDS_ACL_WRITE = "in a secured cluster, setting a recovery token needs acl:write"
 _log = Logger("txconsul.agent")
 
 
@@ -83,19 +95,32 @@ class DefaultTokenGuard(Service):
 
     # ---- changes ----
 
-    def set(self, name: str, token: str) -> Deferred[None] | None:
+    def set(self, name: str, token: str, caller: str = "") -> Deferred[None] | None:
         """
         Set the agent's ACL token called C{name}, such as "default" or "dns", to C{token}.
 
-        A default token or DNS token is refused unless a server confirms that it is not a management token.
+        A default token or DNS token is refused unless a server confirms that it is not a management token. A
+        recovery token is refused unless the leader confirms that C{caller}, the request's token, is one.
 
         @return: a Deferred that fires when the token is set, or fails if it is refused. None if the token was set at
             once.
         """
         kind = kind_of(name)
+        if kind == RECOVERY and token:
+            return Deferred.fromCoroutine(self._set_recovery(name, token, caller))
         if kind not in DEFAULT_KINDS or not token:
             return self._own.set(name, token)
         return Deferred.fromCoroutine(self._set_checked(name, kind, token))
+
+    async def _set_recovery(self, name: str, token: str, caller: str) -> None:
+        try:
+            is_permitted = await self._is_management(caller, _LEADER)
+        except Unavailable as error:
+            raise Unavailable(f"{_NEEDS_ACL_WRITE}, and the leader has not confirmed that: {error}") from None
+        if not is_permitted:
+            raise PermissionDenied(f"Permission denied: {_NEEDS_ACL_WRITE}")
+        if (stored := self._own.set(name, token)) is not None:
+            await stored
 
     async def _set_checked(self, name: str, kind: str, token: str) -> None:
         try:
@@ -167,13 +192,13 @@ class DefaultTokenGuard(Service):
 
     # ---- questions to the servers ----
 
-    async def _is_management(self, token: str) -> bool:
+    async def _is_management(self, token: str, options: QueryOptions = _ANY_SERVER) -> bool:
         """
         Return whether a token has C{acl:write}. The agent's own cache is not used, since it may be outdated.
 
         @raise Unavailable: no server has said.
         """
-        request = RemoteACLAuthorizationRequest(datacenter=self._datacenter, requests=_WRITE_ACLS, options=_ANY_SERVER)
+        request = RemoteACLAuthorizationRequest(datacenter=self._datacenter, requests=_WRITE_ACLS, options=options)
         try:
             decisions = await call_method(self._ask, queries.authorize, request, Context(token=token, source="acl"))
         except TxconsulError as error:

@@ -96,7 +96,8 @@ class BasicParts:
         if stored.is_enabled:
             metrics.counted("cache.stored.written_bytes", lambda: stored.bytes_written)
         file = token_file(configuration.data_dir, configuration.acl.enable_token_persistence)
-        self.tokens = AgentTokens(configuration.acl.tokens, file, self.file_writer)
+        is_secondary = configuration.primary_datacenter not in ("", configuration.datacenter)
+        self.tokens = AgentTokens(configuration.acl.tokens, file, self.file_writer, is_secondary=is_secondary)
         if secured is not None:
             self.tokens.use_issued(secured.tokens(configuration))
         self.proxy_tokens = ProxyTokens(lambda id: id in self.local.services and not self.local.services[id].deleted)

@@ -16,6 +16,7 @@ import msgspec
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 
+from txconsul.api.methods.acl.acl_writers import ACLWriters
 from txconsul.api.methods.acl.auth_method_validation import (
     INVALID,
     check_method_name,
@@ -53,6 +54,7 @@ from txconsul.records.acl.requests import (
 )
 from txconsul.records.command import Command
 from txconsul.records.operator.entrances import FAULT, LOGINS
+from txconsul.state.replacement import precedes_replacement
 
 if TYPE_CHECKING:
     from txconsul.door.acl_context import LoginIdentity
@@ -225,7 +227,7 @@ async def token_for(
     """
     Build the token that the binding rules give to an identity, without storing it.
 
-    @raise PermissionDenied: no rule gives it anything.
+    @raise PermissionDenied: no rule gives it anything, or the method may not give it C{acl:write}.
     """
     from txconsul.api.methods.acl.binding_rule_evaluation import apply_binding_rules  # loaded by servers at their start
 
@@ -239,6 +241,7 @@ async def token_for(
             ("login", method.name), "A login is refused: method={method}: {why}", method=method.name, why=token
         )
         raise PermissionDenied()
+    _refuse_writer_of_older_method(server, method, token)
     if meta:
         description += f": {msgspec.json.encode(dict(sorted(meta.items()))).decode()}"
     if method.token_locality == "global":
@@ -255,6 +258,20 @@ async def token_for(
         auth_method=method.name,
         expiration_ttl=method.max_token_ttl,
     )
+
+
+def _refuse_writer_of_older_method(server: ServerContext, method: ACLAuthMethod, token: ACLToken) -> None:
+    """
+    Refuse a token with C{acl:write} if its method was last written before a replacement of the cluster's secrets. A
+    leaked token may have added a key to that method.
+    """
+    acl = server.store.tables.acl
+    is_older = precedes_replacement(server.store, method.modify_index)
+    if is_older and token in ACLWriters(acl.roles.rows, acl.policies.rows):
+        raise PermissionDenied(
+            f"Permission denied: the auth method {quote(method.name)} is older than the last replace-secrets, and gives"
+            " no acl:write until an operator has checked it and written it again"
+        )
 
 
 async def store_token(server: ServerContext, token: ACLToken) -> ACLToken:

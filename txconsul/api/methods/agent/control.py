@@ -170,6 +170,7 @@ def token(
     if server.token_resolver is None:
         raise ACLDisabled()
     authorizer.require("write", "agent", server.own_name)
-    stored = require_part(server.agent.tokens, "This server has no agent around it").set(request.name, request.token)
+    tokens = require_part(server.agent.tokens, "This server has no agent around it")
+    stored = tokens.set(request.name, request.token, authorizer.secret)
     warnings = server.agent.token_warnings
     return warnings(request.name) if stored is None else stored.addCallback(lambda _: warnings(request.name))
