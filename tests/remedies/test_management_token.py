@@ -9,7 +9,8 @@ from tests.cli.invoking import FakeAgent, answer, invoke
 from tests.features.doctor.faults import SecuredFaultTestCase
 from tests.remedies import follows
 from tests.remedies.following import Following, named_section
-from txconsul.remedies import invitations, tokens
+from txconsul.remedies import tokens
+from txconsul.remedies.wording import manual
 
 
 class ManagementTokenTests(Following, SecuredFaultTestCase):
@@ -27,7 +28,7 @@ class ManagementTokenTests(Following, SecuredFaultTestCase):
 
     def replace(self, agent, between=lambda: None):
         """Run the manual's commands at an agent, and return the old secret. C{between} runs before the deletion."""
-        advice = invitations.replace_known_secrets("dc1", is_server=True)
+        advice = manual("secure.md", "Replace the management token")
         read, create, delete = re.findall(r"txconsul (acl [^|\n]+)", named_section(advice))
         old = self.token
         accessor = re.search(r"AccessorID: +(\S+)", self.command(agent, *read.split()))[1]

@@ -61,6 +61,23 @@ def replacement(name: str) -> Iterator[BinaryIO]:
         sync(file.fileno())
         file.close()
         replace_file(file.name, name)
+    _sync_name(name)
+
+
+def write_new_file(name: str, content: bytes) -> None:
+    """
+    Durably write a new file that only its owner may read.
+
+    @raise OSError: it cannot be written, or something has that name.
+    """
+    with open(name, "xb", opener=lambda path, flags: os.open(path, flags, 0o600)) as file:
+        file.write(content)
+        file.flush()
+        sync(file.fileno())
+    _sync_name(name)
+
+
+def _sync_name(name: str) -> None:
     try:
         sync_folder(os.path.dirname(name) or os.curdir)
     except OSError as error:

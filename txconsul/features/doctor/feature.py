@@ -117,12 +117,15 @@ class _DoctorParts:
         if server is None:
             return []
         from txconsul.features.doctor.object_check.after_restore import RestoredObjects
+        from txconsul.features.doctor.reports.leak_status import LeakStatus
         from txconsul.features.doctor.reports.sections.raft import RaftSection
         from txconsul.features.doctor.reports.sections.stored_state import StateSection
 
         restored = RestoredObjects(server.context, server.ca_plugins, basic.environment.now_utc)
         restored.setServiceParent(server)
         server.on_restore.listen(restored.snapshot_restored)
+        if server.context.secure is not None:
+            LeakStatus(server.context, basic.environment.now_utc).setServiceParent(server.duties)
         syncs, wall_ns = server.consensus.recent_syncs, basic.environment.wall_ns
         return [
             RaftSection(server.context, cluster.pools, syncs, self._primaries.choices, wall_ns),

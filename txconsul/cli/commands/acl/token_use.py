@@ -54,10 +54,11 @@ def with_last_use_if_possible(call: Call, tokens: list[Item]) -> list[Item]:
 
 def used_token_lines(item: Item, meta: bool) -> Iterator[str]:
     """The output lines for a token, with its last use if it has that field."""
-    return token_lines(item, meta, _in_words(item["LastUse"]) if "LastUse" in item else "")
+    return token_lines(item, meta, last_use_in_words(item["LastUse"]) if "LastUse" in item else "")
 
 
-def _in_words(use: Item) -> str:
+def last_use_in_words(use: Item) -> str:
+    """Return the field C{LastUse} of a token as text."""
     if "LastUsed" in use:
         return go_time(use["LastUsed"]) + ("" if use["Exact"] else ", or later")
     if use["Exact"]:

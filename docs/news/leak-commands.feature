@@ -1,0 +1,1 @@
+`txconsul operator replace-secrets` replaces the management token, the tokens of agents and datacenters, and the roots of a secured cluster after a leak, without a restart. `txconsul acl token replace` then replaces all other tokens.
