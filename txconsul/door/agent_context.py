@@ -254,8 +254,8 @@ class LocalServices(typing.Protocol):
 class OwnTokens(typing.Protocol):
     """The tokens of an agent's own requests; L{txconsul.agent.tokens.agent_tokens.TokenGuard} implements it."""
 
-    def set(self, name: str, token: str) -> Stored:
-        """Replace one of the agent's own tokens, such as C{default} or C{agent}."""
+    def set(self, name: str, token: str, caller: str) -> Stored:
+        """Replace one of the agent's own tokens, such as C{default} or C{agent}. C{caller} is the request's token."""
 
 
 class Leaves(typing.Protocol):
