@@ -26,17 +26,17 @@ FOLDER = "/v1/kv/app/?recurse&kept"
 _PATIENT_SECONDS, _RUN_SECONDS = 12.0, 2.0
 
 
-class Read(NamedTuple):
+class ProgramRead(NamedTuple):
     """A request of a program."""
 
     program: str
     target: str
 
 
-def reads_of(program: str) -> list[Read]:
+def reads_of(program: str) -> list[ProgramRead]:
     """Return the requests for all that a program needs from its agent."""
     mesh = [f"/v1/agent/connect/ca/leaf/{program}", "/v1/discovery-chain/api?cached"]
-    return [Read(program, target) for target in (*mesh, FOLDER, *(f"/v1/kv/{key}?kept" for key in KEYS))]
+    return [ProgramRead(program, target) for target in (*mesh, FOLDER, *(f"/v1/kv/{key}?kept" for key in KEYS))]
 
 
 class SimulatedPrograms:
@@ -55,7 +55,7 @@ class SimulatedPrograms:
         self._rng = rng
         self._trace = trace
         self.deleted: set[str] = set()
-        self._learned: defaultdict[Read, set[str]] = defaultdict(set)
+        self._learned: defaultdict[ProgramRead, set[str]] = defaultdict(set)
         self._tokens: dict[str, dict[str, str]] = defaultdict(lambda: {"SecretID": ""})
         for key in KEYS:
             dc.request("PUT", f"/v1/kv/{key}", b"value")
@@ -102,7 +102,7 @@ class SimulatedPrograms:
             for read in reads_of(program):
                 self._learned[read] |= self.deleted
 
-    def read(self, read: Read) -> set[str] | None:
+    def read(self, read: ProgramRead) -> set[str] | None:
         """Send a request, and check its response. Return the keys in it; None if it has failed."""
         response = self._send(*read)
         if response is None or response.status not in (200, 404):

@@ -28,7 +28,7 @@ from simulation.outages.datacenter import (
     choose,
 )
 from simulation.outages.machine import SimulatedMachine
-from simulation.outages.programs import FOLDER, KEYS, PROGRAMS, Read, SimulatedPrograms, reads_of
+from simulation.outages.programs import FOLDER, KEYS, PROGRAMS, ProgramRead, SimulatedPrograms, reads_of
 from txconsul.agent.cache.leaves.leaf_certificates import IN_USE_SECONDS
 from txconsul.agent.stored import cleanup
 from txconsul.net.http_client.http1 import Response
@@ -556,7 +556,7 @@ class OutagesWorld:
     def _fail_at_deletion(self, programs: SimulatedPrograms, name: str) -> None:
         """Delete a key, and cut the machine's power at the moment at which a program sees that."""
         key, deadline = programs.delete_key(), self.clock.now + RETURN_SECONDS
-        read = Read(name, self._programs_rng.choice((FOLDER, f"/v1/kv/{key}?kept")))
+        read = ProgramRead(name, self._programs_rng.choice((FOLDER, f"/v1/kv/{key}?kept")))
         while (keys := programs.read(read)) is None or key in keys:
             self._require("agents_catch_up", self.clock.now < deadline, f"{read} does not show the deletion")
         self._end_agent("power_failure")

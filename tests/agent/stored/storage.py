@@ -57,6 +57,7 @@ class StorageTestCase(LoggingTestCase):
         self.questions += 1
         if not self.leader:
             raise NoLeader()
+        return self.leader
 
     def settle(self, seconds=0):
         """Advance the time, and let the disk finish."""

@@ -1,5 +1,7 @@
 """Which programs keep their stored items without being registered, and for how long."""
 
+from twisted.internet.defer import Deferred
+
 from tests.agent.stored.storage import MAX_AGE, StorageTestCase
 from txconsul.agent.stored.callers import CALLERS_MAX
 from txconsul.agent.stored.cleanup import RETURN_SECONDS
@@ -112,6 +114,13 @@ class RestartTests(_CallersTestCase):
         self.assertEqual(self.stored(), ["back", "gone"])
         self.settle(RETURN_SECONDS)
         self.assertEqual(self.stored(), [])
+
+    def test_slowLeader(self):
+        """Further checks of the cluster do not replace a request to which the leader has not responded yet."""
+        self.leader = Deferred()
+        self.check()
+        self.check()
+        self.assertEqual((self.questions, self.leader.called), (1, False))
 
     def test_newOutage(self):
         """Nothing is deleted if an outage begins within the time for a return."""

@@ -23,7 +23,7 @@ _PREFIX = "\0caller "
 
 
 @dataclass(slots=True, eq=False)
-class Caller:
+class StoredCaller:
     """
     A token with a name.
 
@@ -59,22 +59,22 @@ class Callers:
         """
         self.awaited: set[str] = set()
         self.on_added: Callable[[], object] = lambda: None
-        self.on_idle: Callable[[Caller], object] = lambda caller: None
+        self.on_idle: Callable[[StoredCaller], object] = lambda caller: None
         self.on_removed: Callable[[], object] = lambda: None
         self._is_service = is_service
         self._clock = clock
         self._log = ThrottledLog(clock, "txconsul.cache")
-        self._by_id: dict[str, Caller] = {}
-        self._by_token: dict[str, dict[str, Caller]] = {}
+        self._by_id: dict[str, StoredCaller] = {}
+        self._by_token: dict[str, dict[str, StoredCaller]] = {}
 
-    def __iter__(self) -> Iterator[Caller]:
+    def __iter__(self) -> Iterator[StoredCaller]:
         return iter(self._by_id.values())
 
     def has(self, id: str) -> bool:
         """Return whether a caller with this ID exists, or may still return."""
         return id in self._by_id or id in self.awaited
 
-    def of_token(self, token: str) -> list[Caller]:
+    def of_token(self, token: str) -> list[StoredCaller]:
         """Return the callers with a token."""
         return [*self._by_token.get(token, {}).values()]
 
@@ -95,7 +95,7 @@ class Callers:
                 text = "Nothing is stored for an outage for more than {limit} unregistered programs: service={name}"
                 self._log.warn("callers", text, limit=CALLERS_MAX, name=name)
                 return None
-            caller = self._by_id[id] = self._by_token.setdefault(token, {})[name] = Caller(id, token, name)
+            caller = self._by_id[id] = self._by_token.setdefault(token, {})[name] = StoredCaller(id, token, name)
             self.awaited.discard(id)
             self.on_added()
         caller.users.add(user)

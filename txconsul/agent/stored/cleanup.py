@@ -13,7 +13,7 @@ from twisted.application.service import Service
 from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.internet.interfaces import IReactorTime
 
-from txconsul.agent.stored.callers import Caller
+from txconsul.agent.stored.callers import StoredCaller
 from txconsul.agent.stored.cluster_check import RETRY_SECONDS
 from txconsul.agent.stored.items import StoredItems
 from txconsul.agent.stored.kept_keys import KeptKeys
@@ -50,12 +50,12 @@ class Cleanup(Service):
         self._datacenter = datacenter
         self._clock = clock
         self._return_until = inf
-        self._asking: Deferred[None] | None = None
-        self._alarm = Alarm(clock, lambda: stored.ask_server())
-        callers.on_idle = lambda caller: self._is_over(caller) and stored.ask_server()
+        self._asking: Deferred[object] | None = None
+        self._alarm = Alarm(clock, self._request_check)
+        callers.on_idle = self._on_idle
         callers.on_removed = stored.delete_ownerless_soon
-        keys.on_unfollowed = lambda: stored.ask_server()
-        stored.listen_for_removals(lambda: self._ended_callers() and stored.ask_server())
+        keys.on_unfollowed = self._request_check
+        stored.listen_for_removals(self._on_services_removed)
         stored.on_checked.listen(self._on_checked)
         stored.when_loaded().addCallback(lambda _: callers.await_earlier(stored.owners()))
 
@@ -65,7 +65,18 @@ class Cleanup(Service):
         cancel(self._asking)
         self._alarm.cancel()
 
-    def _is_over(self, caller: Caller) -> bool:
+    def _request_check(self) -> None:
+        self._stored.ask_server()
+
+    def _on_idle(self, caller: StoredCaller) -> None:
+        if self._is_over(caller):
+            self._request_check()
+
+    def _on_services_removed(self) -> None:
+        if self._ended_callers():
+            self._request_check()
+
+    def _is_over(self, caller: StoredCaller) -> bool:
         if caller.users:
             return False
         is_deregistered = caller.was_registered and not self._owners.of_name(caller.name)
@@ -77,19 +88,19 @@ class Cleanup(Service):
         return [*late, *(caller.id for caller in self._callers if self._is_over(caller))]
 
     def _on_checked(self) -> None:
-        if self._callers.awaited or self._ended_callers() or self._keys.unfollowed():
-            cancel(self._asking)
+        if self._asking is None and (self._callers.awaited or self._ended_callers() or self._keys.unfollowed()):
             # Only the leader responds to this small read. A follower would still name a leader that has just failed.
             request = NodeSpecificRequest(datacenter=self._datacenter)
-            reading: Deferred[object] = maybeDeferred(self._ask, reads.node_checks.name, request, Context())
-            reading.addTimeout(_RESPONSE_SECONDS, self._clock)
-            self._asking = reading.addCallbacks(self._clean, self._on_no_leader)
+            self._asking = maybeDeferred(self._ask, reads.node_checks.name, request, Context())
+            self._asking.addTimeout(_RESPONSE_SECONDS, self._clock).addCallbacks(self._clean, self._on_no_leader)
 
     def _on_no_leader(self, _: object) -> None:
+        self._asking = None
         if self.running:
             self._alarm.start(RETRY_SECONDS)
 
     def _clean(self, _: object) -> None:
+        self._asking = None
         self._return_until = min(self._return_until, self._clock.seconds() + RETURN_SECONDS)
         self._keys.delete_unfollowed()
         self._callers.remove(self._ended_callers())
