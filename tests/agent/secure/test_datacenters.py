@@ -337,7 +337,8 @@ class LossTests(SecuredDatacentersTestCase):
         rules = self.do("dc1", "PUT", "acl/policy", {"Name": "o", "Rules": 'operator = "write"\nacl = "read"'}).json()
         operator = self.do("dc1", "PUT", "acl/token", {"Policies": [{"ID": rules["ID"]}]}).json()["SecretID"]
         self.assertEqual(self.ask("dc2", "DELETE", "operator/datacenter/dc3", token=operator).status, 403)
-        for name, cause in (("dc1", "dc1 is the primary"), ("dc9", "The others are: dc2, dc3")):
+        causes = {"dc1": "dc1 is the primary", "dc9": "The others are: dc2, dc3", "dc3?unsecured": "is secured"}
+        for name, cause in causes.items():
             response = self.ask("dc2", "DELETE", f"operator/datacenter/{name}")
             self.assertEqual(response.status, 400)
             self.assertIn(cause, response.text)

@@ -18,7 +18,7 @@ _ROUTES: dict[str, str] = {
 _OTHER_ROUTE = "The route of {route} may need the allow"
 
 
-class Caller(NamedTuple):
+class CutOffCaller(NamedTuple):
     """
     A caller that a change cuts off.
 
@@ -37,9 +37,9 @@ class Caller(NamedTuple):
         return f"{perhaps} {facts}. {self.doubt}" if self.doubt else f"{surely} {facts}"
 
 
-def callers_of(found: ReadCalls) -> list[Caller]:
+def callers_of(found: ReadCalls) -> list[CutOffCaller]:
     """Return the callers of a rehearsal, the certain ones first. Of several reasons, each has the most direct one."""
-    callers: dict[tuple[str, ...], Caller] = {}
+    callers: dict[tuple[str, ...], CutOffCaller] = {}
     named = set[tuple[str, ...]]()
     for call in sorted(found.calls, key=lambda one: (one["Effect"] != DENIED, "ArrivedAt" in one)):
         pair = call["Source"], call.get("SourcePeer", ""), call["SourceDatacenter"], call["Destination"]
@@ -49,15 +49,15 @@ def callers_of(found: ReadCalls) -> list[Caller]:
     return [*callers.values()]
 
 
-def _caller(found: ReadCalls, call: Item) -> Caller:
+def _caller(found: ReadCalls, call: Item) -> CutOffCaller:
     source = found.source(call)
     seen = f"count {call['Count']}, last seen {found.last_seen(call)}"
     if "ArrivedAt" not in call:
-        return Caller(source, found.destination(call), seen, "" if call["Effect"] == DENIED else _REQUESTS_DECIDE)
+        return CutOffCaller(source, found.destination(call), seen, "" if call["Effect"] == DENIED else _REQUESTS_DECIDE)
     name = call["Destination"]  # the call's datacenter is where it has arrived, and not that of this name
     route = call.get("Route", "a service that the token may not read")
     doubt = _ROUTES.get(call["RouteKind"], _OTHER_ROUTE).format(route=route, name=name)
-    return Caller(source, name, f"{seen}, at {found.destination(call, 'ArrivedAt')}", doubt)
+    return CutOffCaller(source, name, f"{seen}, at {found.destination(call, 'ArrivedAt')}", doubt)
 
 
 def rehearsal_lines(found: ReadCalls) -> list[str]:
@@ -66,7 +66,7 @@ def rehearsal_lines(found: ReadCalls) -> list[str]:
     uncertain = [caller for caller in callers if caller.doubt]
     if len(uncertain) <= UNCERTAIN_LINES_MAX:
         return [_line([caller]) for caller in callers]
-    by_reason: dict[tuple[str, str], list[Caller]] = {}
+    by_reason: dict[tuple[str, str], list[CutOffCaller]] = {}
     for caller in uncertain:
         by_reason.setdefault((caller.destination, caller.doubt), []).append(caller)
     groups = sorted(by_reason.values(), key=len, reverse=True)
@@ -78,7 +78,7 @@ def rehearsal_lines(found: ReadCalls) -> list[str]:
     return lines
 
 
-def _line(group: list[Caller]) -> str:
+def _line(group: list[CutOffCaller]) -> str:
     first = group[0]
     if len(group) == 1:
         return first.line("Would cut off", "May cut off")
