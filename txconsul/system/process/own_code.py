@@ -75,7 +75,10 @@ class CopiedModules:
     def find_spec(self, name: str, path: object = None, target: object = None) -> ModuleSpec | None:
         """Return how to import a module from its copy; None if it has none."""
         loader = self._loaders.get(name)
-        return None if loader is None else spec_from_file_location(name, loader.path, loader=loader)
+        if loader is None:
+            return None
+        # The stubs demand load_module, which Python 3.15 has removed.
+        return spec_from_file_location(name, loader.path, loader=loader)  # type: ignore[arg-type]
 
 
 def modules_in(directory: str, package: str) -> Iterator[tuple[str, str]]:
