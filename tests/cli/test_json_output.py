@@ -19,7 +19,7 @@ CHANGING = {
     *("expose", "force-leave", "forget", "heal", "import", "join", "kill", "leave", "login", "logout", "put"),
     *("recover", "redirect-traffic", "register", "reload", "remove-agent", "remove-peer", "restore", "start"),
     *("rotate-authority", "rotate-gossip-key", "set-agent-token", "set-config", "transfer-leader", "undo", "write"),
-    *("distrust", "replace-key"),
+    *("distrust", "replace-key", "replace-secrets"),
 }
 #: The other commands without the flag, by reason.
 EXCEPTIONS = {

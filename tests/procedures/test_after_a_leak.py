@@ -1,10 +1,8 @@
 """The manual's procedure "After a leak", for a management token of a secured cluster with two datacenters."""
 
 import json
-import re
 from pathlib import Path
 from random import Random
-from uuid import UUID
 
 import jwt
 
@@ -12,6 +10,7 @@ from tests import long_search
 from tests.agent.certificates.lockout import use_cluster_time
 from tests.agent.cluster.connected import Connected
 from tests.agent.cluster.mesh_trust import chain_problem
+from tests.agent.secure.leak_commands import use_cluster_clock
 from tests.agent.secure.operated import OperatedTestCase
 from tests.cli.invoking import invoke
 from tests.providers.jwt_keys import KEY, PUBLIC
@@ -21,6 +20,7 @@ from txconsul.testing.memory_agent import BEGAN_UTC
 
 DATACENTERS = ("dc1", "dc2")
 MANAGEMENT = {"Policies": [{"Name": "global-management"}]}
+READER = {"Policies": [{"Name": "builtin/global-read-only"}]}
 ANONYMOUS = "00000000-0000-0000-0000-000000000002"
 LOGIN = {"AuthMethod": "door", "BearerToken": jwt.encode({"nbf": 1, "exp": 4102444800}, KEY, "ES256")}
 PAGE = Path(__file__).parents[2].joinpath("docs/secure.md").read_text()
@@ -35,6 +35,7 @@ class AfterALeakTests(OperatedTestCase):
         self.at = {"dc1": cluster["client1"], "dc2": cluster["dc2-client1"]}
         self.operator = cluster["client1"]
         use_cluster_time(self, cluster)
+        use_cluster_clock(self, cluster)
         self.patch(rotate_gossip_key, "sleep", cluster.advance)
         cluster.advance(20)
 
@@ -153,21 +154,15 @@ class AfterALeakTests(OperatedTestCase):
 
     # ---- the procedure ----
 
-    def replace_tokens(self, is_wanted):
-        """Replace some tokens in each datacenter by clones. The cluster replaces its own, and those of agents stay."""
-        for dc in DATACENTERS:
-            for token in self.call("GET", "acl/tokens", dc=dc):
-                if (dc != "dc1" and not token["Local"]) or token["AccessorID"] == ANONYMOUS or not is_wanted(token):
-                    continue
-                which = f"-accessor-id={token['AccessorID']}", f"-datacenter={dc}"
-                if self.ask(self.operator, "GET", f"/v1/acl/token/{token['AccessorID']}?dc={dc}").status != 200:
-                    continue  # the two tokens between datacenters are replaced together
-                if not token["Description"].endswith("between datacenters") and not token.get("AuthMethod"):
-                    clone = json.loads(self.step("acl token clone", *which, "-format=json"))
-                    self.token = clone["SecretID"] if token["SecretID"] == self.token else self.token
-                    self.cluster.advance(2)
-                self.step("acl token delete", *which)
-                self.cluster.advance(2)
+    def read_secrets(self):
+        """Let the thief read the tokens and the gossip keys, with each secret that it has."""
+        for agent in self.at.values():
+            for secret in [*self.secrets]:
+                if (tokens := self.ask(agent, "GET", "/v1/acl/tokens", token=secret)).status == 200:
+                    self.secrets |= {one["SecretID"] for one in tokens.json()} - {"anonymous", "<hidden>"}
+                    keys = self.ask(agent, "GET", "/v1/operator/keyring", token=secret)
+                    if keys.status == 200:
+                        self.gossip_keys |= {key for ring in keys.json() for key in ring["Keys"]}
 
     def undo_changes_of(self, accessor):
         for dc in DATACENTERS:
@@ -177,46 +172,36 @@ class AfterALeakTests(OperatedTestCase):
                 if row["Kind"] == "token" and row["Action"] == "create":
                     self.undo_changes_of(row["ID"])
 
-    def invite_again(self, agent):
-        dc = agent.configuration["datacenter"]
-        others = [one for one in self.honest if one is not agent]
-        self.operator = next(one for one in reversed(others) if one.configuration["datacenter"] == "dc1")
-        self.step("operator remove-agent", f"-datacenter={dc}", agent.node_name)
-        agent.kill()
-        agent.rebuild(str(UUID(int=self.random.getrandbits(128), version=4)))
-        agent.configuration.pop("secure", None)
-        self.cluster.advance(5)
-        body = {"Role": "server" if agent.is_server else "client"}
-        self.join(agent, self.ask(self.operator, "PUT", f"/v1/invitation?dc={dc}", body).json()["Invitation"])
-
-    def follow_procedure(self, accessor):
-        self.step("acl token delete", f"-accessor-id={accessor}")
-        self.replace_tokens(
-            lambda token: "global-management" in str(token.get("Policies")) or f"`{token['Description']}`" in SECTION
-        )
-        self.assertEqual(self.secrets_that_write_acls(), [])
+    def undo_and_remove(self, accessor):
+        """Take step 2."""
         self.undo_changes_of(accessor)
         for dc in DATACENTERS:
-            there, self.operator = f"-datacenter={dc}", self.at[dc]
-            self.run_command("acl", "auth-method", "delete", "-name=door", there)
+            self.run_command("acl", "auth-method", "delete", "-name=door", f"-datacenter={dc}")
             self.call("PUT", "catalog/deregister", {"Node": "own"}, dc=dc)
             for query in self.call("GET", "query", dc=dc):
                 self.call("DELETE", f"query/{query['ID']}", dc=dc)
             for session in self.call("GET", "session/list", dc=dc):
                 self.call("PUT", f"session/destroy/{session['ID']}", dc=dc)
-            for invitation in self.call("GET", "invitations", dc=dc):
-                self.step("invite delete", there, invitation["ID"])
-            self.step("peering delete", "-name=own")
         for agent in self.admitted[:2]:
             self.step("operator remove-agent", f"-datacenter={agent.configuration['datacenter']}", agent.node_name)
         self.step("operator datacenter forget", "dc3")
         self.cluster.advance(2)
-        self.step("operator rotate-authority -distrust")
-        self.gossip_keys |= self.present_gossip_keys()  # whoever has posed as a server may know the tokens of step 1
-        self.replace_tokens(lambda token: not re.match("Agent |DNS of agent ", token["Description"]))
-        for agent in self.honest:
-            self.invite_again(agent)
-        self.assertLess(SECTION.index("acl token clone"), SECTION.index("rotate-gossip-key"))
+
+    def follow_procedure(self, accessor):
+        self.undo_and_remove(accessor)
+        self.read_secrets()
+        file = Path(self.mktemp())
+        self.step("operator replace-secrets", "-delete-writers", f"-output={file}")
+        self.token = file.read_text().strip()
+        self.assertEqual(self.secrets_that_write_acls(), [])
+        self.step("acl token replace")
+        self.read_secrets()
+        self.run_command("acl", "token", "replace", "-delete", statuses=(2,))
+        self.run_command("acl", "token", "replace", "-delete", "-datacenter=dc2")
+        self.read_secrets()
+        for dc in DATACENTERS:
+            self.operator = self.at[dc]
+            self.step("peering delete", "-name=own")
         self.step("operator rotate-gossip-key")
         self.step("connect ca replace-key -distrust")
         for dc in DATACENTERS:
@@ -225,9 +210,11 @@ class AfterALeakTests(OperatedTestCase):
     def test_nothingGivesAccess(self):
         """Nothing that the token has made or fetched gives access afterwards, and the cluster's own agents work."""
         leaked = self.call("PUT", "acl/token", MANAGEMENT)
+        self.call("PUT", "acl/token", READER)
+        self.call("PUT", "acl/token", READER | {"Local": True}, dc="dc2")
         self.use_for_everything(leaked["SecretID"])
         self.assertEqual(len(self.remaining_access()), 13)
         self.follow_procedure(leaked["AccessorID"])
-        self.cluster.advance(5)
+        self.cluster.advance(30)  # the agents' caches of tokens, and the former token for DNS between datacenters
         self.assertEqual(self.remaining_access(), set())
         self.assertEqual({self.works(agent) for agent in self.honest}, {True})
