@@ -10,6 +10,7 @@ from tests.mutations.guards.conditions import Mutant, Probed
 DECIDING = (
     "*/secure",
     "api/*/secure",
+    "state/replacement.py",
     "state/secure.py",
     "configuration/secured.py",
     "agent/protection",
