@@ -11,6 +11,7 @@ from twisted.logger import globalLogBeginner, textFileLogObserver
 from simulation.agents import AgentsWorld
 from simulation.datacenters.world import DatacentersWorld
 from simulation.gossip_experiments.experiments import EXPERIMENTS
+from simulation.leaks.world import LeaksWorld
 from simulation.links.world import LinksWorld
 from simulation.nodes import NodesWorld
 from simulation.ordinary.world import OrdinaryWorld
@@ -40,6 +41,7 @@ def _parser() -> argparse.ArgumentParser:
     outages = kinds.add_parser(OutagesWorld.kind, help="a client agent that restarts while its servers do not work")
     secured = kinds.add_parser(SecuredWorld.kind, help="two years of a secured cluster, with long pauses")
     restores = kinds.add_parser(RestoresWorld.kind, help="snapshots that are restored after credentials were replaced")
+    leaks = kinds.add_parser(LeaksWorld.kind, help="a replacement of all secrets, with faults after any step")
     doctor = kinds.add_parser(DoctorWorld.kind, help="one long fault at a time, and what the doctor says about it")
     zones = kinds.add_parser(ZonesWorld.kind, help="redundancy zones that lose servers, are lost, and return")
     years = kinds.add_parser(YearsWorld.kind, help="25 years of a secured federation with the mesh")
@@ -54,6 +56,7 @@ def _parser() -> argparse.ArgumentParser:
         outages,
         secured,
         restores,
+        leaks,
         doctor,
         zones,
         years,

@@ -17,6 +17,7 @@ from simulation.datacenters.federation import SimulatedFederation
 from simulation.datacenters.world import SEEDS_PER_FEDERATION, DatacentersWorld
 from simulation.failure_report import format_report
 from simulation.invariants import InvariantViolated
+from simulation.leaks.world import LeaksWorld
 from simulation.links.world import LinksWorld
 from simulation.nodes import NodesWorld
 from simulation.ordinary.world import OrdinaryWorld
@@ -39,6 +40,7 @@ World = (
     | OutagesWorld
     | SecuredWorld
     | RestoresWorld
+    | LeaksWorld
     | DoctorWorld
     | ZonesWorld
     | YearsWorld

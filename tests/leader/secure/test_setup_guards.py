@@ -17,8 +17,9 @@ from txconsul.leader.secure.failure_limit import BURST
 from txconsul.leader.secure.invitations import KEPT_SECONDS, InvitationExpiry, is_open
 from txconsul.leader.secure.removal import removed_key
 from txconsul.leader.secure.writer import NotYetFounded
-from txconsul.records.secure.cluster import DATACENTER, SERVER, KnownDatacenter, ServerCopy
+from txconsul.records.secure.cluster import DATACENTER, SERVER, KnownDatacenter, ServerCopy, StoredReplacement
 from txconsul.records.secure.invitation import InvitationRequest, parse_invitation
+from txconsul.records.secure.replacement import WRITING
 from txconsul.records.secure.setup import SetupRequest
 from txconsul.serf.messages import MemberStatus
 from txconsul.state.history.authors import NOBODY
@@ -282,14 +283,13 @@ class RenewalTests(SetupTestCase):
 
     def test_refused(self):
         """
-        A renewal is refused for a wrong name or token, an incomplete or unknown record, a deleted token or a removed
+        A renewal is refused for a wrong name, an incomplete or unknown record, a deleted token or a removed
         key. The refusal of an unknown agent is final only at the leader.
         """
         agent = self.admit("c1")
         self.admit("half", is_complete=False)
         self.assertEqual(self.renew().agent_token, id_of("c1"))
         self.assertRefused("was invited as c1", self.renew, node_name="c2")
-        self.assertRefused("not the token", self.renew, token=id_of("half"))
         self.assertRefused("not known here", self.renew, "half")
         for is_leader in (False, True):
             self.set_status(is_leader=is_leader)
@@ -299,12 +299,12 @@ class RenewalTests(SetupTestCase):
         self.put(removed_key(agent, NOW))
         self.assertRefused("was removed from the cluster", self.renew)
 
-    def test_wrongTokens(self):
-        """After many wrong tokens, a key must wait even with the right one."""
-        self.admit("c1")
-        for _ in range(BURST):
-            self.assertRefused("not the token", self.renew, token="")
-        self.assertRefused("too many failed", self.renew)
+    def test_tokenNotYetReplaced(self):
+        """While a replacement writes the new tokens, an agent whose token was deleted is told to ask again."""
+        agent = self.admit("c1")
+        self.result(self.writer.exclusively(lambda: self.writer.delete_tokens([agent.token_accessor])))
+        self.put(replace(self.founding.cluster, replacement=StoredReplacement(phase=WRITING)))
+        self.assertFalse(self.assertRefused("not been written yet", self.renew).is_final)
 
     def test_oldState(self):
         """While its file is newer than its state, a server renews only the file's servers that were not removed."""

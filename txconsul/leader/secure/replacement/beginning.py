@@ -26,7 +26,6 @@ from txconsul.state.replacement import due_replacement
 
 #: The description of the new management token. The history shows the replacement as the creation of that token.
 DESCRIPTION = "Management token from operator replace-secrets"
-_FORMER_DNS = "Replaced token for DNS between datacenters"
 
 
 async def begin_in_primary(writer: SecureWriter, secret: str, author: ChangeAuthor) -> None:
@@ -67,8 +66,7 @@ async def store_due_replacement(writer: SecureWriter) -> None:
         await writer.delete_tokens([replication.accessor_id])
     if dns is not None:
         end = pack_time(int((writer.now() + FORMER_DNS_SECONDS) * SECOND))
-        # Replication compares hashes, which have the description and not the expiration time.
-        await write_tokens(writer, (), changed=[replace(dns, expiration_time=end, description=_FORMER_DNS)])
+        await write_tokens(writer, (), changed=[replace(dns, expiration_time=end)])
     begun = _begun(writer, replace(due, was_contested=was_contested))
     await write_replication_token(writer, replacement=begun, wanted_replacement=None)
 

@@ -1,0 +1,1 @@
+"""Replaces all secrets of a secured cluster after a leak, under faults."""
