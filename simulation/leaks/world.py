@@ -126,7 +126,7 @@ class LeaksWorld:
     def _remaining_secrets(self) -> Iterator[str]:
         for datacenter in DATACENTERS:
             leader = self._cluster.leader(datacenter)
-            if leader is None or last_replacement(self._store(leader)).phase:
+            if leader is None or not (last := last_replacement(self._store(leader))).number or last.phase:
                 yield f"{datacenter} is not done"
             elif remaining := self._leaked & _secrets(self._store(leader)):
                 yield f"{datacenter} has {len(remaining)} old secrets"

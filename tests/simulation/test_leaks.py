@@ -1,5 +1,6 @@
 """Simulated replacements of all secrets under faults, and planted errors that the rules must find."""
 
+from twisted.internet.defer import succeed
 from twisted.trial.unittest import SynchronousTestCase
 
 from simulation.leaks.world import LeaksWorld
@@ -49,12 +50,12 @@ class MistakeTests(SynchronousTestCase):
 
     def test_secondaryKeepsWriters(self):
         """The simulation reports a secondary that stores the new replication token beside its old writers."""
-        self.patch(beginning, "delete_writers", lambda writer, spared="": writer.together(()))
+        self.patch(beginning, "delete_writers", lambda writer, spared="": succeed(False))
         self.assertFinds("new_secrets_stay_secret")
 
     def test_formerTokensStay(self):
         """The simulation reports a leader that keeps the agents' former tokens."""
-        self.patch(phases.SecretReplacement, "_delete_former_tokens", lambda duty, agents: duty._writer.together(()))
+        self.patch(phases.SecretReplacement, "_delete_former_tokens", lambda duty, agents: succeed(None))
         self.assertFinds("old_secrets_end")
 
     def test_serverKeepsTokens(self):

@@ -157,6 +157,7 @@ DIFFERENCES = [
     ("operator/agent/", "", "Operator.RemoveAgent", "Consul has no records of agents"),
     ("operator/authority", "", "Operator.AuthorityStatus", "Consul has no authority for agents"),
     ("operator/authority/rotate", "", "Operator.RotateAuthority", "Consul has no authority for agents"),
+    ("operator/secrets", "", "Operator.SecretReplacement Operator.ReplaceSecrets", "Consul has no records of agents"),
     ("invitations", "", "Invitation.List", "Consul has no invitations"),
     ("snapshot", "", "Snapshot.Save Snapshot.Restore", "These are the names of Consul's protocol for snapshots"),
     ("config/", "", "ConfigEntry.ListAll", "Only its reply can have several kinds. It has the permissions of List"),

@@ -21,6 +21,7 @@ IGNORING = {
     "the sample's token is global; LocalTokenTests has the local ones": "acl/token acl/token/:PUT,DELETE",
     "it covers all datacenters": """
         catalog/datacenters coordinate/datacenters operator/keyring:POST,PUT,DELETE operator/keyring/rotation:PUT
+        operator/secrets:PUT
     """,
     "it only refuses the other HTTP methods": "query/:*",
     "it is built into the program": """

@@ -1,13 +1,18 @@
 """C{/v1/operator/secrets} in whole clusters. C{tests.simulation.test_leaks} has the crashes and partitions."""
 
 import json
+from pathlib import Path
 
 from tests import slow
 from tests.agent.secure.operated import secured
 from tests.agent.secure.replacing import MANAGEMENT, NEW, NEWER, ReplacingTestCase
+from tests.providers.vault.mock_vault import MockVault
+from tests.providers.vault.vault_case import settings as vault_settings
+from txconsul.connect.ca.agents_authority import chain_problem, fingerprint, ordinary_chain, server_name
+from txconsul.connect.ca.certificate_parsing import read_certificate
 from txconsul.leader.secure.replacement import phases
 from txconsul.records.acl.builtin_policies import ANONYMOUS
-from txconsul.records.secure.cluster import StoredReplacement
+from txconsul.records.secure.cluster import REPLICATION_POLICY_ID, StoredReplacement
 from txconsul.records.secure.replacement import FETCHING
 
 TWO = ("dc1", "dc2")
@@ -137,6 +142,37 @@ class ReplacementTests(ReplacingTestCase):
         self.assertReplaced(known)
         self.wait(lambda: not self.status()["Late"])
 
+    def test_oldCopiesOfRoot(self):
+        """The agents' chains are valid under the old root until the next rotation."""
+        self.begin()
+        old = {fingerprint(self.state().cluster.authority.roots[0])}
+
+        def is_valid():
+            own = secured(self.agent).credentials
+            chain = [*map(read_certificate, ordinary_chain(own.certificate, own.authority))]
+            root = read_certificate(own.authority.links[0])
+            return not chain_problem([*chain, root], old, server_name("dc1", own.domain), self.agent.date)
+
+        self.replace()
+        self.assertTrue(is_valid())
+        self.put("operator/authority/rotate?distrust")
+        self.cluster.advance(2)
+        self.assertFalse(is_valid())
+
+    def test_dnsBetweenDatacenters(self):
+        """An agent's DNS token reads the other datacenter at all times, also when the former global token expires."""
+        self.begin(datacenters=TWO)
+        self.request_replacement()
+        for _ in range(50):
+            for name, other in (TWO, reversed(TWO)):
+                server = self.leader(name)
+                nodes = self.ask(
+                    server, "GET", f"/v1/catalog/nodes?dc={other}", token=secured(server).credentials.dns_token
+                )
+                self.assertEqual((nodes.status, nodes.body.count(b'"Node":')), (200, 1), nodes.body)
+            self.cluster.advance(0.5)
+        self.assertNotIn(self.state().cluster.replacement.former_dns_token, self.secrets())
+
     def test_history(self):
         """The history has the new management token with the caller as its author, and no token of an agent."""
         self.begin()
@@ -156,6 +192,79 @@ class ReplacementTests(ReplacingTestCase):
         token = self.ask(self.agent, "GET", "/v1/acl/token/self", token=self.state().cluster.replication_token).json()
         self.put(f"acl/token/{token['AccessorID']}", token | {"Policies": token["Policies"] + READER["Policies"]})
         self.assertRegex("; ".join(self.status()["Losses"]), "prepared query db.*added to the replication token")
+
+
+@slow
+class OtherFeaturesTests(ReplacingTestCase):
+    """Features with secrets or connections of their own go on."""
+
+    def copying(self, *, has_token=False):
+        """Start two datacenters, of which the second copies keys from the first."""
+        self.begin(datacenters=TWO)
+        far = self.leader("dc2")
+        far.kill()
+        row = {"prefix": "shared/", "source_datacenter": "dc1"}
+        far.configuration["kv_replication"] = [row | {"token": self.token} if has_token else row]
+        far.start()
+        self.cluster.advance(5)
+
+    def test_keyReplication(self):
+        """C{kv_replication} goes on with the new replication token, and deletes no key meanwhile."""
+        self.copying()
+        policy = self.get(self.agent, f"/v1/acl/policy/{REPLICATION_POLICY_ID}")
+        rules = policy["Rules"] + 'key_prefix "shared/" { policy = "read" }'
+        self.put(f"acl/policy/{REPLICATION_POLICY_ID}", policy | {"Rules": rules})
+
+        def copied(key):
+            self.put(f"kv/{key}", b"x")
+            self.wait(lambda: self.ask(self.agent, "GET", f"/v1/kv/{key}?dc=dc2").status == 200, 60)
+            return self.get(self.agent, f"/v1/kv/{key}?dc=dc2")
+
+        before = copied("shared/before")
+        self.replace()
+        copied("shared/after")
+        self.assertEqual(self.get(self.agent, "/v1/kv/shared/before?dc=dc2"), before)
+
+    def test_keyReplicationWithWriter(self):
+        """The status names a C{kv_replication} whose own token would be ended."""
+        self.copying(has_token=True)
+        self.assertRegex(self.status("dc2")["Losses"][0], 'kv_replication of "shared/" from dc1')
+
+    def test_peering(self):
+        """A peering goes on, also over a new connection."""
+        self.begin(datacenters=TWO, configuration={"ports": {"grpc_tls": 8503}})
+        token = self.ask(self.agent, "POST", "/v1/peering/token", {"PeerName": "two"}).json()["PeeringToken"]
+        far = self.leader("dc2")
+        self.ask(far, "POST", "/v1/peering/establish", {"PeerName": "one", "PeeringToken": token})
+        self.replace()
+        far.kill()
+        far.start()
+        services = [{"Name": "web", "Consumers": [{"Peer": "two"}]}]
+        self.put("config", {"Kind": "exported-services", "Name": "default", "Services": services})
+        self.put("agent/service/register", {"Name": "web", "Port": 80})
+        self.cluster.advance(5)
+        self.wait(lambda: b'"web"' in self.ask(far, "GET", "/v1/health/service/web?peer=one").body)
+
+    def test_vault(self):
+        """Vault goes on as the mesh's CA, with the same root."""
+        self.begin(1, 1)
+        MockVault(self.cluster.wire.host("vault", "10.9.0.1"), lambda: self.agent.date)
+        self.put("connect/ca/configuration", vault_settings())
+        root = self.get(self.agent, "/v1/connect/ca/roots")["ActiveRootID"]
+        self.replace()
+        self.get(self.agent, "/v1/agent/connect/ca/leaf/web")
+        self.assertEqual(self.get(self.agent, "/v1/connect/ca/roots")["ActiveRootID"], root)
+
+    def test_scheduledSnapshots(self):
+        """Scheduled snapshots go on."""
+        path = Path(self.mktemp()).absolute()
+        path.mkdir()
+        schedule = {"snapshot": {"interval": "60s"}, "local_storage": {"path": str(path)}}
+        self.begin(configuration={"snapshot_agent": schedule})
+        self.replace()
+        before = set(path.iterdir())
+        self.cluster.advance(65)
+        self.assertTrue(set(path.iterdir()) - before)
 
 
 @slow

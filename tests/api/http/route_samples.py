@@ -351,6 +351,8 @@ SAMPLES = [
     Sample("DELETE", "operator/agent/none", status=400),
     Sample("GET", "operator/authority", status=400),
     Sample("PUT", "operator/authority/rotate", status=400),
+    Sample("GET", "operator/secrets", status=400),
+    Sample("PUT", "operator/secrets", {}, 400),
     Sample("DELETE", "invitation/none", status=400),
     Sample("PUT", "txconsul/datacenter/confirm-primary?dry-run&source=none", status=500),
     Sample("PUT", "snapshot", "not an archive", 500),

@@ -42,6 +42,8 @@ SECURED_SAMPLES = [
     *(Sample("PUT", target) for target in ("operator/keyring/rotation", "operator/authority/rotate")),
     *(Sample("GET", target) for target in _SECURED_READS),
     Sample("DELETE", "operator/agent/client1"),
+    Sample("GET", "operator/secrets"),
+    Sample("PUT", "operator/secrets", {"SecretID": "aaaaaaaa-1111-4111-8111-111111111111"}),  # it ends the token
 ]
 
 

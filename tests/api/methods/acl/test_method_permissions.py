@@ -52,11 +52,13 @@ ALWAYS = {
     "agent:write:a": "Agent.Join Agent.Leave Agent.Token Agent.Reload",
     "acl:read": """
         ACL.Explain ACL.TokenUse ACL.ServerTokenUse ACL.TokenList ACL.TemplatedPolicyPreview ACL.RoleList
-        ACL.AuthMethodList ACL.BindingRuleRead Operator.ListAgents Operator.AuthorityStatus Invitation.List""",
+        ACL.AuthMethodList ACL.BindingRuleRead Operator.ListAgents Operator.AuthorityStatus Invitation.List
+        Operator.SecretReplacement""",
     "acl:write": """
         ACL.TokenSet ACL.TokenClone ACL.TokenDelete ACL.PolicySet ACL.PolicyDelete ACL.RoleSet ACL.AuthMethodSet
         ACL.BindingRuleSet Tombstone.Reap SystemMetadata.Apply Snapshot.Save Snapshot.Restore Operator.RemoveAgent
-        Operator.RotateAuthority Operator.ForgetDatacenter Invitation.Create Invitation.Delete""",
+        Operator.RotateAuthority Operator.ForgetDatacenter Invitation.Create Invitation.Delete
+        Operator.ReplaceSecrets""",
     "operator:read": """
         Agent.Host Agent.Profile Agent.RPCMethods FederationState.Get FederationState.List Internal.CatalogOverview
         Operator.RaftGetConfiguration Operator.ServerHealth Operator.AutopilotState Operator.UsageHere

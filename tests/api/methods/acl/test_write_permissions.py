@@ -61,7 +61,7 @@ NOT_SAMPLED = {
         *("Operator.ChangeGossipKeys", "Operator.RotateGossipKeys"),
     ),
     "they change agents and their authority, with acl:write; see tests/agent/secure": (
-        *("Operator.RemoveAgent", "Operator.RotateAuthority"),
+        *("Operator.RemoveAgent", "Operator.ReplaceSecrets", "Operator.RotateAuthority"),
     ),
     "they change only the mesh's roots and keys, with operator:write; see test_lockout": (
         *("ConnectCA.ReplaceKey", "ConnectCA.Distrust"),
