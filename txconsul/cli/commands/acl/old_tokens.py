@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
+from datetime import datetime
 from typing import Any, NamedTuple
 from uuid import UUID, uuid5
 
@@ -77,9 +78,9 @@ def replace(call: Call) -> int:
     client, as_json = call.client(), call.wants_json()
     status = client.call("GET", SECRETS_PATH, error_prefix="Error reading the last replacement of secrets").fields()
     primary = status if status["Datacenter"] == status["PrimaryDatacenter"] else _read_primary(client, status)
-    if reason := _why_unknown(status, primary):
-        raise Failed(f"Nothing was changed. {reason}")
     tokens = TOKEN.list_all(client)
+    if reason := _why_unknown(status, primary, tokens):
+        raise Failed(f"Nothing was changed. {reason}")
     present = {token["AccessorID"]: token for token in tokens if token["CreateIndex"] > status["Index"]}
     old = with_last_use_if_possible(call, old_tokens(tokens, status))
     pairs = [_with_successor(client, token, present, status["Number"]) for token in old]
@@ -98,16 +99,22 @@ def _read_primary(client: APIClient, status: Status) -> Status:
     return client.call("GET", SECRETS_PATH, {"dc": name}, error_prefix=f"Error asking the primary {name}").fields()
 
 
-def _why_unknown(status: Status, primary: Status) -> str:
+def _why_unknown(status: Status, primary: Status, tokens: list[Item]) -> str:
     """Return why a datacenter cannot tell which of its tokens are old, and what to do; empty if it can."""
     name = status["Datacenter"]
     if not primary["Number"]:
         return 'Run "txconsul operator replace-secrets" first.'
     if status["Phase"] or status["Number"] != primary["Number"]:
         return f'{name} has not finished "txconsul operator replace-secrets". "txconsul doctor" shows why.'
-    if not primary["Index"]:
-        return 'A restore has hidden which tokens are old. Run "txconsul operator replace-secrets" again.'
+    if not primary["Index"] or (not status["Index"] and _has_earlier_local_token(tokens, primary["StartTime"])):
+        return f'Since a restore, {name} cannot tell which tokens are old. Repeat "txconsul operator replace-secrets".'
     return ""
+
+
+def _has_earlier_local_token(tokens: list[Item], time: str) -> bool:
+    """Return whether a local token was created before a time. A datacenter that has joined later has none."""
+    limit = datetime.fromisoformat(time)
+    return any(token["Local"] and datetime.fromisoformat(token["CreateTime"]) < limit for token in tokens)
 
 
 def _with_successor(client: APIClient, old: Item, present: Mapping[str, Item], number: int) -> _Pair:
@@ -182,10 +189,10 @@ def _remaining(client: APIClient, status: Status, primary: Status, *, has_delete
     for name in (primary["Datacenter"], *(primary["OtherDatacenters"] or ())):
         try:
             if name != status["Datacenter"]:
-                other = read_status(client, name)
-                if reason := _why_unknown(other, primary):
+                other, tokens = read_status(client, name), TOKEN.list_all(client, dc=name)
+                if reason := _why_unknown(other, primary, tokens):
                     yield reason
-                elif count := len(old_tokens(TOKEN.list_all(client, dc=name), other)):
+                elif count := len(old_tokens(tokens, other)):
                     yield f"{name} still has old tokens: {count}. Run this command with -datacenter={name}."
             if has_deleted and name != primary["Datacenter"] and _keeps_copies(client, name, primary["Datacenter"]):
                 yield f'{name} still has copies of deleted tokens. "txconsul doctor" there shows why.'

@@ -13,9 +13,8 @@ from txconsul.errors import is_unknown_method
 from txconsul.records.secure.replacement import REPLACEMENT_RELEASE
 from txconsul.serf.server_members import release_of
 
-_OWN_TOKEN = "your token, and the services, proxies and programs that were set up with it"
+_USERS = "all that uses these tokens: services, proxies, Vault's secrets engine, scripts that save snapshots"
 _ALWAYS = (
-    "programs that use one of these tokens, such as Vault's secrets engine for Consul, or a job that saves snapshots",
     "logins that give acl:write, until you write their auth method again",
     "all invitations",
     "recovery tokens of set-agent-token, and a replication token that was set by hand in a secondary datacenter",
@@ -46,17 +45,13 @@ def preview(call: Call, client: APIClient) -> tuple[Status, list[str]]:
                 call.print_error(f"Warning: {name} deletes its tokens with acl:write when it responds again: {error}")
     if obstacles := [line for status in statuses for line in status["Obstacles"] or ()] + obstacles:
         raise _refusal(obstacles)
-    return primary, [_OWN_TOKEN, *(line for status in statuses for line in _losses(status)), *_ALWAYS]
+    tokens = [f"the token {one} of {status['Datacenter']}" for status in statuses for one in status["Writers"] or ()]
+    others = [f"in {status['Datacenter']}, {one}" for status in statuses for one in status["Losses"] or ()]
+    return primary, ["your token", *tokens, _USERS, *others, *_ALWAYS]
 
 
 def _refusal(reasons: list[str]) -> Failed:
     return Failed(listed("Nothing was changed, because:", dict.fromkeys(reasons)))
-
-
-def _losses(status: Status) -> Iterator[str]:
-    name = status["Datacenter"]
-    yield from (f"the token {token} of {name}" for token in status["Writers"] or ())
-    yield from (f"in {name}, {loss}" for loss in status["Losses"] or ())
 
 
 def _upgrades(client: APIClient, error: ApiError) -> Iterator[str]:
