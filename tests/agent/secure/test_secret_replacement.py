@@ -2,6 +2,9 @@
 
 import json
 from pathlib import Path
+from unittest.mock import patch
+
+from twisted.internet.defer import fail
 
 from tests import slow
 from tests.agent.secure.operated import secured
@@ -10,7 +13,8 @@ from tests.providers.vault.mock_vault import MockVault
 from tests.providers.vault.vault_case import settings as vault_settings
 from txconsul.connect.ca.agents_authority import chain_problem, fingerprint, ordinary_chain, server_name
 from txconsul.connect.ca.certificate_parsing import read_certificate
-from txconsul.leader.secure.replacement import phases
+from txconsul.errors import Unavailable
+from txconsul.leader.secure.replacement import beginning, phases
 from txconsul.records.acl.builtin_policies import ANONYMOUS
 from txconsul.records.secure.cluster import REPLICATION_POLICY_ID, StoredReplacement
 from txconsul.records.secure.replacement import FETCHING
@@ -128,6 +132,35 @@ class ReplacementTests(ReplacingTestCase):
         self.token = NEW
         self.assertNotIn(made.json()["SecretID"], self.secrets())
         self.assertTrue(self.status()["WasContested"])
+
+    def test_failureAfterSuccessor(self):
+        """After a failed step, the leader goes on, and stores no replication token without the number."""
+        self.begin()
+        former, body = self.state().cluster.replication_token, json.dumps({"SecretID": NEW}).encode()
+        with patch.object(beginning, "delete_writers", lambda writer, spared: fail(Unavailable())):
+            self.agent.request("PUT", "/v1/operator/secrets", body, {"X-Consul-Token": self.token})
+            self.cluster.advance(1)
+        self.assertEqual((self.works(self.agent, NEW), self.state().cluster.replication_token), (True, former))
+        self.cluster.until(lambda: self.state().cluster.replication_token != former)
+        self.assertTrue(self.state().cluster.replacement.number)
+
+    def test_replicationTokenWithoutWrite(self):
+        """The replication token is deleted although its policy has lost C{acl:write}."""
+        self.begin()
+        policy = self.get(self.agent, f"/v1/acl/policy/{REPLICATION_POLICY_ID}")
+        self.put(f"acl/policy/{REPLICATION_POLICY_ID}", policy | {"Rules": 'operator = "write"'})
+        former = self.state().cluster.replication_token
+        self.request_replacement()
+        self.assertNotIn(former, self.secrets())
+
+    def test_presenceWithFormerToken(self):
+        """An agent's report of its presence counts while it still has its former token."""
+        self.begin()
+        former = self.state().agent("server1").token_accessor
+        self.request_replacement()
+        self.cluster.until(lambda: self.state().cluster.replacement.phase == FETCHING)
+        takeover = self.agent.agent.server.context.secure.takeover
+        self.successResultOf(takeover.report("server1", former, False))
 
     def test_lateAgent(self):
         """The status names an agent that is off, until it has fetched its secrets after two replacements."""
@@ -272,15 +305,31 @@ class SecondaryTests(ReplacingTestCase):
     """How a secondary datacenter follows."""
 
     def test_ownReplicationToken(self):
-        """Its server drops a replication token that was set by hand, and gets the new management token."""
+        """A secondary's server drops a replication token that was set by hand, and gets the new management token."""
         self.begin(datacenters=TWO)
         own, far = self.put("acl/token", {"Policies": [{"Name": "txconsul-replication"}]}), self.leader("dc2")
         self.put("agent/token/replication", {"Token": own["SecretID"]}, far)
         self.replace()
         self.wait(lambda: self.manages(far), 5)
 
+    def test_writesInFlight(self):
+        """Each token that a leaked one creates there until its end is older than the replacement."""
+        self.begin(datacenters=TWO)
+        far, headers, indexes = self.leader("dc2"), {"X-Consul-Token": self.token}, []
+        far.disk.sync_seconds = lambda: 0.01
+
+        def create(response=None):
+            if response is None or response.status == 200:
+                indexes.append(response.json()["CreateIndex"] if response else 0)
+                body = json.dumps(MANAGEMENT | {"Local": True}).encode()
+                far.request("PUT", "/v1/acl/token", body, headers).addCallback(create)
+
+        create()
+        self.replace()
+        self.assertTrue(0 < max(indexes) <= self.state("dc2").cluster.replacement.index)
+
     def test_droppedNumber(self):
-        """It replaces nothing if it has the replication token, and a leader of 0.17.0 has dropped the number."""
+        """A secondary with the new replication token replaces nothing if a leader of 0.17.0 has dropped the number."""
         self.begin(datacenters=TWO)
         self.replace()
         far = self.leader("dc2")

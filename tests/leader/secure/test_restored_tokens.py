@@ -24,6 +24,7 @@ from txconsul.records.acl.builtin_policies import ANONYMOUS, MANAGEMENT
 from txconsul.records.acl.objects import ACLLink, ACLPolicy, ACLRole, ACLTemplatedPolicy, ACLToken
 from txconsul.records.operator.autopilot import SystemMetadataEntry
 from txconsul.records.raft.log import NO_TIME
+from txconsul.records.secure.cluster import StoredReplacement
 from txconsul.state.acl.deletion_notes import note_key
 from txconsul.state.acl.hashes import token_hash
 from txconsul.state.db.uuid_keys import digits
@@ -234,6 +235,13 @@ class KeptWriterTests(ChoiceTestCase):
         self.delete_last_manager()
         self.run_with(token("a", "", roles=links(self.new_role(MANAGEMENT).id)))
         self.assertEqual(self.choose().notices, [notice(LEFT_OUT, "both"), notice(KEPT, "a")])
+
+    def test_olderThanReplacement(self):
+        """The servers refuse a writer from before a replacement of all secrets, so the present one stays beside it."""
+        self.save(self.run_with(token("both", create_index=10)))
+        self.run_with(token("new", create_index=20))
+        replacement = StoredReplacement(index=25, management_accessor=id_of("new"))
+        self.assertEqual(self.choose(replacement=replacement).notices, [notice(KEPT, "new")])
 
     def test_lastInOtherDatacenter(self):
         """A writer of another datacenter does not count as the last one."""

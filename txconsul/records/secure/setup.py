@@ -40,7 +40,7 @@ class SetupRequest(RecordWithSecrets, frozen=True):
     @ivar role: the role that the agent asks for, such as client or server.
     @ivar datacenter: the agent's datacenter; empty means the datacenter in the invitation.
     @ivar secret: the secret of the invitation.
-    @ivar token: the secret of the node's token, for C{RENEW}.
+    @ivar token: the secret of the node's token, for C{RENEW}. Only servers up to 0.17.0 need it.
     @ivar public_key: for C{RELAY}: the agent's public key as PEM, which the TLS handshake has proven. C{source} is the
         agent's IP address.
     @ivar authority: the certificate authority of a new datacenter.

@@ -77,6 +77,7 @@ def replacement_status(writer: SecureWriter, find_member: FindMember, caller: st
     own_writers = [token for token in writers if token.local or not server.primary]
     others = (one for one in own_writers if one.accessor_id != caller and one.secret_id != cluster.replication_token)
     expiring = server.store.acl_tokens.with_secret(replacement.former_dns_token)[1]
+    exempt = ANONYMOUS, replacement.management_accessor, "" if expiring is None else expiring.accessor_id
     late = [
         LateAgent(name=name, reason=why) for why in (UNCONFIRMED, FAILED, ABSENT) for name in _first(agents.late[why])
     ]
@@ -87,7 +88,7 @@ def replacement_status(writer: SecureWriter, find_member: FindMember, caller: st
         number=replacement.number,
         start_time=pack_time(int(replacement.began * SECOND)) if replacement.began else NO_TIME,
         index=replacement.index,
-        exempt=tuple(filter(None, (ANONYMOUS, replacement.management_accessor, expiring and expiring.accessor_id))),
+        exempt=tuple(filter(None, exempt)),
         phase=replacement.phase,
         was_contested=replacement.was_contested,
         agents=len(writer.state.agents),
@@ -146,8 +147,8 @@ def _obstacles(writer: SecureWriter, agents: _Agents, own_writers: list[ACLToken
     for token in own_writers:
         if token.accessor_id == ANONYMOUS:
             yield f"the anonymous token {ANONYMOUS} has acl:write: take that from it"
-        elif name := agents.owners.get(token.accessor_id):
-            yield f"the token {token.accessor_id} of the agent {name} has acl:write: take that from it"
+        elif owner := agents.owners.get(token.accessor_id):
+            yield f"the token {token.accessor_id} of the agent {owner} has acl:write: take that from it"
 
 
 def _losses(writer: SecureWriter, writers: list[ACLToken]) -> Steps[list[str]]:
