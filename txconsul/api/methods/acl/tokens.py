@@ -396,8 +396,8 @@ def _refuse_token_of_agent(store: Store, token: ACLToken) -> None:
     for agent in secure_state(store).agents.values():
         if agent.token_accessor == token.accessor_id:
             raise InvalidRequest(
-                f"Delete operation not permitted on the own token of the agent {agent.name}: it writes its node and"
-                " renews its certificate with it. To shut that agent out and delete its tokens, run:"
+                f"Delete operation not permitted on the own token of the agent {agent.name}: it writes its node with"
+                " it. To shut that agent out and delete its tokens, run:"
                 f" {removal_command(agent.name, is_secured=True)}"
             )
 

@@ -31,7 +31,7 @@ _REFUSALS = (400, 403, 409)
 )
 def run(call: Call) -> int:
     """
-    Usage: txconsul operator replace-secrets [-delete-writers -output=FILE] [options]
+    Usage: txconsul operator replace-secrets [options]
 
       Replaces the management token, the tokens of agents and datacenters, and the
       agents' roots, in all datacenters of a secured cluster. It deletes all
@@ -42,6 +42,8 @@ def run(call: Call) -> int:
 
       The exit status is 1 if nothing was changed, and 2 if old secrets may still
       work where the command says so.
+
+          $ txconsul operator replace-secrets -delete-writers -output=new.token
     """
     if call.flags["timeout"] <= 0:
         raise Failed("-timeout must be positive")

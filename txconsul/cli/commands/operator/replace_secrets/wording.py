@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-RUN_AGAIN = "Run the command again, with the new token."
+RUN_AGAIN = "Run the command again, with the new token and another -output."
 #: The most names in one line.
 _NAMES_MAX = 20
 
