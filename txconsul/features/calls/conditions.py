@@ -28,6 +28,7 @@ from txconsul.features.calls.listing import CallEvidence, DestinationReview, Gap
 from txconsul.features.calls.routes import NameRoutes, RouteReason
 from txconsul.features.calls.verdicts import EITHER, RuleChange
 from txconsul.records.mesh.call_constants import DEPENDS, REPORT_SECONDS, SEEN_SECONDS, GapCode, RouteKind
+from txconsul.records.mesh.intentions import ANY
 
 
 class CallPeriod(NamedTuple):
@@ -52,7 +53,8 @@ class NameQuestion:
     The question whether anybody needs the intentions of one name.
 
     @ivar change: what a rehearsal does to them; None if the question is about all that a caller needs.
-    @ivar partners: the services with which the name shares a split or a failover.
+    @ivar partners: the services with which the name shares a split or a failover, each with the gateway that alone
+        uses that, or with the wildcard.
     @ivar reviews: of each of its L{places}.
     @ivar harms_peers: whether the change is stricter for a peer that can reach it.
     """
@@ -62,7 +64,7 @@ class NameQuestion:
     period: CallPeriod
     change: RuleChange | None
     routes: NameRoutes
-    partners: Mapping[str, RouteReason]
+    partners: Mapping[tuple[str, str], RouteReason]
     reviews: dict[str, DestinationReview]
     harms_peers: bool
 
@@ -74,7 +76,8 @@ class NameQuestion:
     def places(self) -> list[str]:
         """Return the services whose callers may need the name, beginning with itself."""
         targets = self.routes.targets if self.may_be_asked_for else set()
-        return [self.name, *sorted({*self.partners, *targets} - {self.name})]
+        partners = {service for service, _ in self.partners}
+        return [self.name, *sorted((partners | targets) - {self.name})]
 
     def defaults_at(self, place: str) -> set[bool]:
         """Return whether the agents of a service allow by default."""
@@ -184,7 +187,8 @@ def loss_of(question: NameQuestion, place: str, caller: CallerKey) -> CallerLoss
             return CallerLoss("", None)
         if effect := change.effect(caller.source, caller.peer, question.defaults_at(name)):
             return CallerLoss(effect, None)
-    if route := question.partners.get(place):  # an allow where its next call may arrive
+    route = question.partners.get((place, ANY)) or question.partners.get((place, caller.source.lower()))
+    if route:  # an allow where its next call may arrive
         defaults = EITHER if routes.crosses else question.defaults_at(name)
         if change is None or change.effect(caller.source, caller.peer, defaults):
             return CallerLoss(DEPENDS if change else "", route)
