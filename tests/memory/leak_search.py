@@ -15,6 +15,7 @@ from tests.memory.cycles import garbage_cycles
 from tests.memory.limits import LIMITS
 from tests.memory.scenarios import Scenario
 from txconsul.agent.memory.garbage_collector import release_failures
+from txconsul.agent.stored import callers
 from txconsul.features.calls import mesh_history, record
 from txconsul.leader.kv import tombstones
 
@@ -42,6 +43,7 @@ def running(scenario: Scenario) -> Iterator[Churn]:
         patch.object(tombstones, "TTL_SECONDS", 60.0),
         patch.object(record, "IDLE_RECORDS_MAX", 0),  # otherwise the names of ended jobs stay for 100 days
         patch.object(mesh_history, "DELETED_CHAINS_MAX", 0),
+        patch.object(callers, "CALLERS_MAX", 1),  # otherwise the stored items of ended callers stay for three days
     ):
         gc.freeze()
         churn = scenario.start()
