@@ -71,6 +71,19 @@ class VerdictTests(SynchronousTestCase):
         )
         self.assertEqual([rules.deciding("web", peer) for peer in ("east", "")], [("web", "db"), ()])
 
+    def test_unnamedCaller(self):
+        """The first deny may cut off a caller behind a mesh gateway that no intention can name, whomever it is for."""
+        entries = ({"Name": "db", "Sources": [{"Name": "web", "Action": action}]} for action in ("allow", "deny"))
+        before, after = (rules_of({"db": entry, "*": {}}) for entry in entries)
+        for source, peer, expected in (
+            ("spiffe://a.consul/gateway/mesh/dc/dc1", "", DEPENDS),
+            ("spiffe://b.consul/ns/team/dc/dc1/svc/shop", "east", DEPENDS),
+            ("spiffe://a.consul/ns/team/dc/dc1/svc/shop", "", ""),
+            ("shop", "east", ""),
+        ):
+            verdicts = (rules.verdict(source, peer, default_allows=True) for rules in (before, after))
+            self.assertEqual(effect_of(*verdicts), expected, source)
+
 
 @slow
 class ClusterTests(ObservingCase):

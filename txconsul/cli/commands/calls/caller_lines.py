@@ -10,6 +10,7 @@ from txconsul.records.mesh.call_constants import DENIED, RouteKind
 #: Callers that only may be cut off have at most so many lines, and a line has at most so many callers.
 UNCERTAIN_LINES_MAX, NAMES_MAX = 50, 20
 _REQUESTS_DECIDE = "Permissions or a JWT decide, and requests are not recorded"
+_GATEWAY_DECIDES = "Intentions cannot name it, so any deny also refuses it if it comes through a mesh gateway"
 _ROUTES: dict[str, str] = {
     RouteKind.SPLIT: "The split of {route} may send calls to {name}",
     RouteKind.FAILOVER: "The failover of {route} may send calls to {name}",
@@ -53,7 +54,8 @@ def _caller(found: ReadCalls, call: Item) -> CutOffCaller:
     source = found.source(call)
     seen = f"count {call['Count']}, last seen {found.last_seen(call)}"
     if "ArrivedAt" not in call:
-        return CutOffCaller(source, found.destination(call), seen, "" if call["Effect"] == DENIED else _REQUESTS_DECIDE)
+        doubt = _GATEWAY_DECIDES if call["Source"].startswith("spiffe://") else _REQUESTS_DECIDE
+        return CutOffCaller(source, found.destination(call), seen, "" if call["Effect"] == DENIED else doubt)
     name = call["Destination"]  # the call's datacenter is where it has arrived, and not that of this name
     route = call.get("Route", "a service that the token may not read")
     doubt = _ROUTES.get(call["RouteKind"], _OTHER_ROUTE).format(route=route, name=name)
