@@ -82,6 +82,21 @@ class ServersUpTests(_KeptTestCase):
         response = self.get()
         self.assertEqual((response.body, "age" in response.headers), (b"slow", False))
 
+    def test_silentFollower(self):
+        """A read shows a deletion that another server reports, while the cache still waits for a silent follower."""
+        self.begin(servers=3)
+        router = self.client.agent.routing.router
+        if router.reader(stale=True).name == self.cluster.leader().name:
+            router.failed(router.reader(stale=True))
+        self.keep(MODE)
+        silent = router.reader(stale=True)
+        self.cluster.part([silent.name], [name for name in self.cluster.agents if name != silent.name])
+        router.failed(silent)
+        self.change("DELETE", "kv/web/mode")
+        self.cluster.advance(0.2)
+        response = self.get()
+        self.assertEqual((response.status, "age" in response.headers), (404, False))
+
     def test_unasked(self):
         """No key is stored without C{?kept}, not even with C{?cached}."""
         self.begin()

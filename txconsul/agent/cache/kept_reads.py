@@ -116,7 +116,7 @@ class KeptReads:
         cached = entry.value  # None if the entry was removed meanwhile
         if isinstance(cached, ReadResponse) and _is_outdated(cached, current, compares_keys=is_kept):
             options = replace(request.options, min_query_index=entry.index, max_query_time=int(TRY_SECONDS * SECOND))
-            if current.index == cached.index and entry.is_current:  # no blocking query ends for such a change
+            if entry.is_current:  # its blocking query may wait at a silent server, and ends only for a new index
                 self._core.refetch(entry, self._clock.seconds())
             await maybeDeferred(self._read, method, entry.kind, replace(request, options=options), context)
         return current
