@@ -274,7 +274,7 @@ class _ReplicatedACLs[Item: acl.ACLPolicy | acl.ACLRole | acl.ACLToken]:
                 changes.append(self._delete_command(outdated))
             command_count = len(encode_command(*self._set_command(items))) // COMMAND_BYTES + 1
             changes += map(self._set_command, _batches(items, max(1, len(items) // command_count)))
-        return changes + await self._notes(gone)
+        return await self._notes(gone) + changes  # notes first: the next leader repeats only what is not deleted
 
     async def _notes(self, gone: Sequence[Item]) -> list[Change]:
         """Return the commands that note deleted tokens in a secured cluster. A restore after a promotion needs them."""
