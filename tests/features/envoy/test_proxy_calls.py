@@ -66,4 +66,4 @@ class ProxyTests(SynchronousTestCase):
         self.patch(call_logs, "logged_call", lambda *entry, **options: LoggedCall("web", True, 1))
         self.patch(call_logs, "linked_service", lambda entry, names: "db")
         self.calls.take(MESSAGES["LogCommon"]())
-        self.assertEqual(self.sender.add.call_args.args[1:], ("db", "web", True, 1))
+        self.assertEqual(self.sender.add.call_args.args[1:], ("token", "db", "web", True, 1))
