@@ -179,6 +179,17 @@ class RequestTests(MetricsTestCase):
             self.ask("GET", "catalog/services?cached", agent="client1")
         self.cluster["client1"].agent.budget.change(1000)
 
+    @changes("cache.kept-keys.*")
+    def test_keptKeys(self) -> None:
+        """A read with C{?kept} changes its metrics at a client agent that has a disk."""
+        client = self.cluster["client1"]
+        client.kill()
+        client.cache_disk = CacheDisk()
+        client.start()
+        self.cluster.advance(1)
+        self.ask("PUT", "kv/colour", b"blue")
+        self.ask("GET", "kv/colour?kept", agent="client1")
+
     @changes("cache.stored.age cache.stored.bytes cache.stored.in_use cache.stored.items cache.stored.written_bytes")
     def test_storedData(self) -> None:
         """
