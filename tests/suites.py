@@ -5,7 +5,7 @@ The tests in suites for trial: C{trial -j3 tests.suites.basic}. These suites nee
   - C{planted} has those with L{tests.planted_error}.
   - C{basic} has all others.
   - C{vectors} has the basic tests of the modules that read L{tests.vectors}, which a plain clone lacks.
-  - C{agents} has the basic tests with whole agents, for L{tests.tiny_thresholds}.
+  - C{agents} has the basic and slow tests with whole agents, for L{tests.tiny_thresholds}.
   - C{changed} has the rules for the whole project, and the basic tests of the packages that have changed.
 
 Of the folders L{OWN_STAGES}, C{long} has the tests with L{tests.long_search}. A suite with a folder's name has its
@@ -126,7 +126,7 @@ def __getattr__(name: str) -> TestSuite:
     if name == "agents":
         small = (modules_in(Path("tests", folder)) for folder in SMALL_DATA)
         modules = modules_importing("MemoryCluster").difference(*small)
-        tests = _tests(_load(modules, "basic"))
+        tests = _tests(_load(modules, "basic", "slow"))
         return DestructiveTestSuite([test for test in tests if isinstance(test, ErrorHolder) or uses_cluster(test)])
     if name == "changed":
         rules = {Path("tests/test_layers.py"), *modules_in(Path("tests/rules"))}

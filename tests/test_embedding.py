@@ -156,6 +156,7 @@ class RunningTests(TestCase):
         self.addCleanup(agent.stopService)
         return agent
 
+    @slow
     async def test_secured(self) -> None:
         """
         A secured server keeps its secret files private, and issues an invitation with which a client agent starts. A
@@ -267,6 +268,7 @@ class RunningTests(TestCase):
         await gatherResults([client.stopService(), server.stopService(), *(connection.ended for connection in idle)])
         self.assertLessEqual(set(threading.enumerate()), threads)
 
+    @slow
     async def test_restart(self) -> None:
         """
         An agent with the example's SQLite backend can be stopped and started again, and still has its keys. Starting it

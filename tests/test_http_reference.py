@@ -18,6 +18,7 @@ from txconsul.api.http.kv.extensions import WRITE
 NOT_LISTED = {"token", "pretty", "datacenter", "seperator", "ns", "partition", "segment", "sg", "sameness-group"}
 
 
+@slow
 class ReferenceTests(SynchronousTestCase):
     """The document and its pages."""
 

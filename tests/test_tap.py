@@ -18,6 +18,7 @@ from twisted.python.usage import UsageError
 from twisted.scripts.twistd import ServerOptions
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.net.tls.issued import CA, certificate_pem
 from txconsul.agent.lifecycle import loopback_mark
 from txconsul.agent.listeners.http import ui_url
@@ -276,6 +277,7 @@ class LoopbackTests(SynchronousTestCase):
             self.add_files(name)
             self.assertEqual(self.start().rpc_bind.host, "0.0.0.0", name)
 
+    @slow
     def test_meantForCluster(self) -> None:
         """Each setting for a cluster removes the mark, so that later starts without it stay on the network."""
         file = Path(self.mktemp() + ".hcl")
@@ -308,6 +310,7 @@ class LoopbackTests(SynchronousTestCase):
         started = [self.start(f'--hcl=primary_datacenter = "{name}"') for name in ("dc1", "dc2")]
         self.assertEqual([one.is_loopback_only for one in started], [True, False])
 
+    @slow
     def test_unrelatedSettings(self) -> None:
         """A new or marked server stays on loopback with other settings, and afterwards."""
         file = Path(self.mktemp() + ".hcl")
@@ -317,6 +320,7 @@ class LoopbackTests(SynchronousTestCase):
             for arguments in ([argument], [], [argument], []):
                 self.assertEqual(self.start(*arguments).rpc_bind.host, "127.0.0.1", argument)
 
+    @slow
     def test_loopbackAddresses(self) -> None:
         """An address for other agents that is on loopback opens no port, in that start or the next."""
         for flag in ("--bind", "--advertise", "--advertise-wan", "--serf-lan-bind", "--serf-wan-bind"):
@@ -330,6 +334,7 @@ class LoopbackTests(SynchronousTestCase):
             one = self.start(f"{argument}={host}", "--client=0.0.0.0")
             self.assertEqual((one.rpc_bind.host, one.advertise_address, one.refuses_joins), (host, host, False))
 
+    @slow
     def test_anyListeners(self) -> None:
         """With any hosts for gRPC, HTTP and DNS, RPC and gossip are closed, and a listener has the advertised one."""
         random, hosts = Random(1), ("127.0.0.1", "0.0.0.0", "::", "10.0.0.1", "172.17.0.1", "192.0.2.1")

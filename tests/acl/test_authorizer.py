@@ -7,6 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.acl.strategies import NAMES, QUESTIONS, valid_rules
 from txconsul.acl import authorizer_cache
 from txconsul.acl.authorizer import PolicyAuthorizer, authorizer
@@ -145,6 +146,7 @@ class DecisionTests(SynchronousTestCase):
             self.assertEqual([decision.may("read", "key", key) for key in ("a", "secret/a")], [True, False], end)
             self.assertFalse(decision.may("read", "acl"), end)
 
+    @slow
     def test_likeEveryRuleLookedAt(self) -> None:
         """
         For random policies, the authorizer decides like a simple function that checks every rule. The answers of

@@ -6,6 +6,7 @@ import json
 from hypothesis import given
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.acl.strategies import rule_texts, valid_rules
 from txconsul.acl.ignored_restrictions import ignored_restrictions
 from txconsul.acl.rules import read_rules, read_stored
@@ -86,6 +87,7 @@ class RestrictionTests(SynchronousTestCase):
         for rules in (denial, {"service": [{"a": [{"Policy": "deny", "intentions": "deny"}]}]}):
             self.assertEqual(found(json.dumps(rules), default=True), [])
 
+    @slow
     def test_deepJSON(self) -> None:
         """
         Text after the first JSON object of a stored policy is reported even if the object is nested too deeply for

@@ -7,6 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.acl.strategies import rule_texts, valid_rules
 from txconsul.acl import rule_parser, rules
 from txconsul.acl.policy_merge import merge_policies
@@ -91,6 +92,7 @@ class ReadingTests(SynchronousTestCase):
         ):
             self.refused(text, error)
 
+    @slow
     def test_anyText(self) -> None:
         """Any text is a policy or refused."""
 

@@ -10,6 +10,7 @@ from threading import Thread
 from twisted.internet import reactor
 from twisted.trial.unittest import TestCase
 
+from tests import slow
 from tests.waiting import DEADLINE_SECONDS
 from txconsul.agent.cache.streaming import health_streams
 from txconsul.features.envoy.proxies import envoy_api
@@ -54,6 +55,7 @@ class FirstUseTests(TestCase):
             while (message := receiver.recv(10)) != b"last":
                 self.assertEqual(message, b"early")
 
+    @slow
     def test_streaming(self):
         """
         If importing the streaming code fails once, a blocking query serves that request, and a later request is

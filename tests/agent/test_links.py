@@ -97,6 +97,7 @@ class ClusterCase(Files):
         return {finding["Problem"]: finding["Cause"] for finding in findings}
 
 
+@slow
 class RouteTests(ClusterCase):
     """Which network gets which connection."""
 
@@ -211,6 +212,7 @@ class RouteTests(ClusterCase):
         self.assertEqual(cluster["client1"].ask("PUT", "/v1/kv/a").status, 200)
 
 
+@slow
 class ReportTests(ClusterCase):
     """What the agent says about its links."""
 

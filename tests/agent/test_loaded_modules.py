@@ -120,6 +120,7 @@ print(*sys.modules)
         unwanted = {"door.address_limits", "door.limit_exemptions", "agent.listeners.limit_entries"}
         self.assertEqual(loaded & {f"txconsul.{name}" for name in unwanted}, set())
 
+    @slow
     def test_endpoint_modules(self):
         """
         C{MODULES}, which servers load at their start, lists exactly the modules that endpoints and config entries

@@ -154,6 +154,7 @@ class AgentTests(SynchronousTestCase):
             self.assertEqual(self.transport.events(name), [(link, *LIFE) for link in (temporary, "rpc", "wan", "wan")])
 
 
+@slow
 class AutoConfigTests(DatacenterTestCase):
     def setUp(self):
         self.transport = Serving()

@@ -7,6 +7,7 @@ from typing import Any
 from twisted.internet import reactor
 from twisted.trial.unittest import TestCase
 
+from tests import slow
 from tests.agent.configuring import host_info
 from txconsul.assembly.startup import explain_error, host_node_id, open_stores
 from txconsul.configuration import agent_flags, load
@@ -41,6 +42,7 @@ class StoresTests(TestCase):
         wanted = "raft_logstore { disable_log_cache = true wal { segment_size_mb = 2 } }"
         self.assertEqual(await self.written(wanted), ([2 << 20], 0, RANDOM))
 
+    @slow
     async def test_eventsOfKeys(self) -> None:
         """
         The stored history of key/value events survives a restart, and begins empty if its file is damaged. A start

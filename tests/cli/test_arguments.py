@@ -5,6 +5,7 @@ import shlex
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.cli.invoking import FakeAgent, answer, invoke
 from txconsul.cli.arguments import ADDRESSES, PROGRAM_OPTIONS
 from txconsul.cli.command_table import COMMANDS
@@ -66,6 +67,7 @@ class AllCommandsTests(SynchronousTestCase):
             if name not in UNLIMITED and not name.startswith(TOLERANT):
                 self.assertRefused(" ".join([name, *words, "extra"]), "")
 
+    @slow
     def test_flagBehindWord(self):
         """
         Each command refuses a flag that follows a surplus word, and suggests a command line with the flag in front.
@@ -74,6 +76,7 @@ class AllCommandsTests(SynchronousTestCase):
             for flag in flags:
                 self.assertRefused(" ".join([name, *words, "extra", f"--{flag.name}=1"]), f"{name} --{flag.name}=")
 
+    @slow
     def test_false(self):
         """
         A boolean flag followed by a separate word such as C{false} or C{no} is refused, and the error suggests

@@ -126,6 +126,7 @@ class OtherDatacenterTests(SynchronousTestCase):
         self.assertEqual(("dc1" in text, "dc2" in text), (False, True))
 
 
+@slow
 class OneServerTests(SynchronousTestCase):
     def setUp(self):
         self.cluster = self.enterContext(MemoryCluster(configuration={"acl": ACL}))

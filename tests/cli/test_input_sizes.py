@@ -5,6 +5,7 @@ from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.cli.invoking import FakeAgent, answer, invoke
 from txconsul.cli.commands.kv import keys
 from txconsul.cli.dispatch import dispatch
@@ -49,6 +50,7 @@ class SizeTests(SynchronousTestCase):
         self.assertEqual(status, 1, line)
         self.assertRegex(err.getvalue().decode(), r"it has more than \d+ bytes", line)
 
+    @slow
     def test_file(self):
         """A file of 3 GB is refused with the bound."""
         self.patch(keys, "_VALUE_BYTES_MAX", 1000)

@@ -111,6 +111,7 @@ class InterruptingAgent:
         return self.jobs.exchange(request)
 
 
+@slow
 class InterruptionTests(SynchronousTestCase):
     def setUp(self):
         use_clock(self)

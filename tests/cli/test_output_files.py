@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 from twisted.trial.unittest import SkipTest, SynchronousTestCase
 
+from tests import slow
 from tests.cli.invoking import FakeAgent, answer, invoke
 from tests.cli.other_users import can_give_files_to
 from tests.cli.snapshot_files import archive_of, state_of
@@ -136,6 +137,7 @@ def identity(path):
     return [(status.st_ino, status.st_mode) for status in (os.lstat(path), os.stat(path))]
 
 
+@slow
 class TableTests(PlaceCase):
     def each_row(self):
         for row in ROWS.values():

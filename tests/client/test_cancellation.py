@@ -6,6 +6,7 @@ from tests import slow
 from tests.client.cancelling import CancellationTestCase
 
 
+@slow
 class RecipeTests(CancellationTestCase):
     """The recipes of the client."""
 

@@ -12,6 +12,7 @@ from txconsul.client import Client, Closed, Refused, Unreachable
 LOG = "txconsul.client"
 
 
+@slow
 class FailoverTests(ClientTestCase):
     """A program that knows two client agents."""
 

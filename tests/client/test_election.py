@@ -12,6 +12,7 @@ from txconsul.client import Lock, Unreachable
 LOG = "txconsul.client"
 
 
+@slow
 class ElectionTests(ClientTestCase):
     """Three servers, one program at each."""
 

@@ -95,6 +95,7 @@ class DisabledEventsTests(ClientTestCase):
             self.result(anext(self.client.kv.events("")))
 
 
+@slow
 class EventTests(ClientTestCase):
     """A program follows the events through a client agent, and another one writes."""
 

@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass, field
 
+from tests import slow
 from tests.client.simulated import ClientTestCase
 from txconsul.client import ClientError, InvalidValue, Refused, Unreachable
 
@@ -83,6 +84,7 @@ class KeyTests(ClientTestCase):
         self.assertEqual(list(self.program.network.streams), [])
 
 
+@slow
 class WatchTests(ClientTestCase):
     """A watched key."""
 

@@ -189,6 +189,7 @@ class LockTests(ClientTestCase):
         self.cluster.advance(1)
         self.lost(held, 1, "its key was deleted", lambda: self.result(self.other.client.kv.delete("jobs")))
 
+    @slow
     def test_cutLink(self) -> None:
         """Without contact to the servers, the body ends before anyone else can hold the lock."""
         held, waiting = self.compete(self.program, self.other)
@@ -204,6 +205,7 @@ class LockTests(ClientTestCase):
             self.cluster.until(lambda: self.holder() == "other", 60)
             self.cancel(waiting)
 
+    @slow
     def test_shortCut(self) -> None:
         """A holder keeps its lock through a network outage that is shorter than the session's TTL."""
         held = self.start(self.hold(self.program))

@@ -21,6 +21,7 @@ from txconsul.client.web.twisted import MeshAgent
 URL = b"http://db.service.consul/"
 
 
+@slow
 class MeshAgentTests(ProgramsTestCase):
     def setUp(self):
         super().setUp()

@@ -6,7 +6,7 @@ from random import Random
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests import seeds
+from tests import seeds, slow
 from txconsul.client.mesh.connection_requirements import Requirements
 from txconsul.client.mesh.instances import InstanceGroup
 from txconsul.client.mesh.request_matchers import JudgedRequest
@@ -28,6 +28,7 @@ def random_sources(random, *, with_permissions):
     return sources
 
 
+@slow
 class VerdictTests(SynchronousTestCase):
     def compare(self, policy):
         """Random intentions give each local caller the verdict of C{connect/authorize}."""

@@ -192,6 +192,7 @@ class SessionEndTests(HolderTestCase):
         self.check(self.agent.kill, 100)
 
 
+@slow
 class LongTTLTests(HolderTestCase):
     """A holder with a TTL above the longest lock delay loses contact, but its session does not end."""
 

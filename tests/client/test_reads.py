@@ -98,6 +98,7 @@ class OptionTests(ReadTestCase):
         self.result(hold())
         self.assertEqual(sent, {"consistent"})
 
+    @slow
     def test_wrong(self) -> None:
         """
         Reads raise L{ValueError} for an unknown consistency, and for a C{max_age} that is invalid or lacks C{stale}. A

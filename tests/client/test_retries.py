@@ -39,6 +39,7 @@ class OutageTestCase(ClientTestCase):
         return self.program.network.clock.getDelayedCalls()
 
 
+@slow
 class ReleaseTests(OutageTestCase):
     """Locks and semaphores."""
 

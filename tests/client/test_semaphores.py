@@ -58,6 +58,7 @@ class HolderTestCase(ClientTestCase):
 class SemaphoreTests(HolderTestCase):
     """One server."""
 
+    @slow
     def test_limit(self) -> None:
         """
         Of six contenders for a semaphore with two places, at most two hold it at a time. Their fencing tokens rise, and
@@ -276,6 +277,7 @@ class CancellationTests(CancellationTestCase):
         self.cancel_everywhere(scan, lambda: None)
 
 
+@slow
 class PermissionTests(HolderTestCase):
     """Through a client agent, in a cluster that denies by default. The token may write only below C{pool/}."""
 

@@ -185,6 +185,7 @@ class RegistrationTests(ClientTestCase):
 
         return self.start(serve())
 
+    @slow
     def test_lifetime(self) -> None:
         """
         A registered instance stays healthy while its block runs. When the block ends, the instance is removed at once,

@@ -15,6 +15,7 @@ import pydantic
 from pydantic import AliasPath, BaseModel, ConfigDict, Field, RootModel, SecretStr
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.client.settings_types import Cache, Colour, Database, Login, Model, Settings
 from txconsul.client import InvalidValue
 from txconsul.client.typed_values import WARNINGS_MAX, ConfigDecoder
@@ -174,6 +175,7 @@ class DataclassTests(DecoderTestCase):
             self.assertEqual(message[: len(start)], start, message)
             self.assertNotIn("s3cret", message)
 
+    @slow
     def test_anyKey(self) -> None:
         """
         Decoding odd key names and values gives either the settings or L{InvalidValue}, and never another exception.

@@ -5,6 +5,7 @@ from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.cli.invoking import invoke
 from tests.net.tls.issued import SERVER, key_pem
 from txconsul.assembly.startup_validation import load_and_validate
@@ -49,6 +50,7 @@ class SecretsTests(SynchronousTestCase):
         piece = max(secret.split(), key=len)[-24:-4].lower()
         self.assertEqual([text for text in texts if piece in text.lower()], [])
 
+    @slow
     def test_flags(self):
         """
         A secret that is given as a flag's value, as a flag or as an argument appears in no error or warning of the

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests import tries
+from tests import slow, tries
 from tests.api.methods.serving import Served, evaluated
 from tests.state.acl_commands import acl_commands, uuid
 from tests.state.driving import Driven, key_op
@@ -205,6 +205,7 @@ class AllowAll:
         """See L{TokenResolver}."""
 
 
+@slow
 class WaitingTests(SynchronousTestCase):
     """After any commands, a blocking query is answered when its answer changed, with a newer index."""
 

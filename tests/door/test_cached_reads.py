@@ -490,6 +490,7 @@ class BoundsTests(SynchronousTestCase):
                 pass
 
 
+@slow
 class SlicesTests(SynchronousTestCase):
     """Long reads."""
 

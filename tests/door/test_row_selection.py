@@ -7,6 +7,7 @@ from types import SimpleNamespace
 from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.api.methods.acl.permitted import EndpointTestCase, permitted
 from txconsul.api.methods.all_methods import METHODS
 from txconsul.basics.steps import finish
@@ -116,6 +117,7 @@ class StepTests(EndpointTestCase):
             self.assertEqual(bool([*long_reads.by_id(self.store.catalog.services_on("n")[1][1])]), count > 2)
 
 
+@slow
 class ManyNamesTests(SynchronousTestCase):
     """The permissions for many names at once, which their common prefix may decide."""
 

@@ -7,6 +7,7 @@ from msgspec.structs import replace
 from twisted.internet.defer import CancelledError
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from txconsul.gossip.pool import GossipPool
 from txconsul.net.memory import Conditions, Wire
 from txconsul.serf.messages import MemberStatus
@@ -15,6 +16,7 @@ from txconsul.swim.timing import LAN
 from txconsul.testing.clock import SimulatedClock
 
 
+@slow
 class GossipInMemoryTests(SynchronousTestCase):
     """Three nodes with the timing of a LAN."""
 

@@ -6,6 +6,7 @@ from typing import Any
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from txconsul.gossip import GossipPool, protocol
 from txconsul.net.memory import Wire
 from txconsul.serf.outputs import UserEventReceived
@@ -22,6 +23,7 @@ MEMBERS = [
 ]
 
 
+@slow
 class LargePoolTests(SynchronousTestCase):
     """Each step is a slice of its own. Only push/pull spreads the members."""
 

@@ -4,6 +4,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.counting import at_most_lines
 from txconsul.language.bexpr_grammar import DEPTH_MAX, And, BadExpression, Match, Not, Operator, Or, parse
 
@@ -114,6 +115,7 @@ class MistakeTests(SynchronousTestCase):
         for text in ("any a as b { b == 1 }", '"/a/b" == 1', "a is nil", "a.0 == 1"):
             self.mistake(text)
 
+    @slow
     def test_depth(self) -> None:
         """
         Too many parentheses, negations or selector parts are refused, while expressions within the limits are parsed.

@@ -9,6 +9,7 @@ from txconsul.raft.autopilot import promotions
 from txconsul.testing import MemoryCluster
 
 
+@slow
 class ConcurrentChangeTests(MemoryClusterTestCase):
     def setUp(self):
         self.start(seconds=2)

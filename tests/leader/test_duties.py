@@ -4,6 +4,7 @@ from msgspec.structs import replace
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.api.methods.serving import Served
 from tests.leader.secure.founded import server_member
 from txconsul.basics.steps import SLICE_SECONDS, Steps
@@ -101,6 +102,7 @@ class SessionTTLTests(SynchronousTestCase):
         self.served.clock.advance(100)
         self.assertEqual((self.lives(made), self.ttl.jobs[0].status(0).state), (False, "ok"))
 
+    @slow
     def test_manyRenewals(self) -> None:
         """The memory for a session does not grow with its renewals."""
         made = [self.create("10s") for _ in range(20)]

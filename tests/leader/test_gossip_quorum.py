@@ -67,6 +67,7 @@ class Leader:
 
 
 class HandOverTests(SynchronousTestCase):
+    @slow
     def test_alone(self):
         """A leader that reaches nobody hands over, also while it lists nearly all members as alive."""
         self.assertEqual([Leader(members).hands_over(1) for members in (2, 5, 300)], [True] * 3)

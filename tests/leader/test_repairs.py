@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from twisted.internet.defer import Deferred, succeed
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.api.methods.serving import Served
 from tests.leader.old_data import OLD_KEY_IDS, add_default_protocol, add_intentions, intention_id
 from tests.state.driving import Driven, rows
@@ -121,6 +122,7 @@ class IntentionTests(RepairsTestCase):
     def sources(self, destination: str) -> list[tuple[str, str]]:
         return [(one.source_name, one.action) for one in self.store.intentions.for_destination(destination)]
 
+    @slow
     def test_decisions(self) -> None:
         """
         For every pair of an allowing and a denying old-format intention, decisions follow the old rules after the

@@ -6,6 +6,7 @@ from msgspec.structs import replace
 from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.api.methods.serving import Served
 from tests.leader.restricting import restrict
 from txconsul.errors import NoPathToDatacenter
@@ -287,6 +288,7 @@ class ReplicatorTests(SynchronousTestCase):
             self.wait(0.06)
             self.same()
 
+    @slow
     def test_quickChanges(self) -> None:
         """
         Two hundred writes within two seconds cause fewer than twelve requests to the primary, and a further write is
@@ -341,6 +343,7 @@ class ReplicatorTests(SynchronousTestCase):
         self.assertEqual([*rows], ["dc1"])
 
 
+@slow
 class DatacenterTests(SynchronousTestCase):
     """Whole servers of two datacenters."""
 

@@ -264,6 +264,7 @@ class PauseTests(SourceTestCase):
         self.cluster.until(lambda: not self.has("config/service-defaults/web"), 60)
 
 
+@slow
 class RestoreTests(SourceTestCase):
     """The source stays the same cluster."""
 

@@ -5,7 +5,7 @@ from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests import ROOT
+from tests import ROOT, slow
 from tests.mutations.guards import scope
 from tests.mutations.guards.conditions import PROBE, Probed
 from tests.mutations.guards.results import Results, explained
@@ -90,6 +90,7 @@ class ConditionTests(SynchronousTestCase):
         self.assertEqual(Results(Path(self.mktemp())).alive(mutants), mutants)
 
 
+@slow
 class ListTests(SynchronousTestCase):
     """The declared code and the explained survivors."""
 

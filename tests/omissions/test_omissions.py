@@ -110,6 +110,7 @@ def jwts() -> Iterator[tuple[str, str]]:
         yield json.dumps(claims), intro_token("web", **PERMITTED | claims)
 
 
+@slow
 class SettingsTests(ConfigurationTestCase):
     def server(self, settings: dict[str, Any]) -> Any:
         """Return the validated configuration of a server, without the warnings about this machine's files."""

@@ -5,6 +5,7 @@ from itertools import product
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from txconsul.providers.identity_schema import IdentitySchema
 from txconsul.records.filter import filter_for
 
@@ -49,6 +50,7 @@ class MissingClaimTests(SynchronousTestCase):
         """A missing claim does not equal the empty text, as in Consul."""
         self.assertFalse(admits('value.a == ""'))
 
+    @slow
     def test_noLoginGains(self):
         """A selector admits no login that Consul refuses."""
         tests = [f'value.a {operator} "{text}"' for operator in ("matches", "not matches") for text in ("x", ".*")]

@@ -70,6 +70,7 @@ class ClusterCase(SynchronousTestCase):
         return response.text
 
 
+@slow
 class AuthorityTests(ClusterCase):
     """C{connect.ca_provider} and C{/v1/connect/ca/configuration}."""
 

@@ -7,7 +7,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests import seeds, tries
+from tests import seeds, slow, tries
 from tests.raft.cluster import TIMING, configuration, log_of, step_down
 from tests.raft.disk import ListLog
 from txconsul.errors import RequestRefused, Unavailable
@@ -314,6 +314,7 @@ class HostileTests(SynchronousTestCase):
         for _ in range(STEPS):
             witness.step(rng)
 
+    @slow
     @settings(max_examples=tries(5), suppress_health_check=list(HealthCheck))
     @given(st.randoms(use_true_random=False))
     def test_neverRaisesNorForgets(self, rng: Random) -> None:

@@ -6,7 +6,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests import tries
+from tests import slow, tries
 from tests.records.ordering import in_order
 from tests.records.strategies import records
 from tests.vectors import data, load
@@ -125,6 +125,7 @@ class VectorTests(SynchronousTestCase):
         self.assertGreaterEqual(self.check("snapshot_records_captured", SNAPSHOT_RECORDS), 3)
 
 
+@slow
 class RoundTripTests(SynchronousTestCase):
     """The leader applies its own record, the followers the decoded one, so both must be equal."""
 

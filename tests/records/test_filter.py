@@ -6,7 +6,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests import tries
+from tests import slow, tries
 from tests.counting import at_most_lines
 from tests.records.filter_rows import EMPTY, FULL, Row
 from txconsul.language.bexpr_grammar import MATCHES_MAX, BadExpression
@@ -242,6 +242,7 @@ class RefusalTests(Refusals):
         self.assertIn("exceeds the limit (32)", self.refusal(patterns + " or Name matches a"))
         self.assertIn("too large", self.refusal(" or ".join(['Name matches "a{900}"'] * 5)))
 
+    @slow
     def test_tooCostly(self) -> None:
         """
         A filter raises L{TooCostly} if its pattern needs too many states for the given rows, and can be used again

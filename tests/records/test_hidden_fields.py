@@ -5,6 +5,7 @@ from random import Random
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from txconsul.records.hidden_fields import credential_fields, hide, hide_change, may_have_credentials, with_credentials
 
 ROUTER = "service-router"
@@ -104,6 +105,7 @@ class ChangeTests(SynchronousTestCase):
         hidden = hide_change("auth-method", method, method)
         self.assertIsNone(with_credentials("auth-method", *hidden, {"Config": {"OIDCClientSecret": "<hidden>"}}))
 
+    @slow
     def test_no_credential_returns_to_a_wrong_place(self):
         random = Random(1)
         results = set()

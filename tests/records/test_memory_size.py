@@ -5,6 +5,7 @@ from random import Random
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from txconsul.records.catalog.nodes import CheckServiceNode, Node
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.codec import typed_msgpack
@@ -34,6 +35,7 @@ ROWS = {
 }
 
 
+@slow
 class EstimateTests(SynchronousTestCase):
     """Estimates are compared with what Python allocates."""
 

@@ -278,6 +278,7 @@ class CommonAdvice(Following):
         self.until_found(self.client, None)
 
 
+@slow
 class AdviceTests(CommonAdvice, FaultTestCase):
     """One test for each of L{FAULTS} and L{PLAIN_FAULTS}."""
 

@@ -11,6 +11,7 @@ from tests.remedies import follows
 from txconsul.remedies import certificates, mesh
 
 
+@slow
 @follows(mesh.replace_early_certificate)
 class EarlyCertificateTests(VaultCase):
     """The CA makes a certificate while the clocks are two hours ahead."""

@@ -4,6 +4,7 @@ import json
 import re
 import shlex
 
+from tests import slow
 from tests.agent.cluster.connected import Connected
 from tests.cli.invoking import FakeAgent, answer, invoke
 from tests.features.doctor.faults import SecuredFaultTestCase
@@ -13,6 +14,7 @@ from txconsul.remedies import tokens
 from txconsul.remedies.wording import manual
 
 
+@slow
 class ManagementTokenTests(Following, SecuredFaultTestCase):
     def begin(self, servers):
         """Start a cluster, and give the first server the real files that C{env} reads."""

@@ -6,6 +6,7 @@ from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.agent.cluster.connected import Connected
 from tests.agent.cluster.secured import ROOT
 from tests.agent.lifecycle.one_agent import OneAgentTestCase
@@ -91,6 +92,7 @@ class TableTests(SynchronousTestCase):
             self.assertLessEqual(len(" ".join(tokens.reload_warnings)), WARNING_BYTES_MAX)
 
 
+@slow
 class CommandTests(OneAgentTestCase):
     def acl(self, is_persistent=False, **tokens):
         tokens = {"initial_management": ROOT, "agent": ROOT, **tokens}

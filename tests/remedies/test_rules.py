@@ -10,6 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 import tests.remedies
 import txconsul.remedies
+from tests import slow
 from tests.remedies import FOLLOWED
 from tests.sources import PACKAGE, modules
 
@@ -61,6 +62,7 @@ def texts_in(path):
     return [str(node.value) for node in ast.walk(tree) if isinstance(node, ast.Constant) and node not in docstrings]
 
 
+@slow
 class RemedyTests(SynchronousTestCase):
     def test_followedOrListed(self):
         """Each remedy is followed by a test, or is listed as untested."""

@@ -6,6 +6,7 @@ from urllib.parse import quote
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.request_sizes.measuring import ROOT, RPC, Agents, Case
 from txconsul.api.rpc import large_requests
 from txconsul.api.rpc.config_entry_bodies import CHANGE
@@ -23,6 +24,7 @@ def registration(checks: int) -> dict:
     return {"Node": "many", "Address": "a", "Checks": [{"Name": f"c{number}"} for number in range(checks)]}
 
 
+@slow
 class HTTPTests(SynchronousTestCase):
     """Requests go to a client agent, so that they must be within the limits of RPC, too."""
 

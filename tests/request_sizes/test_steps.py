@@ -94,6 +94,7 @@ class StepTests(SynchronousTestCase):
             self.check(sample([case for case in self.cases if case.port == port and case.part != "connection"], number))
 
 
+@slow
 class OtherClientsTests(SynchronousTestCase):
     """Clients that are idle, or stop in the middle of a request, cause no work."""
 

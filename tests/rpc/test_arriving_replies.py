@@ -1,5 +1,6 @@
 """Many long replies on one connection do not all arrive at once."""
 
+from tests import slow
 from tests.rpc.wire import PEER, WireCase
 from txconsul.rpc import arriving_replies
 from txconsul.rpc.arriving_replies import ArrivingReplies
@@ -10,6 +11,7 @@ MIB = 1 << 20
 BODY = b"\xdb" + (2 * MIB).to_bytes(4) + bytes(2 * MIB)
 
 
+@slow
 class ArrivingTests(WireCase):
     def setUp(self):
         super().setUp()

@@ -4,9 +4,11 @@ from random import Random
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.rpc.fuzzing import Target
 
 
+@slow
 class FuzzingTests(SynchronousTestCase):
     """Errors in values, lengths and order."""
 

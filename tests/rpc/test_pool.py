@@ -4,6 +4,7 @@ from typing import Any
 
 from twisted.internet.defer import CancelledError, Deferred
 
+from tests import slow
 from tests.rpc.connections import disconnect
 from tests.rpc.wire import PEER, SERVER, WireCase
 from txconsul.errors import CallLost, CallTimedOut, RemoteError, ServerUnreachable
@@ -53,6 +54,7 @@ class PoolTests(WireCase):
         (connection,) = self.calling.active
         self.assertEqual(len(connection.multiplex.session.streams), IDLE_STREAMS_MAX)  # type: ignore[union-attr]
 
+    @slow
     def test_largeBodies(self) -> None:
         """Several bodies that are larger than a window are transmitted at the same time."""
         body = b"\xdb\x00\x20\x00\x00" + b"x" * (8 * INITIAL_WINDOW)

@@ -3,6 +3,7 @@
 from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.counting import LineCounter
 from tests.serf.large_pool import ADDRESS, LoneNode, entry, join_of
 from txconsul.agent.pools.tags import LANRules
@@ -104,6 +105,7 @@ class LargeStateTests(SynchronousTestCase):
         self.assertEqual([one.name for one in self.node.members if one.status is MemberStatus.LEAVING], left)
 
 
+@slow
 class StepTests(SynchronousTestCase):
     def test_noStepHasMuchOfTheWork(self):
         """

@@ -58,6 +58,7 @@ class SerfCase(SynchronousTestCase):
         return found
 
 
+@slow
 class MemberTests(SerfCase):
     """Members, and their changes of status."""
 
@@ -328,6 +329,7 @@ class MemberTests(SerfCase):
 class EventTests(SerfCase):
     """User events."""
 
+    @slow
     def test_heardOnce(self) -> None:
         """Each of 20 nodes gets each of five user events exactly once."""
         pool = self.pool(20)
@@ -392,6 +394,7 @@ class EventTests(SerfCase):
         self.assertLessEqual(len(node.queues[2]), 10)
 
 
+@slow
 class QueryTests(SerfCase):
     """Queries."""
 

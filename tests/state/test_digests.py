@@ -6,6 +6,7 @@ from io import BytesIO
 from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.state.every_kind import full, restored
 from txconsul.basics.steps import finish
 from txconsul.errors import Unavailable
@@ -35,6 +36,7 @@ class DigestTests(SynchronousTestCase):
     def differing(self, store):
         return [one.table for one in differences({"a": digests(full().store), "b": digests(store)})]
 
+    @slow
     def test_oneRow(self):
         """A difference in one row of any table is found, and only that table is named."""
         for position in range(len(full().store.tables.all())):

@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 from zope.interface.verify import verifyObject
 
-from tests import tries
+from tests import slow, tries
 from tests.records.strategies import records
 from tests.state.driving import Driven
 from tests.vectors import data, load
@@ -83,6 +83,7 @@ class MachineTests(SynchronousTestCase):
             with self.assertRaises(Corrupt):
                 StateMachine().apply(1, damaged, None)
 
+    @slow
     def test_encodingAndDecoding(self) -> None:
         """Every command is decoded to the same record, with or without the ignorable bit."""
         for type_ in COMMANDS:

@@ -4,6 +4,7 @@ from random import Random
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from txconsul.records.operator.autopilot import SystemMetadataEntry
 from txconsul.records.secure.cluster import AgentRecord, RemovedKey, SecureCluster, StoredInvitation
 from txconsul.state import secure
@@ -23,6 +24,7 @@ def agent(number, role="client"):
 
 
 class SecureStateTests(SynchronousTestCase):
+    @slow
     def test_followsChanges(self):
         """
         After each random write, removal or malformed row, the result of L{secure_state} equals one that is parsed anew

@@ -5,6 +5,7 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.storage.disk import FakeDisk, Stepped
 from txconsul.storage.disk_thread import Inline
 from txconsul.storage.memory import MemoryDisk, MemoryLogStore, MemorySnapshotStore, MemoryStableStore
@@ -14,6 +15,7 @@ from txconsul.storage.stable import StableStore
 from txconsul.testing.contracts import LogStoreContract, SnapshotStoreContract, StableStoreContract
 
 
+@slow
 class SegmentLogTests(LogStoreContract, SynchronousTestCase):
     """Segments on the real file system, with immediate work."""
 

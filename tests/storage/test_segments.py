@@ -50,6 +50,7 @@ def written(*batches: list[Entry], segment_bytes: int = 1 << 16) -> tuple[FakeDi
     return disk, ends
 
 
+@slow
 class OldSegmentTests(SynchronousTestCase):
     def test_writesDoNotWait(self) -> None:
         """Entries become durable while the deletion of old segments hangs."""
@@ -107,6 +108,7 @@ class ReadInThreadTests(SynchronousTestCase):
         self.assertRaises(DiskFailed, self.log_store.read_entries, 1, 5)
 
 
+@slow
 class GroupCommitTests(SynchronousTestCase):
     """While one batch is being written, new entries form the next one."""
 
@@ -341,6 +343,7 @@ class TornTailTests(SynchronousTestCase):
             self.assertEqual(contents(open_log(disk)), first)
             disk.names[NOTE] = note
 
+    @slow
     def test_flipInLastBatch(self) -> None:
         """Any flipped bit in the last batch truncates it."""
         first = entries(1, 3)
@@ -534,6 +537,7 @@ class DiskFullTests(SynchronousTestCase):
         self.assertEqual(len(segments(disk)), 2)
         self.assertEqual([entry.term for entry in contents(open_log(disk.after_crash(Random(1))))], [1, 2, 3])
 
+    @slow
     def test_partialWrites(self) -> None:
         """The next batch overwrites a partly written one."""
         batch = entries(4, 3, size=5)

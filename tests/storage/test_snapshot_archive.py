@@ -180,6 +180,7 @@ class BadArchiveTests(SynchronousTestCase):
         self.refused(tar([("meta.json", huge)]), "meta.json has 50000000 bytes")
         self.refused(gzip.compress(huge), "extra data after the last member")
 
+    @slow
     def test_cutAnywhere(self) -> None:
         """An incomplete archive is refused, wherever it ends."""
         data = archive()

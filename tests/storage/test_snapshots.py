@@ -8,6 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.storage.disk import Crashed, Direct, FakeDisk
 from tests.storage.refusal import refusal
 from txconsul.errors import Corrupt, DiskFailed, DiskFull
@@ -167,6 +168,7 @@ class SnapshotFaultTests(SynchronousTestCase):
         del disk.names[f"/snapshots/{meta.id}/SHA256SUMS"]
         self.assertEqual(new_store(disk).open(meta.id)[0], meta)
 
+    @slow
     def test_crashAtEveryOperation(self) -> None:
         """After a crash at any time, the newest complete snapshot, or a newer one, is valid."""
         number, crashed = 0, True

@@ -60,6 +60,7 @@ class CopyTests(SynchronousTestCase):
 class StableFaultTests(SynchronousTestCase):
     """Crashes, flipped bits, full and failed disks."""
 
+    @slow
     def test_crashAtEveryOperation(self) -> None:
         """After a crash at any time, the last stored vote, or the one that was being stored, is found."""
         for sector in (1, 64, 512):

@@ -112,6 +112,7 @@ class BoundTests(SynchronousTestCase):
         self.hear(write_message(User(payload=write(asked))))
         self.assertEqual(self.target.packets, packets + 1)
 
+    @slow
     def test_events(self) -> None:
         """The total size of stored events is limited; one that is too long for a packet is not forwarded."""
         for number in range(2000):
@@ -122,6 +123,7 @@ class BoundTests(SynchronousTestCase):
         self.hear(write_message(User(payload=write(UserEventMessage(l_time=600, name="big", payload=bytes(1 << 15))))))
         self.assertNotIn("big", str(self.core.state()))
 
+    @slow
     def test_queues(self) -> None:
         """
         During a flood of user events, their broadcast queue is cut to at most twice C{queue_min} without waiting for a

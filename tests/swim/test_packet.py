@@ -241,6 +241,7 @@ class HostileTests(SynchronousTestCase):
         data = b"\x09" + gomsgpack.encode(Compressed(algo=1, buf=b"x"))
         self.assertEqual(wrapping().open(data), ([], ["unknown compression algorithm 1"]))
 
+    @slow
     def test_mutated(self) -> None:
         """
         Opening packets with randomly changed bytes raises no exception other than L{BadGossip}, and none at all if

@@ -8,6 +8,7 @@ from txconsul.swim.messages import MemberState
 from txconsul.swim.outputs import LogLine, MemberChanged, Sent
 
 
+@slow
 class PoolTests(SynchronousTestCase):
     """On a small simulated network, in virtual time."""
 

@@ -10,6 +10,7 @@ from OpenSSL import crypto
 from twisted.internet.ssl import CertificateOptions
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.net.tls.issued import CA, STRANGER, certificate_pem
 from tests.sources import modules
 from txconsul.net.tls.contexts import SystemTrustRoot
@@ -75,6 +76,7 @@ class AuthoritiesTests(SynchronousTestCase):
         self.patch(authorities, "_DIRECTORY", str(directory))
         self.assertEqual(authorities.AuthorityPaths("none", [str(directory)]).other_certificates(), [added])
 
+    @slow
     def test_onePlace(self):
         """No other module asks a library for its own idea of the system's authorities."""
         defaults = re.compile(r"load_default_certs|create_default_context|default_verify|platformTrust|ForHTTPS\(\)")

@@ -13,6 +13,7 @@ from twisted.trial.reporter import TestResult
 from twisted.trial.unittest import SynchronousTestCase, TestCase
 from zope.interface import implementer
 
+from tests import slow
 from tests.agent.checks.peers import Redis
 from tests.agent.joining.address_page import Page
 from tests.extending_page import examples
@@ -36,6 +37,7 @@ def example(page: str) -> dict[str, Any]:
     return names
 
 
+@slow
 class DirectTests(contracts.TransportContract, TestCase):
     name = "direct"
 
@@ -43,14 +45,17 @@ class DirectTests(contracts.TransportContract, TestCase):
         return TRANSPORTS.get(self.name)
 
 
+@slow
 class TwistedTests(DirectTests):
     name, reactor = "twisted", reactor
 
 
+@slow
 class TLSTests(DirectTests):
     name, links = "tls", ("lan", "wan")
 
 
+@slow
 class HTTPProxyTests(DirectTests):
     name, links, options = "proxy", ("lan", "rpc", "wan"), {"url": "http://proxy:3128"}
     bad_options = ({}, {"url": "ftp://proxy:3128"})
@@ -59,6 +64,7 @@ class HTTPProxyTests(DirectTests):
         FakeProxy(self.wire)
 
 
+@slow
 class SOCKSProxyTests(HTTPProxyTests):
     options = {"url": "socks5://proxy:3128"}
 
@@ -178,6 +184,7 @@ class MistakeTests(SynchronousTestCase):
         type("Planted", (contract, SynchronousTestCase), {**attributes, **changes, test: run})(test).run(result)
         self.assertEqual((len(result.failures), result.errors), (1, []), test)
 
+    @slow
     def test_transports(self) -> None:
         """
         Each of five tests of the transport contract fails for a transport with the mistake that it is meant to find,
@@ -197,6 +204,7 @@ class MistakeTests(SynchronousTestCase):
         }.items():
             self.assert_fails(DirectTests, test, make_provider=lambda _, provider=provider: provider)
 
+    @slow
     def test_connections(self) -> None:
         """
         The transport contract fails for a connection whose C{getPeer}, C{loseConnection}, C{abortConnection} or flow

@@ -208,6 +208,7 @@ class OtherModelTests(SynchronousTestCase):
         self.assertIsNone(check([lost, op(5, 6, ("acquire", "s"), False), op(7, 8, ("read",), "t")], Lock()))
 
 
+@slow
 class SizeTests(SynchronousTestCase):
     """Long histories."""
 

@@ -8,7 +8,7 @@ from msgspec import structs
 from twisted.trial.unittest import SynchronousTestCase
 
 from simulation.reads.read_check import WITHOUT_INDEX, UndeclaredDependency, checked
-from tests import tries
+from tests import slow, tries
 from tests.api.methods.command_samples import IDS, INGRESS
 from tests.api.methods.following import Server
 from tests.api.methods.read_samples import requests
@@ -57,6 +57,7 @@ class ReadCheckTests(SynchronousTestCase):
         unchecked = {name for name, m in METHODS.items() if type(m) is Read and not hasattr(m.function, "is_checked")}
         self.assertEqual(unchecked, WITHOUT_INDEX)
 
+    @slow
     def test_unusualRequests(self):
         """The declarations also hold if any one field of a request has an unusual value."""
         unusual = {

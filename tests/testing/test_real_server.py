@@ -8,6 +8,7 @@ from twisted.internet.protocol import DatagramProtocol
 from twisted.names.client import Resolver
 from twisted.trial.unittest import TestCase
 
+from tests import slow
 from txconsul.agent.listeners import listeners
 from txconsul.configuration import ConfigurationError
 from txconsul.net.http_server import server as http_server
@@ -15,6 +16,7 @@ from txconsul.testing import TestServer
 from txconsul.testing.free_ports import FreePorts
 
 
+@slow
 class TestServerTests(TestCase):
     """In this process."""
 

@@ -85,6 +85,7 @@ class EndpointTransportTests(SimulatedHosts, SynchronousTestCase):
         self.transport.changes_bytes = False
         self.assertRaises(ValueError, self.network, max_connections="8")
 
+    @slow
     def test_timeLimitWithoutFraming(self):
         """
         With a transport that does not change the bytes, a connection attempt that hangs fails after 5 seconds on the

@@ -75,6 +75,7 @@ class SinglePortCase(SynchronousTestCase):
         self.assertEqual(self.cluster["dc2-server1"].ask("PUT", "/v1/agent/join/10.0.0.1?wan=1").status, 200)
 
 
+@slow
 class PortTests(SinglePortCase):
     def test_tags(self):
         """
@@ -159,6 +160,7 @@ class PortTests(SinglePortCase):
         self.assertEqual({type(connection.transport) for connection in connections}, {Encoded})
 
 
+@slow
 class SecuredPortTests(SinglePortCase):
     def dial(self, kind, port):
         """Return whether the first server keeps a TLS connection that shows its own certificate."""
@@ -192,6 +194,7 @@ class SecuredPortTests(SinglePortCase):
         self.assertEqual(self.are_open(self.connect(RPC)), [False])
 
 
+@slow
 class FederationTests(SinglePortCase):
     @slow
     def test_secured(self):

@@ -31,6 +31,7 @@ class Cloud:
         return succeed(["10.0.0.1"])
 
 
+@slow
 class StartTests(DatacenterTestCase):
     def test_configured(self) -> None:
         """
@@ -220,6 +221,7 @@ class StartTests(DatacenterTestCase):
         self.assertEqual(other.ask("PUT", f"/v1/agent/join/{self.client.address}").status, 200)
 
 
+@slow
 class FileTests(DatacenterTestCase):
     def setUp(self) -> None:
         self.create()

@@ -36,6 +36,7 @@ def csr(id: SpiffeID, *names: str) -> str:
     return signing.new_request(id, KEY, names, ())
 
 
+@slow
 class ServerTests(DatacenterTestCase):
     def start_call(self, host: str, body: bytes) -> Deferred[bytes]:
         """Call a server, without a certificate."""

@@ -2,6 +2,7 @@
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from txconsul.agent.tokens.proxy_tokens import PROXY_SOURCE
 from txconsul.api.methods.catalog.reads import health_service_nodes
 from txconsul.basics.sized_cache import CLIENT_BYTES, SERVER_BYTES, SERVER_BYTES_PER_INSTANCE
@@ -15,6 +16,7 @@ SMALL = 150_000
 ROOTS = "/v1/agent/connect/ca/roots"
 
 
+@slow
 class BudgetTests(SynchronousTestCase):
     """A server and a client agent, with ACLs."""
 

@@ -156,6 +156,7 @@ def _nobody(*_: object) -> Any:
     raise NoLeader()
 
 
+@slow
 class ClusterTests(SynchronousTestCase):
     """A client agent and three servers."""
 

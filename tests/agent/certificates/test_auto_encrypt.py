@@ -41,6 +41,7 @@ class Asker(Protocol):
         transport.abortConnection()
 
 
+@slow
 class AutoEncryptTests(Files):
     """One server, and a client without certificate files."""
 

@@ -8,6 +8,7 @@ from twisted.internet.protocol import Factory, Protocol
 from twisted.logger import capturedLogs, formatEvent
 from twisted.trial.unittest import SkipTest
 
+from tests import slow
 from tests.agent.certificates.issued import SERVER, Files
 from tests.agent.configuring import ConfigurationTestCase
 from tests.agent.secure.operated import OperatedTestCase
@@ -132,6 +133,7 @@ class ChangedLibraryTests(ConfigurationTestCase, Files):
         self.assertIn("cannot be set", str(self.assertRaises(TLSUnusable, InternalTLS, self.load(hcl=hcl))))
 
 
+@slow
 class AgentTests(OperatedTestCase, Files):
     """Whole agents."""
 

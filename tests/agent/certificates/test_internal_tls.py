@@ -216,6 +216,7 @@ class ClusterTests(Files):
         self.assertEqual({one["Tags"].get("use_tls") for one in tags if one["Tags"]["role"] == "consul"}, {"1"})
         cluster.stop()
 
+    @slow
     def test_datacenters(self) -> None:
         """The servers of another datacenter are verified with their own name."""
         cluster = self.cluster(servers=1, datacenters=("dc1", "dc2")).start()

@@ -2,11 +2,13 @@
 
 import re
 
+from tests import slow
 from tests.agent.secure.operated import OperatedTestCase
 from txconsul.api.methods.mesh.ca import SigningTooOften
 from txconsul.errors import Unavailable
 
 
+@slow
 class LeafMetricTests(OperatedTestCase):
     def values(self, agent):
         """The metrics about certificates, by name."""

@@ -6,6 +6,7 @@ from twisted.internet.defer import Deferred, gatherResults
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from txconsul.agent.cache.leaves.stored_leaves import StoredLeaves
 from txconsul.errors import DiskFull
 from txconsul.leader.mesh.concurrency_limit import ConcurrencyLimit
@@ -13,6 +14,7 @@ from txconsul.testing import MemoryCluster
 from txconsul.testing.cache_disk import CacheDisk
 
 
+@slow
 class ManyLeavesTests(SynchronousTestCase):
     """See L{ConcurrencyLimit}."""
 

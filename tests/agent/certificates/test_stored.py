@@ -58,6 +58,7 @@ class _Restarts(Files):
         return [name for name in self.disk.contents if name.startswith(kind)]
 
 
+@slow
 class OwnCertificateTests(_Restarts):
     """The certificate from C{auto_encrypt}."""
 
@@ -271,6 +272,7 @@ class _WithService(_Restarts):
         return response.status == 200 and "web" in response.json()
 
 
+@slow
 class LeafTests(_WithService):
     """Leaf certificates."""
 
@@ -419,6 +421,7 @@ class LeafTests(_WithService):
         self.assertEqual(self.stored(("leaf", "token")), before)
 
 
+@slow
 class TokenTests(_WithService):
     """The permissions of tokens."""
 

@@ -13,6 +13,7 @@ from OpenSSL import SSL
 from twisted.internet.task import Clock
 
 from simulation.agents_tls import openssl_time
+from tests import slow
 from tests.agent.certificates.issued import CA, CLIENT, MESH, PRETENDER, SERVER, VERIFIED, Files, shake, shown
 from tests.agent.certificates.reissued import BELOW, MIDDLE, reissue
 from tests.agent.configuring import ConfigurationTestCase
@@ -102,6 +103,7 @@ class ExpiredIntermediateTests(_Agents):
 class RefusalTests(_Agents):
     """The agent names the certificates that OpenSSL refuses."""
 
+    @slow
     def test_sameVerdict(self) -> None:
         """
         C{refused_certificates} reports exactly those certificates with which a real handshake fails: for a client agent
@@ -151,6 +153,7 @@ class RefusalTests(_Agents):
         self.assertIn("nsCertType lacks client", problem.cause)
 
 
+@slow
 class RemovedAuthorityTests(ConfigurationTestCase, Files):
     """The servers have sent a client agent two CAs for their certificates."""
 

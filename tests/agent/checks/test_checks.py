@@ -12,6 +12,7 @@ from twisted.internet.task import Clock
 from twisted.internet.testing import StringTransport
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.agent.local_agent import LocalAgent
 from txconsul.agent.checks.check_runner import CheckRunner, Thresholds
 from txconsul.agent.checks.http import HTTPCheck
@@ -51,6 +52,7 @@ class ThresholdTests(SynchronousTestCase):
         expected = [PASSING, PASSING, WARNING, WARNING, CRITICAL, None, CRITICAL]
         self.assertEqual([next_status(one) for one in given], expected)
 
+    @slow
     def test_failureNeverImproves(self) -> None:
         """No row of results, whether they skip the thresholds or not, lets a failure end the status critical."""
         results = [CheckResult(status=one, certain=certain) for one in (PASSING, CRITICAL) for certain in (False, True)]

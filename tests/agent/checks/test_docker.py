@@ -10,6 +10,7 @@ from twisted.internet.task import Clock
 from twisted.internet.testing import StringTransport
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.agent.checks.peers import PeerCase
 from txconsul.agent.checks.docker import DEFAULT_HOST, DockerCheck, daemon_of
 from txconsul.errors import InvalidRequest
@@ -138,6 +139,7 @@ class DockerTests(SynchronousTestCase):
         self.assertEqual(self.output(found), "Timed out (30s) running check")
 
 
+@slow
 class HangingTests(SynchronousTestCase):
     """Programs that outlast the timeout."""
 

@@ -47,6 +47,7 @@ class AutopilotClusterTests(SynchronousTestCase):
         self.assertEqual(statuses, {one.name: "alive" if one is left else "failed" for one in cluster.servers})
 
 
+@slow
 class UnknownZoneTests(SynchronousTestCase):
     """Three voters in three zones, and a fourth server whose zone the catalog lacks."""
 

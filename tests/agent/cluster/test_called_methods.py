@@ -10,6 +10,7 @@ from base64 import b64encode
 from collections import defaultdict
 from typing import Any
 
+from tests import slow
 from tests.agent.cluster.envoys import Stream
 from tests.agent.grpc_services.calling import ROOT, GRPCTestCase
 from tests.agent.grpc_services.messages import AUTH_METHOD, QUERY, UDP, bearer_token
@@ -194,6 +195,7 @@ def expected(*parts: str) -> dict[str, set[str]]:
     return {part: names for part, names in methods.items() if (part.startswith(parts) if parts else is_route[part])}
 
 
+@slow
 class CalledMethodTests(GRPCTestCase):
     """@ivar calls: of the client agent, with their tokens and sources. Blocking queries are left out."""
 

@@ -1,5 +1,6 @@
 """Cached responses and waiting requests follow the permissions of their token, with the default ACL settings."""
 
+from tests import slow
 from tests.clusters import MemoryClusterTestCase
 
 ROOT, APP = "7d1c5a0e-9a0f-4c1e-8f43-0c6d4f1f2b6a", "00000000-aaaa-4aaa-8aaa-000000000002"
@@ -12,6 +13,7 @@ peering = "read"
 CACHED = "catalog/service/db?cached"
 
 
+@slow
 class ChangedPermissionsTests(MemoryClusterTestCase):
     """A server and a client agent, and a token that may read the service C{db}."""
 

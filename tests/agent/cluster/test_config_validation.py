@@ -2,6 +2,7 @@
 
 from typing import Any
 
+from tests import slow
 from tests.agent.cluster.envoys import SECRET
 from tests.agent.cluster.memory_mesh import ACL, MeshTestCase
 from tests.records.codec.entry_hashes import HASHES
@@ -13,6 +14,7 @@ DEFAULTS = {"Kind": "service-defaults", "Name": "web", "Protocol": "HTTP"}
 SPLITTER = {"Kind": "service-splitter", "Name": "web", "Splits": [{"Weight": 100}]}
 
 
+@slow
 class ValidationTests(MeshTestCase):
     """With access control."""
 

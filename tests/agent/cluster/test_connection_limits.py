@@ -19,6 +19,7 @@ PROBE = b"GET /livez HTTP/1.1\r\nHost: a\r\n\r\n"
 PORTS = {"http": 8500, "https": 8501, "grpc": 8502, "grpc_tls": 8503, "dns": 8600, "server": 8300, "serf_lan": 8301}
 
 
+@slow
 class LimitTests(Files):
     """A server with all ports, and few file descriptors."""
 

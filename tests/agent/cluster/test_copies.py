@@ -8,6 +8,7 @@ from txconsul.testing import MemoryCluster
 from txconsul.testing.memory_agent import MemoryAgent
 
 
+@slow
 class CopyTests(OperatedTestCase):
     def start_open(self, servers, clients, seed=1, **configuration):
         self.cluster, self.token = MemoryCluster(servers, clients, seed=seed, configuration=configuration).start(), ""

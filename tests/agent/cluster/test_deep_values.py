@@ -114,6 +114,7 @@ class MuchDeeperTests(CommittedTests):
 
 
 class RequestTests(SynchronousTestCase):
+    @slow
     def test_limit(self):
         """A request by RPC may have 200 levels, and no more."""
         for name, make in ("Catalog.Register", registration), ("ConfigEntry.Apply", lambda config: entries(config)[0]):
@@ -134,6 +135,7 @@ class CommandTests(SynchronousTestCase):
         self.assertEqual((read.service.service.id, write.kv.verb), ("web", "set"))
 
 
+@slow
 class SubscriptionTests(SynchronousTestCase):
     def test_protobuf(self):
         """The events for Consul's agents have all levels, also the event of a removal."""

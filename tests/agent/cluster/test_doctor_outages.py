@@ -360,6 +360,7 @@ class ServerTests(OutageTestCase):
         self.assertTrue(self.diagnosis(token)["Limited"])
 
 
+@slow
 class ClientTests(OutageTestCase):
     """Client agents fail."""
 

@@ -22,6 +22,7 @@ def upstream(**config: Any) -> list[dict[str, Any]]:
     return [{"DestinationName": "db", "LocalBindPort": 9000, "Config": config}]
 
 
+@slow
 class MeshWriteTests(MeshTestCase):
     """A token may write all services and nodes, but not the mesh."""
 

@@ -9,6 +9,7 @@ from zlib import crc32
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from txconsul.agent.local.persistence import DefinitionFiles, PersistedCheck, PersistedService
 from txconsul.api.methods.agent.service_content_hash import content_hash
 from txconsul.configuration.definitions.conversion import to_configuration
@@ -161,6 +162,7 @@ NOT_WATCHED = "Interval Timeout " + " ".join(
 )
 
 
+@slow
 class CatalogTests(FieldsTestCase):
     """A registration in the catalog."""
 
@@ -275,6 +277,7 @@ class CatalogTests(FieldsTestCase):
 NOT_AT_AGENT = "Proxy.Upstreams.0.CentrallyConfigured Connect.PeerMeta"
 
 
+@slow
 class AgentTests(FieldsTestCase):
     """A registration at an agent."""
 

@@ -22,6 +22,7 @@ def columns(rows: list[dict[str, Any]], *names: str) -> list[tuple[Any, ...]]:
     return [tuple([row[name] for name in names]) for row in rows]
 
 
+@slow
 class FailingTests(MemoryClusterTestCase):
     def setUp(self) -> None:
         acl = {"enabled": True, "default_policy": "deny", "tokens": {"initial_management": ROOT, "agent": ROOT}}

@@ -23,6 +23,7 @@ def invented():
     return (f"00000000-1111-2222-3333-{number:012}" for number in itertools.count())
 
 
+@slow
 class FloodTests(LoggingTestCase):
     """One client floods an agent, and another one uses it."""
 

@@ -191,6 +191,7 @@ class ReadTests(ReadTestCase):
             self.assertEqual(self.replica.ask("GET", "/v1/kv/a?raw").text, "2")
 
 
+@slow
 class BlockingTests(ReadTestCase):
     """Blocking queries wait at the replica."""
 
@@ -272,6 +273,7 @@ class BlockingTests(ReadTestCase):
         self.assertEqual(self.cluster.result(waiting, 20.0).text, "No cluster leader")
 
 
+@slow
 class TokenTests(ReadTestCase):
     """The token is resolved after the read index is applied."""
 

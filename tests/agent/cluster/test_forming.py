@@ -12,6 +12,7 @@ from txconsul.records.raft.status import RaftStats
 NEW_ID = "0b6d3a52-6f0e-4b7a-9d55-3c1f2e8a7b10"
 
 
+@slow
 class NoClusterTests(FormingTestCase):
     """The log says why a server has no leader."""
 
@@ -41,6 +42,7 @@ class NoClusterTests(FormingTestCase):
         self.assertEqual(self.lines("belongs to no cluster"), [])
 
 
+@slow
 class SeparateClustersTests(FormingTestCase):
     """Servers that have elected leaders of their own, and are then joined."""
 

@@ -286,6 +286,7 @@ class ReadingTests(HistoryTestCase):
         self.assertEqual([row["Action"] for row in self.rows("kind=key")], ["gap"])
 
 
+@slow
 class TimeTests(HistoryTestCase):
     def setUp(self):
         self.start(1, 0)

@@ -22,6 +22,7 @@ def exports(service: str) -> dict[str, Any]:
     }
 
 
+@slow
 class WriteTests(GRPCTestCase):
     def setUp(self) -> None:
         self.log: list[Any] = []

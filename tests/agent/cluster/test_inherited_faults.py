@@ -30,6 +30,7 @@ class IntentionTests(OneServerTestCase):
         self.ask("PUT", EXACT.format("web"), {"Action": "allow", "Meta": {"of": "web"}})
         self.assertEqual(self.intentions(), {"new": ("deny", None), "web": ("allow", {"of": "web"})})
 
+    @slow
     def test_onlyOneWithMetadata(self):
         """An intention keeps its metadata at a change by name also if no other has any."""
         self.ask("DELETE", EXACT.format("shop"))

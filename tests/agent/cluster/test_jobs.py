@@ -50,6 +50,7 @@ class JobsTestCase(MemoryClusterTestCase):
             self.assertEqual(self.failing(), {})
 
 
+@slow
 class DatacenterTests(JobsTestCase):
     @slow
     def test_election(self) -> None:
@@ -217,6 +218,7 @@ class DatacenterTests(JobsTestCase):
         self.assertEqual([*self.failing()], [("server1", "retry_join", "WAN")])
 
 
+@slow
 class BackupTests(JobsTestCase):
     """A snapshot every hour, into a directory that all servers share."""
 
@@ -257,6 +259,7 @@ class BackupTests(JobsTestCase):
         self.assertEqual((self.backup().is_failing, self.backup().last_success), (True, 0))
 
 
+@slow
 class PeeringTests(JobsTestCase):
     """The cluster in dc2 dials the one in dc1."""
 
@@ -426,6 +429,7 @@ class PeeringTests(JobsTestCase):
         self.assertNothingFailsFor(30)
 
 
+@slow
 class ReplicationTests(JobsTestCase):
     def test_noReplicationToken(self) -> None:
         """

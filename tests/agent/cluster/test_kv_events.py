@@ -22,6 +22,7 @@ def after(agent: MemoryAgent, index: int, query: str = "") -> list[tuple[int, st
     return [(line["Index"], event["Key"]) for line in lines for event in line.get("Events", ())]
 
 
+@slow
 class EventsTests(MemoryClusterTestCase):
     """Three servers and a client agent."""
 

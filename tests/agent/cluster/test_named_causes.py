@@ -98,6 +98,7 @@ class EmptyResultTests(LoggingTestCase):
         self.assertEqual(self.error("web", ROOT), "service 'web' has no healthy instance")
 
 
+@slow
 class MissingServerTests(LoggingTestCase):
     def test_nothingToJoin(self):
         """A client agent says once which flags it lacks. A single server says nothing."""

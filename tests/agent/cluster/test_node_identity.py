@@ -60,6 +60,7 @@ class IdentityTestCase(SynchronousTestCase):
 class RenamedDatacenterTests(IdentityTestCase):
     """All agents restart with another name of their datacenter."""
 
+    @slow
     def test_nodes(self) -> None:
         """After the datacenter is renamed, all nodes in the catalog have the new datacenter name."""
         self.start()
@@ -72,6 +73,7 @@ class RenamedDatacenterTests(IdentityTestCase):
         self.assertEqual([row["Datacenter"] for row in self.ask("GET", "/v1/catalog/nodes")], ["paris", "paris"])
 
 
+@slow
 class RebuiltTests(IdentityTestCase):
     """A node comes back with its name, and another ID."""
 
@@ -142,6 +144,7 @@ class RebuiltTests(IdentityTestCase):
         self.assertAllServersVote()
 
 
+@slow
 class RenamedTests(IdentityTestCase):
     """A node comes back with its ID, and another name."""
 
@@ -248,6 +251,7 @@ class CaseTests(IdentityTestCase):
             self.assertEqual([row["CheckID"] for row in self.ask("GET", "/v1/health/checks/db")], ["db"])
             self.assertKeepsSession(session)
 
+    @slow
     def test_serviceAfterRestart(self) -> None:
         """
         If an agent restarts with the service C{WEB} in place of C{web}, the catalog has only C{WEB}, although the

@@ -16,6 +16,7 @@ DENY = {"default_intention_policy": "deny"}
 POLICY = "missing-intention-policy"
 
 
+@slow
 class SettingsTests(ProblemsTestCase):
     def start_client_with(self, servers=None, **settings):
         self.make(**servers or {})
@@ -62,6 +63,7 @@ class SettingsTests(ProblemsTestCase):
         self.assertFinds("address-not-found", "server1", self.client)
 
 
+@slow
 class IntentionPolicyTests(ProblemsTestCase):
     def start_with(self, servers=DENY, client=None, service=NATIVE, **both):
         self.make(**both)

@@ -76,6 +76,7 @@ class OverloadCase(SynchronousTestCase):
         return [response.status for response in self.cluster.result(gatherResults(requests))]
 
 
+@slow
 class IdleTests(OverloadCase):
     """Clients give up, but the agents are idle."""
 
@@ -120,6 +121,7 @@ class IdleTests(OverloadCase):
         self.assertEqual((self.client.ask("GET", "/v1/kv/?keys").json(), overload_of(self.client)), (["early"], 10))
 
 
+@slow
 class GoneClientTests(OverloadCase):
     """Clients give up, and their agent knows that its server is busy."""
 
@@ -237,6 +239,7 @@ class GoneClientTests(OverloadCase):
 
 
 class ConnectionLimitTests(OverloadCase):
+    @slow
     def test_closedFirst(self):
         """At the limit of open files, closed connections give way to new ones. Their releases still happen."""
         session = self.client.ask("PUT", "/v1/session/create").json()["ID"]
@@ -257,6 +260,7 @@ class ConnectionLimitTests(OverloadCase):
         self.assertEqual(watches[-1].received[:12], b"HTTP/1.1 503")
 
 
+@slow
 class DoorTests(OverloadCase):
     @slow
     def test_burst(self):

@@ -9,6 +9,7 @@ from txconsul.testing import MemoryCluster
 NEW_ID = "5b1f6c0e-7d52-4a3b-9c41-0e8f2a6d7b90"
 
 
+@slow
 class OwnGroupTests(SynchronousTestCase):
     def setUp(self):
         self.said = []

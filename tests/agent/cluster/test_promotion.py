@@ -369,6 +369,7 @@ class FirstWriteTests(PromotionTestCase):
         self.assertEqual(response.status, 200, response.text)
 
 
+@slow
 class VaultTests(PromotionTestCase):
     @slow
     def test_ownRoot(self):
@@ -418,6 +419,7 @@ class VaultTests(PromotionTestCase):
         self.assertEqual(self.root_ids(), {self.old})
 
 
+@slow
 class PrimaryDutiesTests(PromotionTestCase):
     def test_withoutTokens(self):
         """Without token replication, the initial management token works afterwards, and a bootstrap does not."""

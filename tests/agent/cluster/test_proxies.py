@@ -32,6 +32,7 @@ class Silent(Protocol):
         self.is_connected = False
 
 
+@slow
 class EnvoysTests(SynchronousTestCase):
     """C{web} at a client agent reaches C{api}, which has an instance at the server."""
 

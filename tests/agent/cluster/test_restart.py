@@ -71,6 +71,7 @@ class EverythingTests(RestartCase):
         self.restart_in_all_ways("leave")
 
 
+@slow
 class EventTests(RestartCase):
     """An event is delivered once."""
 
@@ -124,6 +125,7 @@ class EventTests(RestartCase):
         self.assertEqual(self.handled, ["missed"])
 
 
+@slow
 class FirstResultTests(RestartCase):
     """The time between the start and the first result of a check."""
 

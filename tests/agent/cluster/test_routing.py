@@ -14,6 +14,7 @@ from txconsul.records.query import Context
 from txconsul.testing.memory_agent import MemoryAgent
 
 
+@slow
 class FollowerTests(ClusterTestCase):
     """Servers that do not lead answer as the leader does."""
 

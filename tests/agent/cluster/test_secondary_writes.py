@@ -14,6 +14,7 @@ READS = 'key_prefix "" { policy = "read" } agent_prefix "" { policy = "read" }'
 ALLOWED, DENIED = 404, 403
 
 
+@slow
 class NewSecondaryTests(FederationTestCase):
     """The servers of dc2 replicate tokens, but have no token in their configuration."""
 

@@ -86,6 +86,7 @@ class LoadingTests(SynchronousTestCase):
         """A server that still reads its snapshot can leave."""
         self.assertEqual(self.server.ask("PUT", "/v1/agent/leave").status, 200)
 
+    @slow
     def test_everyMethod(self) -> None:
         """
         While a server reads its snapshot, each RPC method except C{Agent.Leave} returns a result or raises
@@ -102,6 +103,7 @@ class LoadingTests(SynchronousTestCase):
                     self.cluster.result(maybeDeferred(self.door.call, name, request, ITSELF))
         self.assertEqual((self.flushLoggedErrors(), self.server.is_up), ([], True))
 
+    @slow
     def test_everyRoute(self) -> None:
         """While a server reads its snapshot, no request to an HTTP route logs a traceback or stops the server."""
         for route in ROUTES:

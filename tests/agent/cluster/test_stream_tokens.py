@@ -4,11 +4,13 @@ import gc
 
 from twisted.internet.defer import Deferred
 
+from tests import slow
 from tests.agent.cluster.token_streams import TokenTestCase
 from txconsul.agent.tokens.stream_tokens import StreamTokens
 from txconsul.api.http.kv import events
 
 
+@slow
 class ClientStreamTests(TokenTestCase):
     def test_replaced(self):
         """Streams lose nothing if the former token is deleted right after its replacement."""
@@ -74,10 +76,12 @@ class ClientStreamTests(TokenTestCase):
         self.assertEqual(sum(type(one) is events._Stream for one in gc.get_objects()), before)
 
 
+@slow
 class ServerStreamTests(ClientStreamTests):
     name = "server1"
 
 
+@slow
 class OutageTests(TokenTestCase):
     def replace_in_outage(self, secret):
         mesh = self.subscribe()
@@ -146,6 +150,7 @@ class DeletedBeforeCheckTests(TokenTestCase):
         self.assertEqual(changed, [])
 
 
+@slow
 class DeniedQueryTests(TokenTestCase):
     def test_notRepeated(self):
         """A query that is denied for the present default token causes no more calls than one without parameters."""
@@ -159,6 +164,7 @@ class DeniedQueryTests(TokenTestCase):
         self.assertEqual(calls[0], calls[1])
 
 
+@slow
 class RepeatedQueryTests(TokenTestCase):
     """Queries without a token wait at a client agent."""
 
@@ -185,14 +191,17 @@ class RepeatedQueryAtServerTests(RepeatedQueryTests):
     name = "server1"
 
 
+@slow
 class AsyncCacheOutageTests(OutageTests):
     down_policy = "async-cache"
 
 
+@slow
 class AllowingOutageTests(OutageTests):
     down_policy = "allow"
 
 
+@slow
 class WaitingQueryTests(TokenTestCase):
     status_without_servers = 200
 
@@ -234,14 +243,17 @@ class WaitingQueryTests(TokenTestCase):
         self.assertEqual(self.cluster.result(waiting, 5).status, 403)
 
 
+@slow
 class AsyncCacheTests(WaitingQueryTests):
     down_policy = "async-cache"
 
 
+@slow
 class DenyingTests(WaitingQueryTests):
     down_policy, status_without_servers = "deny", 403
 
 
+@slow
 class SecondaryTests(TokenTestCase):
     """A client agent of a secondary datacenter without token replication."""
 

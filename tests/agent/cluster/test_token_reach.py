@@ -270,6 +270,7 @@ OF_TOKENS: dict[str, list[Attempt]] = {
 }
 
 
+@slow
 class TokenTests(GRPCTestCase):
     """The client agent has C{web}, C{db} and two gateways. C{api} is on a node without an agent."""
 
@@ -367,6 +368,7 @@ def tries(action: str, *, can: bool) -> Callable[[Any], Any]:
     return lambda test: test
 
 
+@slow
 class PeerTests(GRPCTestCase):
     """C{dc2} is a cluster of its own, and the peer C{two} of C{dc1}."""
 

@@ -16,6 +16,7 @@ def without_primary_tag(configuration, node_id, build, *, wan=False, own=tags.se
     return {name: value for name, value in found.items() if name != "primary_dc"}
 
 
+@slow
 class PrimaryTests(LoggingTestCase):
     """The log and the doctor."""
 

@@ -4,6 +4,7 @@ from tests import slow
 from tests.agent.cluster.problems import ACL, ProblemsTestCase
 
 
+@slow
 class ACLsOffTests(ProblemsTestCase):
     def restart(self, agent, acl):
         agent.kill()

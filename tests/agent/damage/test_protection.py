@@ -11,6 +11,7 @@ from tests.net.tls.issued import authority, certificate_pem
 from txconsul.records.secure.invitation import parse_invitation
 
 
+@slow
 class ByHandTests(DeploymentTestCase):
     kind = Kind(BY_HAND, ALONE)
 
@@ -208,6 +209,7 @@ class GroupTests(DeploymentTestCase):
             self.assertEqual(any(server.warnings for server in self.cluster.servers), is_warned)
 
 
+@slow
 class SecuredTests(DeploymentTestCase):
     kind = Kind(INVITATION, SECONDARY)
 

@@ -4,6 +4,7 @@ import json
 
 from cryptography import x509
 
+from tests import slow
 from tests.agent.grpc_services.calling import ROOT, SERVER_PORT, UNKNOWN, GRPCTestCase
 from tests.agent.grpc_services.messages import (
     BOOTSTRAP,
@@ -25,6 +26,7 @@ from tests.agent.grpc_services.messages import (
 from txconsul.net.grpc.server import StatusCode
 
 
+@slow
 class ACLTests(GRPCTestCase):
     """C{ACLService}."""
 
@@ -111,6 +113,7 @@ class ACLTests(GRPCTestCase):
         self.assertStatus(StatusCode.UNIMPLEMENTED, self.leader, FEATURES, ROOT, port=SERVER_PORT)
 
 
+@slow
 class DataplaneTests(GRPCTestCase):
     """C{DataplaneService}."""
 
@@ -189,6 +192,7 @@ class DataplaneTests(GRPCTestCase):
                 self.assertStatus(status, agent, BOOTSTRAP, secret, node_name=node, proxy_id=id)
 
 
+@slow
 class DNSTests(GRPCTestCase):
     """C{DNSService}, of agents without a DNS port."""
 
@@ -233,6 +237,7 @@ class DNSTests(GRPCTestCase):
         self.assertStatus(StatusCode.INVALID_ARGUMENT, self.leader, QUERY, ROOT, msg=b"x", protocol=UDP)
 
 
+@slow
 class SignTests(GRPCTestCase):
     """C{ConnectCAService/Sign}."""
 
@@ -269,6 +274,7 @@ class SignTests(GRPCTestCase):
             self.assertStatus(StatusCode.FAILED_PRECONDITION, agent, SIGN, ROOT, csr="text")
 
 
+@slow
 class OperatorTests(GRPCTestCase):
     """C{OperatorService} and C{ConfigEntryService}."""
 

@@ -4,6 +4,7 @@ import json
 from base64 import b64decode
 from typing import Any
 
+from tests import slow
 from tests.agent.grpc_services.calling import ROOT, TLS_PORT, GRPCTestCase
 from tests.agent.grpc_services.messages import EXCHANGE, FEATURES
 from txconsul.net.dialing import OutgoingTLS, TLSOptions
@@ -11,6 +12,7 @@ from txconsul.net.grpc.server import StatusCode
 from txconsul.net.tls.certificates import Identity, certificates
 
 
+@slow
 class PeerTests(GRPCTestCase):
     """A server without C{tls.grpc}, whose port with TLS is open for a peer."""
 

@@ -15,6 +15,7 @@ def addresses(responses: Responses) -> list[list[str]]:
     return [sorted(server.address for server in message.servers) for message in responses.messages]
 
 
+@slow
 class WatchServersTests(GRPCTestCase):
     """C{WatchServers}."""
 
@@ -106,6 +107,7 @@ class WatchRootsTests(GRPCTestCase):
             self.assertStatus(StatusCode.FAILED_PRECONDITION, agent, WATCH_ROOTS, ROOT)
 
 
+@slow
 class TokenTests(GRPCTestCase):
     """Streams need a valid token for as long as they last."""
 

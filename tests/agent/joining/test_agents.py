@@ -11,6 +11,7 @@ from txconsul.agent.pools.pools import Pools
 from txconsul.testing import MemoryCluster
 
 
+@slow
 class JoinTests(SynchronousTestCase):
     """One server in each of two datacenters."""
 

@@ -26,6 +26,7 @@ class Tagged:
         return succeed([settings["tag"]])
 
 
+@slow
 class CorrectedAddressTests(DatacenterTestCase):
     """The old address is silent, and is in the agent's snapshot. The moved server does not know the agent."""
 
@@ -145,6 +146,7 @@ class CorrectedAddressTests(DatacenterTestCase):
             self.assertIn("not-alive: gone\n", snapshot.read_text())
 
 
+@slow
 class GossipOverTLSTests(DatacenterTestCase):
     def test_restartedServer(self):
         """
@@ -173,6 +175,7 @@ class GossipOverTLSTests(DatacenterTestCase):
         self.assertEqual(len(self.server.agent.pools.lan.core.members), 2)
 
 
+@slow
 class CorrectedGatewayTests(FederationTestCase):
     def test_primaryGateways(self):
         """

@@ -1,5 +1,6 @@
 """The tokens of an agent and of its proxies get to each part that uses them."""
 
+from tests import slow
 from tests.agent.cluster.envoys import SECRET
 from tests.agent.cluster.memory_mesh import ACL, MeshTestCase
 from tests.agent.cluster.secured import ROOT, acl, ask
@@ -15,6 +16,7 @@ from txconsul.testing.cache_disk import CacheDisk
 MAX_AGE = 20
 
 
+@slow
 class AgentTokenTests(RestartingTestCase):
     def set_token(self, agent, kind, secret):
         self.assertEqual(ask(agent, "PUT", f"agent/token/{kind}", {"Token": secret}).status, 200)
@@ -125,6 +127,7 @@ class AgentTokenTests(RestartingTestCase):
         self.assertEqual(ask(self.client, "GET", "agent/service/web-sidecar-proxy").json()["Proxy"]["Config"]["a"], "b")
 
 
+@slow
 class ProxyTokenTests(MeshTestCase):
     """An Envoy has another token than its registration."""
 

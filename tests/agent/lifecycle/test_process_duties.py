@@ -8,6 +8,7 @@ from itertools import chain
 from unittest import skipUnless
 from unittest.mock import Mock, patch
 
+from tests import slow
 from tests.agent.damage import disk_agents
 from tests.agent.lifecycle.one_agent import OneAgentTestCase
 from tests.net.tls.issued import CA, SERVER, certificate_pem, key_pem
@@ -186,6 +187,7 @@ class ServingTests(OneAgentTestCase):
         self.cluster.advance(1)
         self.assertIn("host.disk.size", self.host.call("GET", "agent/metrics").text)
 
+    @slow
     def test_probeMetrics(self):
         """
         The metric C{probe.failing} exists only at a server with a Prometheus retention time, and not at a client agent.
@@ -204,6 +206,7 @@ class ServingTests(OneAgentTestCase):
                 )
 
 
+@slow
 class ReloadTests(OneAgentTestCase):
     def test_changedFile(self):
         """With C{auto_reload_config}, new metadata gets to the agent's own description and to the catalog."""
@@ -274,6 +277,7 @@ class SignalTests(OneAgentTestCase):
             self.assertIn(name, (self.folder / "errors").read_text())
 
 
+@slow
 class WholeProcessTests(OneAgentTestCase):
     """An agent that has the process for itself, as in C{txconsul agent}."""
 

@@ -16,6 +16,7 @@ from txconsul.serf.keyring_tag import RING_TAG
 from txconsul.system.process.child_processes import INVITATION_VARIABLE
 
 
+@slow
 class FileTests(OneAgentTestCase):
     def test_listeners(self):
         """
@@ -91,6 +92,7 @@ class WaitingTests(OneAgentTestCase):
         self.assertEqual((stopped.running, self.host.failure), (False, None))
 
 
+@slow
 class ClusterTests(OperatedTestCase):
     def test_tags(self):
         """

@@ -49,6 +49,7 @@ class SubscriptionTests(LoggingTestCase):
         self.assertEqual(len(self.cluster.result(self.changed, 40).json()), 1)
 
 
+@slow
 class ClosedPortTests(LoggingTestCase):
     """Gossip knows nothing of this outage."""
 

@@ -4,6 +4,7 @@ from twisted.internet.defer import Deferred, DeferredList
 from twisted.internet.error import ConnectionRefusedError
 
 import txconsul.agent.lifecycle.agent
+from tests import slow
 from tests.agent.auto_config.datacenter import DatacenterTestCase
 from tests.agent.cluster.secured import ROOT, LoggingTestCase, ask
 from tests.agent.lifecycle.one_agent import OneAgentTestCase
@@ -19,6 +20,7 @@ from txconsul.storage.file_writer import FileWriter
 BLOCKING = ("kv/a?", "event/list?", "catalog/services?cached&", "health/service/db?", "agent/connect/ca/leaf/web?")
 
 
+@slow
 class BusyAgentTests(RestartingTestCase):
     def stop_while_busy(self, name):
         """Stop an agent in a process that goes on, and return the paths of the blocking queries that have failed."""
@@ -110,6 +112,7 @@ class ExternalCheckTests(ExternalTestCase):
         self.assertEqual(self.site.requests, [])
 
 
+@slow
 class AutoConfigTests(DatacenterTestCase):
     def stop_while_writing(self, *, is_made):
         """The stop waits for the response of the servers to be stored: the intro token may expire."""
@@ -142,6 +145,7 @@ class AutoConfigTests(DatacenterTestCase):
         self.stop_while_writing(is_made=False)
 
 
+@slow
 class LastMomentsTests(LoggingTestCase):
     def test_notReady(self):
         """C{/readyz} returns 503 while a stopping leader still tries to hand over its leadership."""
@@ -180,6 +184,7 @@ class LastMomentsTests(LoggingTestCase):
         self.cluster.until(lambda: not leaving.is_up)
 
 
+@slow
 class SlowDiskTests(OneAgentTestCase):
     def test_registration(self):
         """

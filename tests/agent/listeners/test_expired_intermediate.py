@@ -11,6 +11,7 @@ from twisted.internet.defer import Deferred, succeed
 from twisted.internet.task import Clock
 
 from simulation.agents_tls import openssl_time
+from tests import slow
 from tests.agent.certificates.issued import CA, VERIFIED, Files, shown
 from tests.agent.certificates.reissued import BELOW, MIDDLE, reissue
 from tests.agent.configuring import ConfigurationTestCase
@@ -49,6 +50,7 @@ def accepts(port, *chain, name=b"localhost"):
     return True
 
 
+@slow
 class ExpiryTests(ConfigurationTestCase, Files):
     """The ports were opened before the expiry. For OpenSSL, which has the real time, it is past already."""
 

@@ -29,6 +29,7 @@ SERVICE = {"Name": "web", "Port": 80, "Connect": {"SidecarService": {}}}
 TRUSTING = Identity(trusted=(crypto.X509.from_cryptography(CA[0]),))
 
 
+@slow
 class GRPCTLSTests(Files):
     """Agents with C{tls.grpc}."""
 

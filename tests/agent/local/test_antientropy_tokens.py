@@ -11,6 +11,7 @@ from txconsul.testing import MemoryCluster
 ROOT = "00000000-aaaa-4aaa-8aaa-000000000001"
 
 
+@slow
 class UsualTokensTests(SynchronousTestCase):
     """A server and a client agent with default deny."""
 

@@ -15,6 +15,7 @@ PASSING = {"TTL": "1h", "Status": "passing"}
 REMOVED = "Removed a failing service"
 
 
+@slow
 class FailingWithoutTokenTests(LoggingTestCase):
     """A server, and a client agent whose own token may only write its node."""
 

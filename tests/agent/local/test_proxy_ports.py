@@ -4,6 +4,7 @@ from typing import Any
 
 from twisted.logger import formatEvent, globalLogPublisher
 
+from tests import slow
 from tests.clusters import MemoryClusterTestCase
 
 DB = {"DestinationName": "db", "LocalBindPort": 7000}
@@ -31,6 +32,7 @@ def web(port: int, proxy: dict[str, Any]) -> dict[str, Any]:
     return {"Name": "web", "Port": 80, "Connect": {"SidecarService": {"Port": port, "Proxy": proxy}}}
 
 
+@slow
 class ProxyPortTests(MemoryClusterTestCase):
     """One agent, whose file has a sidecar with an upstream at its own port."""
 

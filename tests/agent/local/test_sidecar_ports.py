@@ -6,6 +6,7 @@ from typing import Any
 from twisted.logger import capturedLogs, formatEvent
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.agent.local_agent import LocalAgent
 from txconsul.configuration.definitions.conversion import from_configuration
 from txconsul.configuration.definitions.sidecar import SUFFIX
@@ -90,6 +91,7 @@ class SidecarPortTests(SynchronousTestCase):
             load()
             self.assertEqual([*Path(self.directory, "sidecar-ports").iterdir()], [])
 
+    @slow
     def test_named(self) -> None:
         """
         If a definition in a file names a sidecar's automatic port, a reload or restart moves that sidecar to another

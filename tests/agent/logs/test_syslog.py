@@ -8,6 +8,7 @@ from pathlib import Path
 from twisted.logger import Logger
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.waiting import DEADLINE_SECONDS
 from txconsul.agent.logs.formatting import filter_by_level
 from txconsul.agent.logs.syslog import LINE_BYTES_MAX, Syslog
@@ -86,6 +87,7 @@ class SyslogTests(SynchronousTestCase):
         log.info("four")
         self.assertIn(b"four", listening.recv(9999))
 
+    @slow
     def test_burst(self) -> None:
         """A syslog that does not read does not stop the agent, and gets all lines later."""
         listening = self.listen()

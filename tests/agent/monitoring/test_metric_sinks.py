@@ -11,6 +11,7 @@ from twisted.internet.protocol import DatagramProtocol, Factory, Protocol
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.clusters import MemoryClusterTestCase
 from tests.waiting import DEADLINE_SECONDS
 from txconsul.agent.monitoring.metric_sinks import MetricSink, sinks_for
@@ -188,6 +189,7 @@ class SinkTests(MemoryClusterTestCase):
         self.assertIn(b"consul.server.isLeader:1.000000|g\n", statsite.got)
 
 
+@slow
 class AddressTests(SynchronousTestCase):
     """The forms of addresses, and intervals with very many lines."""
 

@@ -5,6 +5,7 @@ from typing import Any
 
 from twisted.internet.protocol import Factory
 
+from tests import slow
 from tests.agent.cluster.envoys import PATH, Calling
 from tests.agent.monitoring.changing import MetricsTestCase, changes
 from tests.counting import LineCounter
@@ -15,6 +16,7 @@ TOKEN = "11111111-2222-3333-4444-555555555555"
 DISK = {"Name": "disk", "Status": "critical"}
 
 
+@slow
 class SingleServerTests(MetricsTestCase):
     """One server."""
 
@@ -237,6 +239,7 @@ class EnvoyTests(MetricsTestCase):
             self.assertEqual(self.value(name, **labels), 0, name)
 
 
+@slow
 class AccessTests(MetricsTestCase):
     """A server and a client with ACLs."""
 
@@ -285,6 +288,7 @@ class AccessTests(MetricsTestCase):
         self.assertGreaterEqual(self.value("acl.blocked.service.registration"), 1)
 
 
+@slow
 class ClusterTests(MetricsTestCase):
     """Three servers and a client."""
 

@@ -34,6 +34,7 @@ class StartTests(MetricsTestCase):
         self.begin(1)
 
 
+@slow
 class RequestTests(MetricsTestCase):
     """A server and a client agent with a service."""
 
@@ -294,6 +295,7 @@ class CallTests(MetricsTestCase):
         self.assertNotIn("rpc.server.call", {name for _, name, _ in self.readings()})
 
 
+@slow
 class GossipTests(MetricsTestCase):
     """Members come, go and send."""
 
@@ -347,6 +349,7 @@ class GossipTests(MetricsTestCase):
         self.cluster.advance(5)
 
 
+@slow
 class SnapshotTests(MetricsTestCase):
     """Servers that keep a short log."""
 
@@ -365,6 +368,7 @@ class SnapshotTests(MetricsTestCase):
         self.assertEqual(self.value("raft.rpc.installSnapshot", "server4"), 1)
 
 
+@slow
 class DatacenterTests(MetricsTestCase):
     """Two datacenters."""
 
@@ -423,6 +427,7 @@ class DatacenterTests(MetricsTestCase):
         self.assertEqual(self.value("grpc.client.connections", "dc2-server1", **client), 0)
 
 
+@slow
 class AccessTests(MetricsTestCase):
     """A server with access control."""
 

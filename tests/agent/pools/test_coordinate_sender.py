@@ -8,6 +8,7 @@ from twisted.internet.task import Clock
 from twisted.logger import LogLevel, capturedLogs
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from txconsul.agent.pools.coordinate_sender import CoordinateSender, interval
 from txconsul.records.catalog.coordinates import Position
 from txconsul.serf.coordinate import ORIGIN
@@ -71,6 +72,7 @@ class TellPositionTests(SynchronousTestCase):
         self.assertEqual(self.clock.getDelayedCalls(), [])
 
 
+@slow
 class StoppingTests(SynchronousTestCase):
     def test_pendingUpdate(self) -> None:
         """An agent that stops while its update waits for a leader logs no error."""

@@ -7,6 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.vectors import load
 from txconsul.agent.pools.recent_user_events import EVENTS_MAX, BadEvent, UserEvents, matches_filters, read_event
 from txconsul.records.catalog.services import NodeService
@@ -64,6 +65,7 @@ class ReadingTests(SynchronousTestCase):
             self.assertRaises(BadEvent, read_event, payload(id=id), 1)
         self.assertEqual(read_event(payload(id="ABCDEF00-0000-0000-0000-000000000000"), 1).id[:6], "ABCDEF")
 
+    @slow
     @given(
         st.binary(max_size=80)
         | st.builds(

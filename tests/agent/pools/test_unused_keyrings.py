@@ -7,6 +7,7 @@ from random import Random
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.agent.configuring import host_info
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.pools.unused_keyrings import FILE
@@ -62,6 +63,7 @@ class ChangedKeyTests(SynchronousTestCase):
         self.cluster.result(pools.stopService())
         return pools.lan.keyring.keys, pools.wan.keyring.keys
 
+    @slow
     def test_table(self):
         """
         A changed C{encrypt} key replaces the stored keyrings only if the agent created them itself and never used them.

@@ -5,6 +5,7 @@ from typing import Any
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from txconsul.agent.routing import long_replies
 from txconsul.agent.routing.long_replies import LONG_ROWS, LOOK_SECONDS, LongReplies
 from txconsul.basics.sized_cache import Budget
@@ -99,6 +100,7 @@ class FreeingTests(SynchronousTestCase):
         self.assertEqual((len(self.successResultOf(reply).value), self.clock.calls), (LONG_ROWS, []))
 
 
+@slow
 class ClusterTests(SynchronousTestCase):
     """Replies of megabytes, which are not copied, and are relayed in pieces."""
 

@@ -83,6 +83,7 @@ class StartingServerTests(SilenceTestCase):
         starting.kill()
 
 
+@slow
 class OtherDatacenterTests(SilenceTestCase):
     """Calls to txconsul's servers."""
 
@@ -257,6 +258,7 @@ class OtherDatacenterTests(SilenceTestCase):
         self.assertEqual(self.lines("does not respond"), [])
 
 
+@slow
 class SlowLinkTests(SilenceTestCase):
     """A link that becomes slow, or a server that pauses, looks like a silent one at first."""
 
@@ -409,6 +411,7 @@ class SlowLinkTests(SilenceTestCase):
         self.assertEqual(cluster.result(read, 2).status, 200)
 
 
+@slow
 class GossipTests(SilenceTestCase):
     """The WAN pool finds servers again."""
 
@@ -464,6 +467,7 @@ class GossipTests(SilenceTestCase):
             self.assertEqual({status for _, status in self.members(agent).values()}, {1})
 
 
+@slow
 class GatewayTests(FederationTestCase):
     """With TLS and ACLs, through mesh gateways."""
 
@@ -503,6 +507,7 @@ class GatewayTests(FederationTestCase):
         self.ask(here, "GET", "kv/key?dc=dc2")
 
 
+@slow
 class YamuxTests(SilenceTestCase):
     """The same with Consul's protocol."""
 
@@ -517,6 +522,7 @@ class YamuxTests(SilenceTestCase):
     test_jump = SlowLinkTests.test_jump
 
 
+@slow
 class OwnDatacenterTests(SilenceTestCase):
     """A client agent and its servers."""
 

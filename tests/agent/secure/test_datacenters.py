@@ -24,6 +24,7 @@ def new_datacenter(name, **body):
     return {"Role": "datacenter", "Datacenter": name, **body}
 
 
+@slow
 class NewDatacenterTests(SecuredDatacentersTestCase):
     @slow
     def test_threeDatacenters(self):

@@ -10,6 +10,7 @@ LATER = "4c0c2a3e-7d55-4a0b-8d0e-6f1f0e5b9a21"
 WARNING = "token is a management token: it has acl:write"
 
 
+@slow
 class DefaultTokenTests(InvitedTestCase):
     def begin(self, servers=1):
         self.create(servers, 1, configuration={"acl": {"tokens": {"agent_recovery": RECOVERY}}}).start()
@@ -111,6 +112,7 @@ class DefaultTokenTests(InvitedTestCase):
         self.assertEqual(ask(server, "GET", "acl/tokens", secret="").status, 200)
 
 
+@slow
 class SecondaryTests(SecuredDatacentersTestCase):
     def test_refused(self):
         """The agents of a secondary datacenter refuse the management token of the primary."""

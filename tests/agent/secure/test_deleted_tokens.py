@@ -19,6 +19,7 @@ RIGHTS = (
 NO_LINKS = {"Roles": [], "TemplatedPolicies": []}
 
 
+@slow
 class SequenceTests(OneServerTestCase):
     def setUp(self):
         super().setUp()

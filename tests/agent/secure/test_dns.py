@@ -5,6 +5,7 @@ from tests.agent.secure.federation import SecuredDatacentersTestCase
 from tests.agent.stored.restarting import RestartingTestCase
 
 
+@slow
 class OtherDatacenterTests(SecuredDatacentersTestCase):
     resolve = RestartingTestCase.resolve
 

@@ -2,6 +2,7 @@
 
 import json
 
+from tests import slow
 from tests.agent.configuring import ConfigurationTestCase
 from tests.agent.secure.operated import OperatedTestCase
 from txconsul.errors import ConfigurationError
@@ -9,6 +10,7 @@ from txconsul.errors import ConfigurationError
 DNS = "/v1/operator/feature/localized-dns"
 
 
+@slow
 class GateTests(OperatedTestCase):
     def test_gates(self):
         """Gates are set through a client agent and a follower, with permission only, and come back by a restore."""

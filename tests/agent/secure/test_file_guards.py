@@ -8,6 +8,7 @@ from types import SimpleNamespace
 from cryptography import x509
 from msgspec.structs import replace
 
+from tests import slow
 from tests.agent.configuring import ConfigurationTestCase
 from tests.agent.secure.authorities import INVITATION, first_file
 from tests.leader.secure.founded import NOW, FoundedTestCase, founding, id_of, record
@@ -87,6 +88,7 @@ class InvitationTests(ConfigurationTestCase):
             self.assertNotIn("invitation itself", str(self.assertRaises(CannotSetUp, read, path)))
         self.assertIn("invitation itself", str(self.assertRaises(CannotSetUp, read, line)))
 
+    @slow
     def test_settings(self):
         """The settings must fit the role and the names in the invitation."""
         server, first = replace(INVITATION, role=SERVER), replace(INVITATION, role=DATACENTER, new_datacenter="dc2")

@@ -1,8 +1,10 @@
 """Invitations in the history."""
 
+from tests import slow
 from tests.agent.secure.operated import OperatedTestCase
 
 
+@slow
 class InvitationHistoryTests(OperatedTestCase):
     def setUp(self):
         self.server = self.start(1, 0)["server1"]

@@ -4,6 +4,7 @@ import re
 import shlex
 from pathlib import Path
 
+from tests import slow
 from tests.agent.cluster.connected import Connected
 from tests.agent.secure.operated import OperatedTestCase, secured
 from tests.agent.stored.restarting import RestartingTestCase
@@ -16,6 +17,7 @@ from txconsul.testing import MemoryCluster
 MANUAL = Path(__file__).parents[3] / "docs/upgrading-older.md"
 
 
+@slow
 class OwnObjectsTests(OperatedTestCase):
     resolve = RestartingTestCase.resolve
 

@@ -10,6 +10,7 @@ from txconsul.leader.secure import removal
 NEW_ID = "11111111-1111-4111-8111-111111111111"
 
 
+@slow
 class ClientRemovalTests(OperatedTestCase):
     @slow
     def test_client(self):

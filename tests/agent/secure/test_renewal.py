@@ -30,6 +30,7 @@ class FullDisk(dict):
         super().__setitem__(name, data)
 
 
+@slow
 class RenewalTests(InvitedTestCase):
     def step_clocks(self, days):
         for agent in self.cluster.agents.values():

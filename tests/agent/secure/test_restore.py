@@ -12,6 +12,7 @@ from txconsul.testing import MemoryCluster
 NEW_ID = "11111111-1111-4111-8111-111111111111"
 
 
+@slow
 class RestoreTests(OperatedTestCase):
     def save(self, agent):
         """Write a key, and return a snapshot."""

@@ -7,6 +7,7 @@ from txconsul.connect.ca.root_lifetimes import ROOTS_MAX
 from txconsul.leader.secure import root_rotation
 
 
+@slow
 class RotationTests(OperatedTestCase):
     def wait_for_all(self, roots):
         """Wait until all running agents trust this many roots, and have certificates of the last one."""

@@ -2,12 +2,14 @@
 
 from twisted.internet.defer import Deferred
 
+from tests import slow
 from tests.agent.secure.invited import InvitedTestCase
 from txconsul.agent.joining.discovery import Discovery
 from txconsul.agent.secure.running_servers import HANDSHAKE_SECONDS, LOOKUP_SECONDS
 from txconsul.configuration.own_files import MANAGEMENT_TOKEN_FILE, SECURED_AGENT_FILE
 
 
+@slow
 class FirstServerTests(InvitedTestCase):
     """A secured cluster has a server and a client agent. Another server has C{secure} and no data."""
 

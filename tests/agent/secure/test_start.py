@@ -31,6 +31,7 @@ class FailingFiles(dict):
         super().__setitem__(name, data)
 
 
+@slow
 class FounderTests(InvitedTestCase):
     def test_ready(self) -> None:
         """
@@ -236,6 +237,7 @@ class InvitedTests(InvitedTestCase):
         self.assertEqual(self.ask(self.server, "GET", "invitations").json()[0]["Used"], 0)
 
 
+@slow
 class DNSTests(InvitedTestCase):
     resolve = RestartingTestCase.resolve
 

@@ -7,6 +7,7 @@ from types import SimpleNamespace
 from msgspec.structs import replace
 from OpenSSL import SSL
 
+from tests import slow
 from tests.agent.configuring import ConfigurationTestCase
 from tests.transports.tls.hosts import refusal
 from txconsul.agent.secure.tls import SecuredTLS
@@ -18,6 +19,7 @@ from txconsul.records.secure.cluster import CLIENT, SERVER, KnownDatacenter
 NOW = 1_700_000_000.0
 
 
+@slow
 class HandshakeTests(ConfigurationTestCase):
     def setUp(self) -> None:
         self.entropy, self.now = Random(1).randbytes, NOW

@@ -8,6 +8,7 @@ from twisted.internet.task import Clock
 from twisted.internet.testing import MemoryReactorClock
 from twisted.trial.unittest import SynchronousTestCase, TestCase
 
+from tests import slow
 from tests.agent.configuring import host_info
 from tests.agent.server.plugin_backend import Plugin
 from tests.storage.held_worker import HeldWorker
@@ -73,6 +74,7 @@ class DirectoryTestCase(SynchronousTestCase):
         self.assertEqual((stores.log.last, stores.stable.load()), (3, (2, "a")))
 
 
+@slow
 class OtherBackendTests(DirectoryTestCase):
     def test_builtInNames(self) -> None:
         """The built-in backend names share their data, whose directory has the format and files of earlier releases."""
@@ -140,6 +142,7 @@ class OtherBackendTests(DirectoryTestCase):
 
 
 class LostDataTests(DirectoryTestCase):
+    @slow
     def test_deletedFiles(self) -> None:
         """A start is refused if a plugin's log or vote was deleted, and the error says which of them is lost."""
         for deleted, lost in (

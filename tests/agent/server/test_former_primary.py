@@ -5,6 +5,7 @@ from unittest.mock import Mock
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.agent.cluster.secured import ROOT, LoggingTestCase, acl, ask
 from txconsul.agent.server import server as server_module
 from txconsul.agent.server.server import ServerService
@@ -33,6 +34,7 @@ class UnknownRoleTests(SynchronousTestCase):
         self.assertEqual([self.awaits_role(seconds=3, leader_known=known) for known in (True, False)], [True, False])
 
 
+@slow
 class FormerPrimaryTests(LoggingTestCase):
     """A single server restarts with another primary datacenter, which it cannot reach."""
 

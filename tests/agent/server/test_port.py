@@ -15,6 +15,7 @@ from txconsul.records.raft.log import Configuration, Server
 from txconsul.testing import MemoryAgent, MemoryCluster
 
 
+@slow
 class GroupTests(SynchronousTestCase):
     """Three agents that were given their group."""
 

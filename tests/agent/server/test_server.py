@@ -6,6 +6,7 @@ import io
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.agent.server.one_server import OneServer
 from txconsul.errors import DiskFull, InvalidRequest
 from txconsul.records.kv.keys import DirEntry, KVSRequest
@@ -21,6 +22,7 @@ class ServerTests(SynchronousTestCase):
         """A server that leads."""
         self.one = OneServer()
 
+    @slow
     def test_leads(self) -> None:
         """The server elects itself, and its node is in the catalog."""
         self.successResultOf(self.one.server.ready)

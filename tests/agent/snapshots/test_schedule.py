@@ -10,6 +10,7 @@ from twisted.internet import reactor
 from twisted.logger import capturedLogs
 from twisted.trial.unittest import SynchronousTestCase, TestCase
 
+from tests import slow
 from tests.waiting import DEADLINE_SECONDS, eventually
 from txconsul.agent.server import stores
 from txconsul.agent.snapshots.archive_names import ArchiveNames
@@ -46,6 +47,7 @@ class NamesTests(SynchronousTestCase):
         self.assertEqual(names.times({others[2]: 1}, ".unproven"), {5: others[2]})
 
 
+@slow
 class ScheduleTests(SynchronousTestCase):
     """A snapshot every minute; the last three are kept."""
 

@@ -254,6 +254,7 @@ class FormatTests(SynchronousTestCase):
         self.assertGreater(len(compared), 15)
 
 
+@slow
 class DenialTests(RestartingTestCase):
     """What the agent has denied stays denied after a power failure."""
 

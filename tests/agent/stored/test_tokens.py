@@ -1,5 +1,6 @@
 """How long a client agent keeps the tokens of its services, and the certificates for them."""
 
+from tests import slow
 from tests.agent.cluster.secured import ROOT, ask
 from tests.agent.stored.restarting import WEB, RestartingTestCase
 from txconsul.agent.stored.items import secret_hash
@@ -7,6 +8,7 @@ from txconsul.agent.stored.items import secret_hash
 MAX_AGE = 30
 
 
+@slow
 class StoredTokenTests(RestartingTestCase):
     def begin(self, **more):
         """Register C{web} with a token, and get its certificate with that."""

@@ -4,10 +4,12 @@ import json
 
 from twisted.internet.defer import succeed
 
+from tests import slow
 from tests.agent.cluster.secured import ROOT, LoggingTestCase, acl, ask
 from txconsul.agent.lifecycle import agent
 
 
+@slow
 class LateDefaultTokenTests(LoggingTestCase):
     """A client agent watches the list of nodes, which the anonymous token sees as empty."""
 

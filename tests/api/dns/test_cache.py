@@ -8,6 +8,7 @@ from typing import Any
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.api.dns.asking import Asking, many, question, show
 from tests.api.dns.fuzzing import questions
 from tests.fuzz.target import mutated
@@ -26,6 +27,7 @@ def any_case(name: str, rng: Random) -> str:
     return "".join(rng.choice((letter, letter.upper())) for letter in name)
 
 
+@slow
 class SharingTests(SynchronousTestCase):
     """Queries that differ in more than their ID."""
 
@@ -86,6 +88,7 @@ class SharingTests(SynchronousTestCase):
         self.assertGreater(count, 500)
 
 
+@slow
 class AddressTests(SynchronousTestCase):
     """Responses that are joined from bytes."""
 

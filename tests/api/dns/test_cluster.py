@@ -35,6 +35,7 @@ NAMES = {
 }
 
 
+@slow
 class ClusterTests(SynchronousTestCase):
     """One server and one client agent."""
 

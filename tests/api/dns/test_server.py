@@ -78,6 +78,7 @@ class TrimmingTests(SynchronousTestCase):
                     asking.ask("many.service.consul", kind, size=size)
                     self.assertLessEqual(len(asking.bytes), size)
 
+    @slow
     def test_tcp(self) -> None:
         """A TCP answer has up to 64 KiB."""
         asking = many(1500, enable_truncate=True)

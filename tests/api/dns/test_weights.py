@@ -80,6 +80,7 @@ class WeightedItemsTests(SynchronousTestCase):
             self.assertCountEqual(items.choose(5, Random(1).random), range(3))
 
 
+@slow
 class ShareTests(SynchronousTestCase):
     def assertShare(self, asking, data, percent, name=WEB, kind="A", answers=1000, **more):
         """Assert how often the first record has this data: within 1.5 points for 10,000 answers, else within 4."""

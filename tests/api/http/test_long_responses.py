@@ -8,6 +8,7 @@ from typing import Any
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.api.http.asking import Asking
 from tests.net.http_server.controlled import ROOT, Controlled
 from txconsul.errors import TakesTooLong
@@ -29,6 +30,7 @@ def fill(asking: Asking, value: bytes = b"v", index: int = 100) -> None:
     store.applied()
 
 
+@slow
 class LongAnswerTests(SynchronousTestCase):
     """Over HTTP."""
 

@@ -4,6 +4,7 @@ from random import Random
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.api.http.asking import settings
 from txconsul.api.http.request_dispatch import APIDispatcher
 from txconsul.api.http.request_resolver import RequestResolver
@@ -38,6 +39,7 @@ def outcome(resolver: RequestResolver, verb: bytes, target: bytes) -> object:
         return type(error), str(error), vars(error)
 
 
+@slow
 class CacheTests(SynchronousTestCase):
     """Requests with the same route and query share a cached call."""
 

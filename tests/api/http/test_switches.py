@@ -7,6 +7,7 @@ from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from http_reference.parameters import PARAMETERS
+from tests import slow
 from tests.api.http.asking import settings
 from tests.api.http.route_samples import SAMPLES, path
 from tests.api.http.sample_server import SECURED_SAMPLES
@@ -28,6 +29,7 @@ PRESENCE_COUNTS = {
 }
 
 
+@slow
 class FalseSwitchTests(SynchronousTestCase):
     """Each write is sent with each switch of the API."""
 

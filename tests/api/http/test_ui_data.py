@@ -6,6 +6,7 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.api.http.asking import Asking
 from txconsul.records.codec.json import indent
 from txconsul.state.catalog.overview import INTERVAL_SECONDS
@@ -86,6 +87,7 @@ class UITests(SynchronousTestCase):
         self.assertEqual(metas, {"n1": None, "n2": None, "n3": {"consul-version": "1.2.3"}})
         self.assertEqual(self.get("node/n3")["Meta"], {"consul-version": "1.2.3"})
 
+    @slow
     def test_long(self) -> None:
         """A long list is sent in pieces, indented or not, with the same content."""
         for number in range(1000):

@@ -7,6 +7,7 @@ from typing import Any
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.api.http.asking import Asking
 from txconsul.api.http.catalog import nodes_and_services as routes_catalog_health
 from txconsul.net.http_server.response import HTTPResponse
@@ -47,6 +48,7 @@ class ViewsTests(SynchronousTestCase):
         """Return all answers."""
         return [self.successResultOf(one) if isinstance(one, Deferred) else one for one in waiting]
 
+    @slow
     def test_oneRendering(self) -> None:
         """Unrelated writes answer no query. A change is rendered once, and compressed once, for all waiting clients."""
         index = self.index()

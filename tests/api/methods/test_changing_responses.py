@@ -114,6 +114,7 @@ def faults_at_pauses(seed: int) -> Iterator[str]:
             yield from [f"seed {seed}: {paused}: {fault}" for fault in faults]
 
 
+@slow
 class SampleTests(SynchronousTestCase):
     """The samples are complete."""
 
@@ -253,6 +254,7 @@ class KnownChangeTests(SynchronousTestCase):
             server.apply([_HTTP])
             self.assertLess(finish(steps).index, missed, method)
 
+    @slow
     def test_restoreAtPause(self):
         """A read that goes on with the old state after a restore does not get the index of the new one."""
         use_small_steps(self)

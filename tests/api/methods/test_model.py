@@ -10,7 +10,7 @@ from typing import Any
 from hypothesis import example, given, settings
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests import tries
+from tests import slow, tries
 from tests.api.methods.model_comparison import (
     hold,
 )
@@ -30,6 +30,7 @@ _OTHER_NODE_LEAVES = [
 class ModelTests(SynchronousTestCase):
     """The door against the model."""
 
+    @slow
     def test_agreement(self) -> None:
         """Results, answers, indexes and wake-ups are the model's; a refused command or transaction changes nothing."""
 

@@ -12,7 +12,7 @@ from twisted.internet.defer import Deferred
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests import vectors
+from tests import slow, vectors
 from tests.api.rpc.subscribed_store import SubscribedStore
 from tests.rpc.grpc_client import Client, framed
 from txconsul.api.rpc import service_versions, subscribe_events
@@ -184,6 +184,7 @@ class SubscribingTests(SynchronousTestCase):
             self.client.reset(number)
         self.assertEqual((bool(self.store.watches), len(self.subscribing)), (False, 0))
 
+    @slow
     def test_slowReader(self) -> None:
         """
         A subscriber that reads slowly gets its whole snapshot, and then a single batch with the net result of the

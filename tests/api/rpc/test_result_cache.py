@@ -243,6 +243,7 @@ class ClusterTests(SynchronousTestCase):
         self.client.ask("DELETE", f"/v1/acl/token/{token['AccessorID']}", headers={"X-Consul-Token": ROOT})
         self.assertEqual((self.ports(ROOT), self.ports(secret)), ([1], 403))
 
+    @slow
     def test_sameObjects(self) -> None:
         """Two equal reads through a client agent return the same cached view object."""
         self.register(1)
@@ -256,6 +257,7 @@ class ClusterTests(SynchronousTestCase):
 class DatacenterTests(SynchronousTestCase):
     """Reads that a server passes on to another datacenter."""
 
+    @slow
     def test_ownResults(self) -> None:
         """Each datacenter has its own cached result, and changes are seen."""
         cluster = MemoryCluster(1, 1, datacenters=("dc1", "dc2")).start()

@@ -5,6 +5,7 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from txconsul.basics.caching.single_flight import (
     CancelQuery,
     DeliverShared,
@@ -207,6 +208,7 @@ class SharingTests(SynchronousTestCase):
         self.assertEqual(self.servers.indexes, [7, 7])
 
 
+@slow
 class RandomTests(SynchronousTestCase):
     """Invariants for any order of events."""
 

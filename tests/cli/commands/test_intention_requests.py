@@ -146,6 +146,7 @@ class CheckTests(EntryTestCase):
         secret = self.ask("PUT", "/v1/acl/token", {"ServiceIdentities": [{"ServiceName": "web"}]}).json()["SecretID"]
         self.assertChecks([f"-token={secret}", "-path=/other"], 1, "needs agent:read")
 
+    @slow
     def test_hiddenDotSegment(self):
         """A path that could evade permissions is denied, also for a caller without any."""
         self.begin()

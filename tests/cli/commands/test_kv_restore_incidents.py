@@ -39,6 +39,7 @@ class IncidentTestCase(HistoryTestCase):
         return response.body if response.status == 200 else None
 
 
+@slow
 class ExpiryTests(IncidentTestCase):
     def setUp(self):
         self.begin()
@@ -114,6 +115,7 @@ class LargeWriteTestCase(IncidentTestCase):
         return {one["Key"]: (one["Value"], one["Flags"]) for one in self.read("kv/?recurse") or ()}
 
 
+@slow
 class LargeWriteTests(LargeWriteTestCase):
     def setUp(self):
         self.begin()
@@ -294,6 +296,7 @@ class ClockTests(IncidentTestCase):
         """A clock that was ahead, and was corrected before the requested time, does no harm."""
         self.assertEqual(self.restore_after("old 3600 good 0 AT bad worse"), "good")
 
+    @slow
     def test_restarts(self):
         """Restarts around the requested time do no harm."""
         self.assertEqual(self.restore_after("old RESTART good AT RESTART bad RESTART worse"), "good")

@@ -7,6 +7,7 @@ from types import SimpleNamespace
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.cli.invoking import FakeAgent, answer, invoke
 from tests.waiting import DEADLINE_SECONDS
 from txconsul.cli.commands import lock as lock_command
@@ -71,6 +72,7 @@ class LockTests(SynchronousTestCase):
         self.assertTrue(lock.acquire("name", seconds, retries))
         return lock
 
+    @slow
     def test_errors(self):
         """An error ends the command at once with Consul's message, also without a leader. No session is left."""
         denied = (409, json.dumps({"Errors": [{"What": "Permission denied"}]}))

@@ -8,7 +8,7 @@ from pathlib import Path
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests import ROOT
+from tests import ROOT, slow
 from tests.cli.invoking import invoke
 from tests.cli.other_users import can_give_files_to
 from txconsul.agent.server import stores
@@ -31,6 +31,7 @@ def give(root, user=USER):
         os.chown(path, user, user)
 
 
+@slow
 class OtherOwnerTests(SynchronousTestCase):
     skip = None if can_give_files_to(USER + 1, USER + 1) else "this process cannot act as another user"
 

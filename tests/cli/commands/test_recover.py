@@ -5,6 +5,7 @@ from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.cli.invoking import Outcome, invoke
 from txconsul.records.codec import gomsgpack
 from txconsul.records.raft.log import Configuration, Entry, EntryType, Server
@@ -15,6 +16,7 @@ from txconsul.storage.segments import SegmentLog
 OWN = "39b6140d-993f-4d8b-96a4-3c78cbb2ee7d"
 
 
+@slow
 class RecoverTests(SynchronousTestCase):
     """The data directory of one of three servers."""
 

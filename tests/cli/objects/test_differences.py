@@ -5,7 +5,7 @@ from random import Random
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests import new_seeds
+from tests import new_seeds, slow
 from txconsul.cli.objects.differences import item_differences, line_differences
 
 
@@ -91,6 +91,7 @@ class AlignmentTests(SynchronousTestCase):
             self.assertEqual([*item_differences(items, shorter)], [f"- {items[at]}"])
             self.assertEqual([*item_differences(shorter, items)], [f"+ {items[at]}"])
 
+    @slow
     def test_proportional(self):
         """Four times as many items need at most five times as many comparisons, whether or not they repeat."""
 

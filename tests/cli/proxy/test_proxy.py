@@ -53,6 +53,7 @@ class Customer(Protocol):
         self.lost = True
 
 
+@slow
 class ProxyTests(SynchronousTestCase):
     """C{web} connects to C{db}, each with its own proxy on its own host."""
 

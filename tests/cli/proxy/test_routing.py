@@ -13,6 +13,7 @@ SUBSETS = {name: {"Filter": f"Service.ID == {name}"} for name in ("v1", "v2")}
 FLAGS = BuiltinProxySettings("web", None, (UpstreamPort("db", 9000),))
 
 
+@slow
 class RoutingTests(CallersTestCase):
     def begin(self, **configuration):
         self.start(**configuration)

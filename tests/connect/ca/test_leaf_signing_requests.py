@@ -9,6 +9,7 @@ from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization import Encoding
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.connect.making import TRUST, key, request
 from txconsul.connect.ca.leaf_signing_requests import LeafSubject, read_leaf_subject
 from txconsul.connect.ca.spiffe import AgentID, AuthorityID, GatewayID, ServerID, ServiceID, SpiffeID
@@ -123,6 +124,7 @@ class WantedTests(SynchronousTestCase):
         forged = x509.load_der_x509_csr(bytes(der)).public_bytes(Encoding.PEM).decode()
         self.assertIn("not signed", str(self.assertRaises(InvalidRequest, wanted, forged)))
 
+    @slow
     def test_damaged(self) -> None:
         """Damaged requests raise only the declared exception, and almost none is accepted."""
         csr = x509.load_pem_x509_csr(request(WEB, "a").encode())

@@ -5,7 +5,7 @@ from random import Random
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests import seeds
+from tests import seeds, slow
 from tests.connect.rbac.http_rules import DOMAINS, intention, rules_of
 from tests.connect.rbac.random_intentions import (
     CALLERS,
@@ -37,6 +37,7 @@ def allowed(intentions, default_allow=True, peers=DOMAINS, tokens=("", "login"))
     }
 
 
+@slow
 class PropertyTests(SynchronousTestCase):
     def test_allowOpensOnlyItsRequests(self):
         """An added intention whose permissions all allow opens no request that they do not match."""

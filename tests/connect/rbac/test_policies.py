@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.connect.rbac.rbac_evaluation import TRUST, Request, lets_in, shakes_hands
 from txconsul.connect.ca.spiffe import ServiceID
 from txconsul.connect.proxies.envoy_protobuf import encode_message
@@ -206,6 +207,7 @@ class RulesTests(SynchronousTestCase):
         )
         return [name for name in callers if shakes_hands(ids, str(ServiceID(TRUST, "dc1", name)))]
 
+    @slow
     def test_manyDenials(self):
         """However many names are denied, the handshake accepts exactly the others."""
         denied = [f"name-{number}" for number in range(1, 20_000, 3)]
@@ -219,6 +221,7 @@ class RulesTests(SynchronousTestCase):
             denied = {*names[::2]}
             self.assertEqual(self.accepted(denied, names), [name for name in names if name not in denied])
 
+    @slow
     def test_longDeniedName(self):
         """A very long denied name is refused, and with it only the names that have the same long beginning."""
         start = "a" * (COMPARED_LENGTH_MAX - 1)
@@ -278,6 +281,7 @@ class RulesTests(SynchronousTestCase):
         """The characters of a denied path have no special meaning."""
         self.assertEqual(self.denied(["//a.(b", "//ax(b", "//a.(b/"], path_exact="/a.(b"), ["//a.(b"])
 
+    @slow
     def test_denialOfLongPath(self) -> None:
         """A denial of a path that is too long for one pattern covers its other spellings too."""
         path = "/a" * 100_000

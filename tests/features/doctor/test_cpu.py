@@ -2,6 +2,7 @@
 
 from twisted.internet.defer import Deferred
 
+from tests import slow
 from tests.clusters import MemoryClusterTestCase
 from txconsul.agent.environment import Environment
 from txconsul.features.doctor.reports.examiner import Examiner
@@ -9,6 +10,7 @@ from txconsul.records.raft.status import ProcessLimits
 from txconsul.testing import memory_agent
 
 
+@slow
 class ShortageTests(MemoryClusterTestCase):
     def setUp(self):
         limits = ProcessLimits(millicores=100, memory_max=1 << 27, memory_used=1 << 26)

@@ -181,6 +181,7 @@ class SkippedLinkTests(SynchronousTestCase):
         self.assertEqual(self.results_after(1), 0)
 
 
+@slow
 class ExaminationTests(LoggingTestCase):
     def setUp(self):
         super().setUp()

@@ -61,6 +61,7 @@ class LinkFaults:
         return [link for report in self.said["Examination"]["Reports"] for link in report.get("Links", ())]
 
 
+@slow
 class PlainTests(LinkFaults, ProbeTestCase):
     """One server and one client agent, without TLS and ACLs."""
 

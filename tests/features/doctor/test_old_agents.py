@@ -3,12 +3,14 @@
 from twisted.logger import formatEvent, globalLogPublisher
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.agent.cluster.secured import ROOT, acl
 from txconsul.testing import MemoryCluster
 
 OLD, LAST, CONSUL = "1.21.4:txconsul-0.15.0", "1.21.4:txconsul-0.16.0", "1.21.4:abcdef12"
 
 
+@slow
 class OldAgentTests(SynchronousTestCase):
     """A cluster with ACLs, whose first server has today's release."""
 

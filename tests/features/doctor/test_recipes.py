@@ -186,10 +186,12 @@ class MemoryRecipes:
         self.until_found(self.leader, None)
 
 
+@slow
 class SecuredMemoryTests(MemoryRecipes, SecuredFaultTestCase):
     """Two secured clusters cannot join each other."""
 
 
+@slow
 class PlainMemoryTests(MemoryRecipes, FaultTestCase):
     @slow
     def test_twoClusters(self):

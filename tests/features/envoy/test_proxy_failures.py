@@ -27,6 +27,7 @@ EXT_AUTHZ = {
 LOOKAHEAD = "/(?!public).*"
 
 
+@slow
 class FailedQueryTests(MeshTestCase):
     """Queries that fail, or never return."""
 
@@ -208,6 +209,7 @@ class FailedQueryTests(MeshTestCase):
 class SliceTests(MeshTestCase):
     """A configuration is computed in several turns."""
 
+    @slow
     def test_changesMeanwhile(self) -> None:
         """No change is lost, and the instances of several steps arrive together."""
         self.patch(update_rate, "TimeSlicer", lambda clock: TimeSlicer(clock, 0.0, 0.02))
@@ -228,6 +230,7 @@ class SliceTests(MeshTestCase):
         self.assertEqual([len(group["lb_endpoints"]) for group in assignment["endpoints"]], [5])
 
 
+@slow
 class InvalidValueTests(MeshTestCase):
     """Values that Envoy cannot use."""
 
@@ -320,6 +323,7 @@ class InvalidValueTests(MeshTestCase):
                 self.assertEqual(sorted("{address}:{port_value}".format_map(to) for to in sockets), expected)
 
 
+@slow
 class PermissionTests(MeshTestCase):
     """Every stream needs C{service:write}."""
 
@@ -400,6 +404,7 @@ class PermissionTests(MeshTestCase):
         self.assertNotIn("PRIVATE KEY", str(envoy.has))
 
 
+@slow
 class DefaultPolicyTests(MeshTestCase):
     """C{acl.default_policy} without C{acl.enabled}."""
 

@@ -1,5 +1,6 @@
 """Prepared queries and JWT providers of a simulated Envoy, at a cluster in memory."""
 
+from tests import slow
 from tests.agent.cluster.memory_mesh import ACL, MeshTestCase
 from tests.features.envoy.resources.envoy import Envoy
 from tests.features.envoy.resources.snapshots import found
@@ -7,6 +8,7 @@ from txconsul.connect.proxies.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER
 from txconsul.features.envoy.proxies.prepared_queries import POLL_SECONDS
 
 
+@slow
 class PreparedQueryTests(MeshTestCase):
     """The upstream C{q}."""
 

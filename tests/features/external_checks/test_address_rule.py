@@ -7,6 +7,7 @@ from twisted.internet.defer import succeed
 from twisted.internet.protocol import DatagramProtocol, Factory
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.agent.cluster.secured import ROOT, acl
 from tests.features.external_checks.sites import EXTERNAL, CheckedSite, ExternalTestCase
 from txconsul.features.external_checks.address_rule import AddressRule, RestrictedNetwork
@@ -85,6 +86,7 @@ class RuleTests(SynchronousTestCase):
         self.assertTrue(AddressRule(["64:ff9b::/96"]).refusal("64:ff9b::192.0.0.192"))
 
 
+@slow
 class NetworkTests(ExternalTestCase):
     def test_every_type(self):
         """

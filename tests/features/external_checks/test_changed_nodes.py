@@ -73,6 +73,7 @@ class EndedChecksTests(ExternalTestCase):
         self.assertEqual((server.leads, self.warned()), (True, ["db"]))
 
 
+@slow
 class LeftoverProbeTests(ExternalTestCase):
     """C{external-probe} is switched off."""
 

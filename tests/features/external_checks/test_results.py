@@ -13,6 +13,7 @@ PROBED = EXTERNAL | {"external-probe": "true"}
 PROBE = "externalNodeHealth"
 
 
+@slow
 class ResultTests(ExternalTestCase):
     def last_index(self):
         return self.cluster.leader().agent.server.consensus.last_index

@@ -18,6 +18,7 @@ SLOW = {f"c{number}": {"HTTP": f"http://db/{number}", "Interval": "30s"} for num
 QUICK = {f"c{number}": f"http://db/{number}" for number in range(24)}
 
 
+@slow
 class TakeoverTests(ExternalTestCase):
     def assertShared(self, *agents):
         """Within an interval, each check runs on one agent, and all of these have some."""
@@ -191,6 +192,7 @@ class NotRunTests(ExternalTestCase):
         self.not_run("stale", follower)
         self.assertLess(self.cluster.clock.now - started, 1.5)
 
+    @slow
     def test_off(self):
         """
         The doctor reports C{checks-not-run} only while an external node has a defined check and no agent has external

@@ -6,7 +6,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests import tries
+from tests import slow, tries
 from txconsul.language.hcl.scanner import HCLError
 from txconsul.language.hcl.tree import TEXT_CHARACTERS_MAX
 from txconsul.language.hcl.values import parse
@@ -248,6 +248,7 @@ class AnyTextTests(SynchronousTestCase):
             return
         self.assertTrue(_plain(found))
 
+    @slow
     @given(
         st.recursive(
             st.one_of(st.booleans(), st.integers(-(2**63), 2**63 - 1), st.text('ab\n"\\é$ ', max_size=5)),

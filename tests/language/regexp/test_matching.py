@@ -8,7 +8,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests import tries
+from tests import slow, tries
 from tests.counting import at_most_lines
 from txconsul.language.regexp.matching import TRANSITIONS_MAX, WORK_MAX, Allowance, Pattern, TooCostly
 from txconsul.language.regexp.program import PROGRAM_MAX
@@ -181,6 +181,7 @@ _PATTERNS = st.recursive(
 )
 
 
+@slow
 class PropertyTests(SynchronousTestCase):
     """Any patterns."""
 

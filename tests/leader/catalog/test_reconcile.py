@@ -8,6 +8,7 @@ from twisted.internet.defer import Deferred, succeed
 from twisted.logger import capturedLogs, formatEvent
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.api.methods.serving import Served
 from tests.leader.fake_raft import Raft
 from txconsul.errors import DiskFull
@@ -405,6 +406,7 @@ class ReconcileTests(SynchronousTestCase):
         self.reconcile.stopService()
         self.assertEqual(self.changes(lambda: self.hear(client("c"))), 0)
 
+    @slow
     def test_many(self) -> None:
         """A thousand members are all registered in the catalog within 20 reactor turns."""
         self.lead(*(client(f"c{number}") for number in range(1000)))

@@ -5,6 +5,7 @@ from typing import Any
 from twisted.internet.defer import fail
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.api.methods.serving import Served
 from tests.counting import LineCounter, at_most_lines
 from txconsul.door.long_reads import STEP_ROWS
@@ -91,6 +92,7 @@ class APIGatewayTests(SynchronousTestCase):
         """Let each step of long work take a turn of its own, one second after the previous one."""
         self.served.context.slices = TimeSlicer(self.clock, 0.0, 1.0)
 
+    @slow
     def test_manyRoutes(self) -> None:
         """The work for one more route is spread over turns: none has a tenth of it."""
         self.write(GATEWAY)

@@ -6,6 +6,7 @@ from cryptography import x509
 from msgspec.structs import replace
 from twisted.internet.defer import succeed
 
+from tests import slow
 from tests.connect.making import NOW, key, supplied_root
 from tests.leader.mesh.two_authorities import TwoAuthoritiesTestCase
 from txconsul.api.methods.mesh.ca import NotInitialized, NotPrimaryDatacenter
@@ -83,6 +84,7 @@ class SecondaryTests(TwoAuthoritiesTestCase):
         chain[2].verify_directly_issued_by(read_certificate(old.root_cert))  # the cross-signed root
         self.assertEqual(len(chain), 3)
 
+    @slow
     def test_oldRootEnds(self) -> None:
         """Both datacenters drop a replaced root after twice C{LeafCertTTL}, without waiting for an hourly check."""
         self.authority.startService()
@@ -93,6 +95,7 @@ class SecondaryTests(TwoAuthoritiesTestCase):
             found.append([len(self.roots(self.primary).roots), len(self.roots().roots)])
         self.assertEqual(found, [[2, 2], [1, 1]])
 
+    @slow
     def test_renewed(self) -> None:
         """
         The intermediate certificate is renewed after half its lifetime, even if the primary was unreachable for a

@@ -4,6 +4,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.state.driving import Driven
 from txconsul.leader.peering.addresses import advertised_addresses
 from txconsul.leader.peering.exports import ALL_SERVICES, present_state, resources_of
@@ -135,6 +136,7 @@ class CatalogTests(SynchronousTestCase):
         it.register("s3", service=NodeService(id="consul", service="consul", port=8300))
         self.assertEqual(advertised_addresses(it.store), ("10.0.0.1:8503", "[2001:db8::1]:8503"))
 
+    @slow
     @given(
         st.lists(
             st.one_of(

@@ -6,12 +6,14 @@ from random import Random
 from twisted.trial.unittest import SynchronousTestCase
 
 from simulation.reads.recording import Recording
+from tests import slow
 from tests.api.methods.command_samples import PEER, SERVICES
 from tests.api.methods.following import Server
 from txconsul.errors import InvalidRequest
 from txconsul.leader.peering import exports
 
 
+@slow
 class ExportWatchTests(SynchronousTestCase):
     """A stream sends a resource again whenever it may have changed."""
 

@@ -1,10 +1,12 @@
 """What the first server writes when it leads."""
 
+from tests import slow
 from tests.leader.secure.applicants import SecuredClusterTestCase, state_of
 from txconsul.leader.secure.founding import FoundingDuty
 from txconsul.testing import MemoryCluster
 
 
+@slow
 class FoundingTests(SecuredClusterTestCase):
     def test_crashAtEachStep(self):
         """

@@ -70,6 +70,7 @@ class GossipKeysTestCase(LoggingTestCase):
         self.assertEqual(self.lines(key), [])
 
 
+@slow
 class RotationTests(GossipKeysTestCase):
     @slow
     def test_command(self):
@@ -175,6 +176,7 @@ class DatacenterTests(GossipKeysTestCase):
         self.assertEqual(keys_of(secondary, wan=True), wan)
 
 
+@slow
 class KeyringTests(GossipKeysTestCase):
     def test_commands(self):
         """

@@ -1,11 +1,13 @@
 """The routes of invitations, and the permissions that lead to the agents' authority."""
 
+from tests import slow
 from tests.leader.secure.applicants import SecuredClusterTestCase, state_of
 from txconsul.leader.secure import invitations
 from txconsul.records.acl.builtin_policies import BUILTIN_POLICIES, MANAGEMENT
 from txconsul.records.secure.invitation import parse_invitation
 
 
+@slow
 class InvitationRouteTests(SecuredClusterTestCase):
     def test_throughClientAgent(self):
         """

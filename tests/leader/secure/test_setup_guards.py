@@ -2,6 +2,7 @@
 
 from msgspec.structs import replace
 
+from tests import slow
 from tests.leader.secure.founded import NOW, caller, founding, id_of, invitation, member, record
 from tests.leader.secure.setting_up import SetupTestCase
 from txconsul.api.methods.secure.errors import (
@@ -54,6 +55,7 @@ class InvitationTests(SetupTestCase):
             self.assertFails(BadInvitationRequest, cause, self.create, **fields)
         self.assertEqual(self.state.invitations, {})
 
+    @slow
     def test_addresses(self):
         """
         An invitation for a new datacenter has WAN addresses and is refused without the WAN pool. Other invitations have

@@ -9,6 +9,7 @@ from twisted.internet.task import Clock
 from twisted.internet.testing import StringTransport
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from txconsul.errors import CallLost
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.grpc.channel import WINDOW, Channel, StreamingCall
@@ -85,6 +86,7 @@ class ChannelTests(SynchronousTestCase):
         data = b"".join(event.data for event in events if isinstance(event, DataReceived))
         self.assertEqual(data, frame_message(bytes(200_000)))
 
+    @slow
     def test_longResponse(self) -> None:
         """A padded message that is longer than the window arrives, then the status from long trailers."""
         call, listener = self.call()

@@ -6,7 +6,7 @@ from weakref import WeakSet
 
 from twisted.internet.defer import Deferred
 
-from tests import seeds
+from tests import seeds, slow
 from tests.net.http_server.connected import Case, Transport
 from tests.net.http_server.http2_frames import DATA, END, RESET, SETTINGS, WINDOW, frame, head, number
 from txconsul.net.http2.frames import NUMBER_MAX, PREFACE
@@ -105,6 +105,7 @@ class SharingTests(Case):
             self.assertLessEqual(sum(value.size for value in self.values), LIMIT)
         self.fail(f"streams are left: {set(streams) - link.ended}, of which {link.resets} are reset")
 
+    @slow
     def test_mixed(self):
         """A short response takes a few ticks, each stream that is read ends, and the memory stays within its limit."""
         for seed in seeds("http2", 10):

@@ -8,7 +8,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests import tries
+from tests import slow, tries
 from tests.net.http_server.reading import LIMIT, READ, REFUSED, Sink, events, get, one_by_one, put, rules
 from txconsul.basics.sized_cache import Budget
 from txconsul.errors import TooLarge
@@ -105,6 +105,7 @@ class ReadingTests(SynchronousTestCase):
                 self.assertEqual(request[2][b"x"], b"%d" % i)
         self.assertIn(len(shared.blocks), range(20, 40))
 
+    @slow
     def test_blockForEachToken(self) -> None:
         """The header lines of thousands of tokens are all cached."""
         shared = rules()
@@ -160,6 +161,7 @@ class LimitTests(SynchronousTestCase):
                     reader.receive(line)
             self.assertEqual(raised.exception.status, 431)
 
+    @slow
     def test_slowHeadIsCheap(self) -> None:
         """The cost of a large head that arrives byte by byte is linear in its size."""
         reader = RequestReader("c", rules())

@@ -7,6 +7,7 @@ from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import INegotiated
 from zope.interface import implementer
 
+from tests import slow
 from tests.net.http_server.connected import Case, Transport, get
 
 
@@ -15,6 +16,7 @@ class SecureTransport(Transport):
     negotiatedProtocol = None
 
 
+@slow
 class SlowResponseTests(Case):
     def test_firstRequest(self):
         """

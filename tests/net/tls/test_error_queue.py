@@ -5,11 +5,13 @@ from OpenSSL import crypto
 from OpenSSL._util import lib
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.net.tls.chains import INTERMEDIATE, SERVER, identity, with_wrong_signature
 from tests.sources import modules
 from txconsul.net.tls.chains import current_store, verified_chain
 
 
+@slow
 class ErrorQueueTests(SynchronousTestCase):
     def test_wrongSignature(self):
         """The refusal of a certificate leaves no error behind."""

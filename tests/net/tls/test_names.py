@@ -9,7 +9,7 @@ from cryptography.hazmat.primitives import hashes
 from OpenSSL import _util, crypto
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests import ROOT
+from tests import ROOT, slow
 from tests.net.tls.issued import CA, SERVER, as_older_java, is_readable
 from txconsul.net.tls.names import has_name
 
@@ -102,6 +102,7 @@ class OlderJavaTests(NameTests):
         self.assertTrue(has_name(crypto.load_certificate(crypto.FILETYPE_PEM, as_older_java(SERVER[0])), "localhost"))
 
 
+@slow
 class SourceTests(SynchronousTestCase):
     def test_onePlace(self):
         """Only C{names.py} imports service-identity or mentions Twisted's C{optionsForClientTLS}."""

@@ -7,6 +7,7 @@ from pathlib import Path
 from cryptography import x509
 from twisted.internet.defer import Deferred, gatherResults
 
+from tests import slow
 from tests.agent.cluster.job_statuses import statuses
 from tests.providers.vault.chains import verify
 from tests.providers.vault.mock_vault import MockVault, refusing
@@ -22,6 +23,7 @@ from txconsul.testing import MemoryCluster
 APPROLE = {"Token": "", "AuthMethod": {"Type": "approle", "Params": {"role_id": "a-role", "secret_id": "a-secret"}}}
 
 
+@slow
 class CertificateTests(VaultCase):
     """Roots and intermediate certificates."""
 
@@ -272,6 +274,7 @@ class CertificateTests(VaultCase):
         cluster["client1"].kill()
 
 
+@slow
 class TokenTests(VaultCase):
     """Tokens live for 60 seconds, and can be renewed until they are 300 seconds old."""
 
@@ -401,6 +404,7 @@ class TokenTests(VaultCase):
         self.assertEqual((self.vault.open_connections, self.vault.received), (0, []))
 
 
+@slow
 class OutageTests(VaultCase):
     """Vault does not work."""
 

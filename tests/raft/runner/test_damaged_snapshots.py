@@ -9,6 +9,7 @@ from twisted.logger import formatEvent
 from twisted.trial.unittest import SynchronousTestCase
 
 from simulation.network import Network
+from tests import slow
 from tests.raft.runner.host import Host
 from txconsul.raft.runner.snapshot_transfer import SnapshotTransfer
 from txconsul.storage.disk_thread import Inline
@@ -41,6 +42,7 @@ DAMAGES: dict[str, Callable[[Path], object]] = {
 }
 
 
+@slow
 class DamagedSnapshotTests(SynchronousTestCase):
     """A leader with snapshots in files, and a log that no longer has its first entries."""
 

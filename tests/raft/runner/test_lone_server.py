@@ -10,6 +10,7 @@ from twisted.logger import capturedLogs, formatEvent
 from twisted.trial.unittest import SynchronousTestCase
 
 from simulation.network import Network
+from tests import slow
 from tests.raft.runner.host import Host, WordMachine
 from txconsul.errors import Conflict, Corrupt, DiskFailed, DiskFull, LeadershipLost, NoLeader, Unavailable
 from txconsul.raft.messages import Role
@@ -350,6 +351,7 @@ class LoneServerTests(SynchronousTestCase):
         self.assertTrue(host.consensus.is_leader)
         self.assertEqual(host.consensus.term, 2)
 
+    @slow
     def test_logWithoutItsBeginning(self) -> None:
         """A gap between the snapshots and the log is an error."""
         self.propose(*[b"w"] * 30)
@@ -412,6 +414,7 @@ class LoneServerTests(SynchronousTestCase):
         self.assertIsNot(starting.called, False)
         starting.addErrback(lambda _: None)
 
+    @slow
     def test_longReplayIsTold(self) -> None:
         """A long log is applied in slices, with log messages at its beginning and end."""
         from twisted.logger import globalLogPublisher

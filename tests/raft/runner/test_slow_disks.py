@@ -8,6 +8,7 @@ from twisted.logger import LogLevel, capturedLogs, formatEvent
 from twisted.trial.unittest import SynchronousTestCase
 
 from simulation.network import Network
+from tests import slow
 from tests.raft.runner.host import TIMING, Host
 from txconsul.errors import DiskFull, LeadershipLost, NoSpaceAtOthers
 from txconsul.raft import slow_disk
@@ -112,6 +113,7 @@ class HandoverTests(_GroupTestCase):
         self.failureResultOf(self.write(2.0 + PATIENCE_SECONDS + SOON), LeadershipLost)
         self.assertWrites(1)
 
+    @slow
     def test_othersRecover(self) -> None:
         """
         If all disks were slow and only the leader's stays so, the leader first stays, and hands over after
@@ -184,6 +186,7 @@ class EvenDisksTests(_GroupTestCase):
         """If each sync takes 0.5 s on all servers, the writes succeed and no election takes place."""
         self.assertStaysWith(lambda: 0.5, 4)
 
+    @slow
     def test_random(self) -> None:
         """
         If syncs take between 0.1 and 0.9 s at random on all servers, the writes succeed and no election takes place.
@@ -221,6 +224,7 @@ class EvenDisksTests(_GroupTestCase):
         self.assertTrue(self.first.consensus.has_newest_state())
 
 
+@slow
 class FiveEvenDisksTests(EvenDisksTests):
     """The same with five servers."""
 

@@ -7,6 +7,7 @@ from twisted.internet.defer import succeed
 from twisted.trial.unittest import SynchronousTestCase
 
 from simulation.network import Network
+from tests import slow
 from tests.raft.runner.host import Host
 from txconsul.errors import LeadershipLost
 from txconsul.raft.messages import AppendEntries, InstallSnapshot
@@ -15,6 +16,7 @@ from txconsul.storage.memory import MemoryDisk
 from txconsul.testing.clock import SimulatedClock
 
 
+@slow
 class StrangerTests(SynchronousTestCase):
     """A group of three servers with the word x."""
 

@@ -21,6 +21,7 @@ class OldMachine(WordMachine):
         return super().apply(index, data, record)
 
 
+@slow
 class UnknownCommandTests(SynchronousTestCase):
     """A server waits for its upgrade, while its group continues."""
 

@@ -49,6 +49,7 @@ class WireTests(SynchronousTestCase):
                 seen.add(kind)
         self.assertGreater(len(seen), 5)
 
+    @slow
     def test_everyKindComesBack(self) -> None:
         """A request with a config entry of any kind is equal to itself after it is encoded and decoded."""
         for record in KINDS.values():
@@ -80,6 +81,7 @@ _VALUES = st.recursive(
 )
 
 
+@slow
 class WrittenTests(SynchronousTestCase):
     """Entries in JSON and HCL."""
 

@@ -6,6 +6,7 @@ from itertools import batched
 import msgpack
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from txconsul.basics.steps import finish
 from txconsul.records.catalog.services import ConnectProxyConfig
 from txconsul.records.codec import deep_msgpack, json, msgpack_scanner
@@ -25,6 +26,7 @@ def proxy(depth):
     return encode(ConnectProxyConfig(config={"x": "DEEP"})).replace(pack("DEEP"), deep)
 
 
+@slow
 class DeepValueTests(SynchronousTestCase):
     def test_msgpack(self):
         """A decoded value is encoded to the same bytes."""

@@ -8,6 +8,7 @@ from hypothesis import strategies as st
 from msgspec import Raw
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.records.codec.listings import ENTRIES, INSTANCES
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.codec import json, json_pieces
@@ -25,6 +26,7 @@ PLAIN = st.recursive(
 class PiecesTests(SynchronousTestCase):
     """L{pieces}."""
 
+    @slow
     def test_same(self) -> None:
         """
         The pieces of a value's JSON join to the same bytes as encoding it at once, for any piece size, also when

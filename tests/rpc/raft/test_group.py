@@ -4,11 +4,13 @@ from twisted.internet import reactor
 from twisted.internet.defer import gatherResults
 from twisted.trial.unittest import TestCase
 
+from tests import slow
 from tests.rpc.raft_peer import RaftPeer
 from tests.waiting import eventually, working_seconds
 from txconsul.net.direct import DirectNetwork
 
 
+@slow
 class LoopbackTests(TestCase):
     """A group of three servers that replicates over TCP."""
 

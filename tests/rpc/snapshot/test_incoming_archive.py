@@ -8,7 +8,7 @@ from unittest.mock import Mock
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests import new_seeds
+from tests import new_seeds, slow
 from txconsul.errors import CallLost
 from txconsul.rpc.snapshot import incoming_archive
 
@@ -21,6 +21,7 @@ def passed_on(data, piece_bytes):
     return b"".join(archive)
 
 
+@slow
 class IncomingArchiveTests(SynchronousTestCase):
     def archives(self):
         """Yield archives that unpack to about a multiple of the limit for one piece, each with a size of pieces."""

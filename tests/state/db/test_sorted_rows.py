@@ -4,6 +4,7 @@ from random import Random
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from txconsul.state.db.sorted_rows import BLOCK_ROWS, OrderedRows
 
 ALPHABET = b"ab/\xff"
@@ -28,6 +29,7 @@ class OrderedRowsTests(SynchronousTestCase):
     def key(self, rng):
         return bytes(rng.choice(ALPHABET) for _ in range(rng.randrange(5)))
 
+    @slow
     def test_agreesWithSorted(self):
         """After any writes, ranges give the same result as sorted(), and do not change with later writes."""
         short_blocks(self)

@@ -4,6 +4,7 @@ from io import BytesIO
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.state.history.recording import Recording, api_keys, each_step, intentions
 from txconsul.basics.steps import finish
 from txconsul.records.command import Command
@@ -31,6 +32,7 @@ class RecordingTests(SynchronousTestCase):
         self.server.write_policies(range(200))
         self.assertEqual(len([*self.server.history.rows]), 150)
 
+    @slow
     def test_largeBeyondLimit(self):
         """Beyond that limit, an object whose content would take many steps gets a row without one."""
         self.patch(recorder, "WAITING_MAX", 1)
@@ -122,6 +124,7 @@ class SnapshotTests(SynchronousTestCase):
         )
         self.assertEqual([row.action for row in self.other.rows()], ["gap"])
 
+    @slow
     def test_steps(self):
         """No step of saving or loading a history handles more than a few hundred rows."""
         for index in range(1, 4000):

@@ -4,6 +4,7 @@ from random import Random
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from txconsul.records.catalog.services import NodeService
 from txconsul.state.schema.tables import Tables
 
@@ -19,6 +20,7 @@ def afresh(tables: Tables) -> dict[str, list[str]]:
 class ServiceTagsTests(SynchronousTestCase):
     """Instances are added, changed and removed."""
 
+    @slow
     def test_sameAsAfresh(self) -> None:
         """
         After random changes and rollbacks, the cached list of services and their tags equals one computed from all

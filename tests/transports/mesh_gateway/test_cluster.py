@@ -117,6 +117,7 @@ class Cloud:
         return fail(OSError("the API is down")) if self.found is None else succeed(self.found)
 
 
+@slow
 class SingleServerTests(FederationTestCase):
     """Datacenters of one server."""
 
@@ -295,6 +296,7 @@ class SingleServerTests(FederationTestCase):
         self.assertEqual({kind: count(kind) for kind in kinds}, before)
 
 
+@slow
 class TopologyTests(FederationTestCase):
     """Other datacenters, and other places for gateways."""
 

@@ -5,6 +5,7 @@ from typing import Any
 from twisted.internet.protocol import Protocol, connectionDone
 from twisted.python.failure import Failure
 
+from tests import slow
 from tests.agent.certificates.issued import CA, MESH, shown
 from tests.transports.mesh_gateway.datacenters import FederationTestCase
 from tests.transports.tls.hosts import issue
@@ -30,6 +31,7 @@ class Client(Protocol):
         self.connected = False
 
 
+@slow
 class ServerPortTests(FederationTestCase):
     """The server does not verify its own agents, and has no gateways configured."""
 

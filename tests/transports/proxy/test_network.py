@@ -115,6 +115,7 @@ class ProxiedNetworkTests(SynchronousTestCase):
         self.assertEqual((list(self.below.streams), self.clock.getDelayedCalls()), ([], []))
 
 
+@slow
 class ClusterTests(Files):
     """Whole agents."""
 

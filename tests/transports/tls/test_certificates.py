@@ -41,6 +41,7 @@ class AcceptsAll:
     serverConnectionForTLS = clientConnectionForTLS
 
 
+@slow
 class CertificateTests(HostsTestCase):
     def accepts(self, tls: InternalTLS, certificate: Any, *chain: Any, link: str = "lan") -> bool:
         """Return whether an agent accepts a certificate, the same in both directions and without a handshake."""

@@ -111,6 +111,7 @@ class PacketTests(HostsTestCase):
         self.assertEqual(self.b.count("handshakes"), 1)
         self.assertEqual(hub.metrics.level("memberlist.tls.connections", network="lan", direction="incoming").value, 16)
 
+    @slow
     def test_burst(self) -> None:
         """
         The packets of 40 simultaneous senders all arrive, although the receiver has to close many of their connections

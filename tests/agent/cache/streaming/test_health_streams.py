@@ -30,6 +30,7 @@ from txconsul.net.grpc.channel import Channel, StreamingCall
 from txconsul.net.grpc.server import ServerCall, _Connection
 
 
+@slow
 class ReadTests(StreamsTestCase):
     """What is streamed, and with what result."""
 
@@ -366,6 +367,7 @@ class LifetimeTests(StreamsTestCase):
         self.assertIsNot(self.subscribed_server(), server)
 
 
+@slow
 class PermissionTests(StreamsTestCase):
     """A token gets what it may read now."""
 

@@ -48,6 +48,7 @@ class GroupTestCase(SynchronousTestCase):
         (path / "raft/peers.json").write_text(json.dumps([{"id": id, "address": "a:8300"}]))
 
 
+@slow
 class CrashTests(GroupTestCase):
     """The snapshot is durable, and the log was not erased yet."""
 
@@ -230,6 +231,7 @@ class ReplacedServersTests(GroupTestCase):
                     like_former_release(former := group.copy("former", group.paths.index(path)))
                     self.assertEqual(start(former, MANY_SEGMENTS), (group.words, True), (size, name))
 
+    @slow
     def test_crashWhileReturning(self) -> None:
         """
         A removed server starts with the snapshot of the servers that replaced it, as after a crash while it was added
@@ -248,6 +250,7 @@ class ReplacedServersTests(GroupTestCase):
         self.assertEqual(start(removed, ONE_SEGMENT), (group.words, False))
 
 
+@slow
 class IntendedChangesTests(GroupTestCase):
     def test_configuredID(self) -> None:
         """

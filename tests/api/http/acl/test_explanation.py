@@ -5,6 +5,7 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.api.http.acl.guarded_api import ACLTestCase
 from tests.door.guarded import an_id
 from txconsul.acl.resource_types import CLUSTER_WIDE, KINDS, NAMED
@@ -198,6 +199,7 @@ class ExplanationTests(ACLTestCase):
         )
         self.assertEqual(explanation["DefaultPolicy"], "deny")
 
+    @slow
     def test_agreesWithAuthorizer(self) -> None:
         """For random tokens, the explanation before saving says what the saved token may do."""
         self.patch(object_writes, "_refuse_ignored_restrictions", lambda *_: None)  # as for stored policies
@@ -245,6 +247,7 @@ class ExplanationTests(ACLTestCase):
             body = {"Token": {"Policies": token["Policies"]}}
             self.assertEqual(self.it.say("POST", PATH, body, token["SecretID"])[0], status)
 
+    @slow
     def test_limits(self) -> None:
         """Long rules and many links are refused. Permissions beyond the limit are counted."""
         refusal = f"Cannot explain rules with more than {CHARACTERS_MAX} characters"

@@ -19,6 +19,7 @@ CONFIGURATION = {
 }
 
 
+@slow
 class BrowsingTests(SynchronousTestCase):
     """The user's token may write below C{a/}, but not read C{a/secret}."""
 

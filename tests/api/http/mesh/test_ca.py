@@ -7,6 +7,7 @@ from tests import slow
 from txconsul.testing import MemoryCluster
 
 
+@slow
 class AuthorityTests(SynchronousTestCase):
     """A server and a client."""
 

@@ -5,6 +5,7 @@ from types import GeneratorType
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.counting import LineCounter
 from tests.state.driving import Driven
 from txconsul.acl.authorizer import PolicyAuthorizer
@@ -90,6 +91,7 @@ class IndexedReadTests(SynchronousTestCase):
         for meta, names in (({"rack": "one"}, "ab"), ({"rack": "two"}, "c"), ({"rack": "one", "name": "c"}, "")):
             self.assertEqual([node.node for node in it.store.catalog.nodes_with_meta(meta)], [*names])
 
+    @slow
     def test_work(self):
         """
         A read with a filter or with node metadata runs less than 10 % more lines of code when the catalog is three

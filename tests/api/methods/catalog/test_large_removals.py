@@ -6,6 +6,7 @@ from uuid import UUID
 from twisted.internet.defer import CancelledError, Deferred, maybeDeferred
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.api.methods.serving import Served
 from txconsul.api.methods.catalog import large_removals
 from txconsul.errors import InvalidRequest, LeadershipLost
@@ -63,6 +64,7 @@ def content(served: Served) -> dict[Any, Any]:
     }
 
 
+@slow
 class LargeRemovalTests(SynchronousTestCase):
     """With small limits."""
 

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests import tries
+from tests import slow, tries
 from tests.api.methods.serving import Served
 from tests.state.random_templates import formula_of_height, pattern_of_height
 from txconsul.api.methods.catalog.prepared_queries import TEMPLATE_CHARACTERS_MAX, TEMPLATE_HEIGHT_MAX, QueryNotFound
@@ -209,6 +209,7 @@ class TemplateWritingTests(SynchronousTestCase):
         self.assertRaises(ZeroDivisionError, self.put)
         self.assertEqual(self.served.consensus.proposed, [])
 
+    @slow
     def test_characters(self) -> None:
         """
         A template with C{TEMPLATE_CHARACTERS_MAX} characters is accepted and one with a character more is refused,

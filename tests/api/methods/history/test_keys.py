@@ -3,6 +3,7 @@
 import json
 from unittest.mock import Mock
 
+from tests import slow
 from tests.api.methods.acl.permitted import EndpointTestCase, permitted
 from txconsul.api.methods.history import keys
 from txconsul.door.authorizer import ALLOW_ALL
@@ -86,6 +87,7 @@ class KeyTests(EndpointTestCase):
         self.write("ab", author=UNKNOWN)
         self.assertEqual([row["Cause"] for row in self.rows(name=b"a", by="beef")], [GapCause.EVENTS_BEGIN])
 
+    @slow
     def test_unknownAuthorWithoutSearch(self):
         """The writes of unknown authors are listed like others if no author is requested."""
         self.write("a", "b", author=UNKNOWN)

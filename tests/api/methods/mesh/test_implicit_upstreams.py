@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests import tries
+from tests import slow, tries
 from tests.api.methods.mesh.mesh_door import Mesh, asked, proxy
 from tests.door.guarded import Guarded
 from txconsul.door.agent_context import AgentContext
@@ -174,6 +174,7 @@ class ResultTests(SynchronousTestCase):
         cluster.intend("*", {"web": "allow"})
         self.assertEqual(cluster.names(DESTINATIONS), ["bank", "mail"])
 
+    @slow
     def test_long_list(self) -> None:
         """A list of 1,100 upstreams, which takes several steps to build, is complete."""
         cluster, names = Cluster("allow"), [f"s{number:04}" for number in range(1100)]
@@ -202,6 +203,7 @@ class ResultTests(SynchronousTestCase):
         response = served.door.call(*peered, Context(token="write"))
         self.assertEqual(response.value, [])
 
+    @slow
     @settings(max_examples=tries(60), deadline=None)
     @given(
         st.sampled_from(("allow", "deny")),

@@ -8,6 +8,7 @@ from typing import Any
 from twisted.internet.defer import Deferred, fail, succeed
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.api.methods.gossiping import Gossiping
 from tests.api.methods.serving import Served
 from txconsul.door.read_responses import ReadResponse
@@ -31,6 +32,7 @@ class KeyringTests(SynchronousTestCase):
         assert responses is not None
         return responses
 
+    @slow
     def test_rotation(self) -> None:
         """
         Installing, using and removing a gossip key succeeds on all members of the WAN and the LAN pool, which then list

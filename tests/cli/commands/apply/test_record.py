@@ -36,6 +36,7 @@ def without(files, path):
     return {other: data for other, data in files.items() if other != path}
 
 
+@slow
 class FormatTests(SynchronousTestCase):
     def size(self, count, *flags):
         random = Random(1)

@@ -8,6 +8,7 @@ from types import SimpleNamespace
 from cryptography import x509
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.cli.invoking import invoke
 from txconsul.cli.commands.operator import export_for_consul
 from txconsul.connect.ca.agents_authority import chain_problem, fingerprint
@@ -17,6 +18,7 @@ from txconsul.testing.memory_agent import BEGAN_UTC
 NOW, DAY = BEGAN_UTC + 2000, 86400
 
 
+@slow
 class ExportTests(SynchronousTestCase):
     def setUp(self):
         self.root = Path(self.mktemp()).absolute()

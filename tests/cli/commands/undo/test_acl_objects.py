@@ -23,6 +23,7 @@ class ACLTests(UndoTestCase):
         self.assertIn("another token", self.command(1, "undo", "-dry-run", self.last(), token=secret))
         self.command(0, "undo", "-dry-run", self.last())
 
+    @slow
     def test_linkToDeletedPolicy(self):
         """A token that was changed while its policy was deleted has it again when both changes are undone."""
         policy = self.write("acl/policy", {"Name": "shop"})["ID"]
@@ -67,6 +68,7 @@ class ACLTests(UndoTestCase):
             self.assertIn(reason, self.refusal(index))
 
 
+@slow
 class HiddenLinkTests(UndoTestCase):
     """The API hides the links to deleted policies and roles."""
 
@@ -122,6 +124,7 @@ class HiddenLinkTests(UndoTestCase):
         self.assertIn(f"get it back: token {path.rpartition('/')[2]}", self.command(0, "undo", "-dry-run", deleted))
 
 
+@slow
 class InUseTests(UndoTestCase):
     def test_policy(self):
         """A policy in use stays. The error names its users, and a command that deletes it anyway."""
@@ -181,6 +184,7 @@ class SecuredTests(HistoryTestCase):
             self.assertIn("cannot be undone", self.command(1, "undo", "-dry-run", row["Index"], token=token))
 
 
+@slow
 class DryRunTests(UndoTestCase):
     """A dry run fails where the real one would."""
 

@@ -1,5 +1,6 @@
 """C{txconsul undo} for config entries, intentions and keys."""
 
+from tests import slow
 from tests.agent.cluster.histories import defaults, intentions
 from tests.cli.commands.undo.undo_case import UndoTestCase
 
@@ -100,6 +101,7 @@ class RestoreTests(UndoTestCase):
         self.assertEqual(self.actions(), {"web": "allow"})
 
 
+@slow
 class IntentionTests(UndoTestCase):
     def test_otherSourcesStay(self):
         """Later changes of other sources neither block an undo nor are lost."""
@@ -236,6 +238,7 @@ class ExpiryTests(UndoTestCase):
         self.assertEqual(self.read("kv/?keys"), ["shop/a"])
 
 
+@slow
 class KeyTests(UndoTestCase):
     def setUp(self):
         super().setUp()

@@ -1,5 +1,6 @@
 """C{txconsul undo} for the objects of a set."""
 
+from tests import slow
 from tests.cli.commands.apply.set_case import PADDING, defaults, intentions, reads
 from tests.cli.commands.undo.undo_case import UndoTestCase
 
@@ -13,6 +14,7 @@ VERSIONS = {
 }
 
 
+@slow
 class SetTests(UndoTestCase):
     def apply(self, files, *flags, status=0):
         return self.command(status, "apply", *flags, self.folder(files))

@@ -46,6 +46,7 @@ class RestoreTests(FaultTestCase):
         self.cluster.advance(11)
         self.assertIsNone(self.finding())
 
+    @slow
     def test_anotherRestore(self):
         """
         The finding about broken objects goes when another snapshot is restored whose objects work, even if one behaves

@@ -6,6 +6,7 @@ from pathlib import Path
 from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.cli.invoking import FakeAgent, answer, invoke
 from tests.features.doctor.object_check.states import ID, State
 from txconsul.connect.ca.ca_settings import AuthoritySettings, state_id
@@ -432,6 +433,7 @@ class CheckTests(SynchronousTestCase):
         state.tables.preserved[int(Command.CONFIG_ENTRY)] = [pack("newer") + pack({})]
         self.assert_findings(state.archive(), ["fails kind of config entries newer"])
 
+    @slow
     def test_noSecret(self):
         """
         The output of C{migrate check} contains no secret, even if the setting that holds the secret has a wrong type or

@@ -2,6 +2,7 @@
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.agent.cluster.secured import ROOT, acl, ask
 from tests.features.doctor.timeline.timelines import TimelineTestCase, seconds, titles
 from txconsul.language.duration import SECOND
@@ -10,6 +11,7 @@ from txconsul.state.catalog import check_history
 from txconsul.state.catalog.check_history import CheckHistory
 
 
+@slow
 class RouteTests(TimelineTestCase):
     def setUp(self):
         super().setUp()

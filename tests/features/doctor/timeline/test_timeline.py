@@ -15,6 +15,7 @@ from txconsul.records.operator.doctor import Finding
 from txconsul.serf.server_members import ServerParts
 
 
+@slow
 class ClusterTests(TimelineTestCase):
     def setUp(self):
         super().setUp()
@@ -220,6 +221,7 @@ class ServerTests(TimelineTestCase):
         self.assertEqual(round(seconds(found["Time"]) - seconds(series["Start"])), 3605)
         self.assertEqual(examinations, [])
 
+    @slow
     def test_restart_and_other_datacenter(self):
         """Another datacenter's timeline is the same through a client agent. After a restart, it begins anew."""
         self.start(clients=1, datacenters=("dc1", "dc2"), acl=acl(), primary_datacenter="dc1")

@@ -18,6 +18,7 @@ from txconsul.net.grpc.server import StatusCode
 from txconsul.testing import MemoryAgent
 
 
+@slow
 class ConfigurationTests(GRPCTestCase):
     """C{web} with the upstream C{api}."""
 
@@ -235,6 +236,7 @@ class OutdatedServerTests(GRPCTestCase):
         self.assertEqual((stream.status, stream.envoy.received), (StatusCode.RESOURCE_EXHAUSTED, []))
 
 
+@slow
 class SpreadingTests(GRPCTestCase):
     """Twelve proxies. Each of three servers accepts five, and each of two seven."""
 

@@ -5,6 +5,7 @@ from unittest.mock import Mock, patch
 from cryptography import x509
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.agent.cluster.memory_mesh import MeshTestCase
 from tests.features.envoy.resources.envoy import Envoy
 from tests.features.envoy.resources.snapshots import known
@@ -16,6 +17,7 @@ from txconsul.features.envoy.proxies.service_queries import without_reserved_hos
 HOSTS = ["shop.example", "server.dc2.consul"]
 
 
+@slow
 class GatewayNameTests(MeshTestCase):
     """All services use HTTP."""
 
@@ -57,6 +59,7 @@ class GatewayNameTests(MeshTestCase):
         self.assertEqual([name for name in ("odd", "shop") if f"leaf:{name}" in listeners], ["shop"])
 
 
+@slow
 class AddedHostTests(MeshTestCase):
     """A gateway has a certificate for one host, and gets another host while the authority does not sign."""
 

@@ -1,5 +1,6 @@
 """Which names of the catalog a mesh gateway reads, and for which it has a route."""
 
+from tests import slow
 from tests.agent.cluster.memory_mesh import MeshTestCase
 from txconsul.connect.proxies.envoy_protobuf import ENDPOINT
 from txconsul.features.envoy.proxies.queries import SharedWatches
@@ -7,6 +8,7 @@ from txconsul.features.envoy.proxies.queries import SharedWatches
 LIKE_SIDECAR = "web-sidecar-proxy"
 
 
+@slow
 class SidecarNameTests(MeshTestCase):
     """The catalog has C{web}, and a client agent has the gateway."""
 

@@ -34,6 +34,7 @@ LISTS = (
 )
 
 
+@slow
 class LoadingTests(MeshTestCase):
     """
     The queries start when Envoy connects, as after a restart of the agent.

@@ -81,6 +81,7 @@ class ProxiesTestCase(MeshTestCase):
         return self.ask("PUT", "acl/token", {"ServiceIdentities": [{"ServiceName": service}]}).json()
 
 
+@slow
 class WithoutEnvoyTests(ProxiesTestCase):
     """The queries run while no Envoy is connected."""
 
@@ -269,6 +270,7 @@ class WithoutEnvoyTests(ProxiesTestCase):
             self.ask("GET", f"{path}cached")
 
 
+@slow
 class WithoutAuthorityTests(ProxiesTestCase):
     """The agent has no certificates, as after a restart without stored ones, and the authority does not sign."""
 

@@ -4,6 +4,7 @@ import gc
 from typing import Any
 from weakref import ref
 
+from tests import slow
 from tests.agent.cluster.memory_mesh import MeshTestCase
 from txconsul.connect.proxies.envoy_protobuf import ENDPOINT
 from txconsul.features.envoy.proxies import upstreams
@@ -12,6 +13,7 @@ from txconsul.features.envoy.resources.output import Output
 from txconsul.features.envoy.xds_stream import XDSStream
 
 
+@slow
 class SharedWorkTests(MeshTestCase):
     """A sidecar with the upstreams C{db} and C{api}."""
 

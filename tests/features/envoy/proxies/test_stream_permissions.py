@@ -9,6 +9,7 @@ from twisted.internet.task import Clock
 from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.api.methods.acl.permitted import permitted
 from txconsul.agent.cache.leaves.leaf_certificates import LeafCertificates
 from txconsul.agent.mesh.blocking_watch import RETRY, BlockingWatch
@@ -78,6 +79,7 @@ class StreamTests(SynchronousTestCase):
             self.assertEqual(bool(self.refusals), is_refused)
             self.context.sources.on_refused.assert_not_called()
 
+    @slow
     def test_changes(self):
         """
         The periodic check of a stream's token refuses the stream if the token has lost its permissions or is denied. An

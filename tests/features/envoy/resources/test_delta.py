@@ -6,6 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.features.envoy.resources.envoy import Envoy
 from tests.features.envoy.resources.reading import pieces, versions
 from txconsul.connect.proxies.envoy_protobuf import (
@@ -332,6 +333,7 @@ class DeltasTests(SynchronousTestCase):
         self.ask("type.googleapis.com/envoy.service.runtime.v3.Runtime", resource_names_subscribe=["x"])
         self.assertIsNone(self.deltas.next())
 
+    @slow
     def test_tooMany(self) -> None:
         """The number of subscribed names is limited."""
         with self.assertRaises(BadRequest):

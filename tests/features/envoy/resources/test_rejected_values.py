@@ -5,6 +5,7 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.features.envoy.resources.reading import pieces
 from tests.features.envoy.resources.snapshots import found
 from txconsul.connect.proxies.envoy_protobuf import LISTENER, ROUTE, encode_message, typed
@@ -61,6 +62,7 @@ class SearchTests(SynchronousTestCase):
             self.say(url, response_nonce=nonce, error_detail={"message": reason or cause} if cause else None)
         raise AssertionError("the search does not end")
 
+    @slow
     def test_onlyRejectedProviders(self) -> None:
         """
         If Envoy rejects a listener for some of its four JWT providers, the accepted version has the claims of exactly

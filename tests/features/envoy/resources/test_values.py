@@ -6,6 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.connect.chains import HERE, HTTP, compiled
 from tests.features.envoy.resources.snapshots import generated, instance, known, reach
 from txconsul.connect.proxies.envoy_protobuf import CLUSTER, LISTENER, ROUTE
@@ -104,6 +105,7 @@ ANYTHING = st.recursive(
 )
 
 
+@slow
 class AnyValueTests(SynchronousTestCase):
     """See L{txconsul.features.envoy.resources.kinds.sidecar.Sidecar}."""
 

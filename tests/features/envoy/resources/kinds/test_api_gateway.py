@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.connect.chains import HTTP, compiled
 from tests.connect.key_pairs import certificate
 from tests.features.envoy.resources.snapshots import LEAF, configuration, found, generated, proxy_of, reach
@@ -216,6 +217,7 @@ RULES = (
 ).map(lambda fields: PathRule(*fields))
 
 
+@slow
 class PathTests(SynchronousTestCase):
     """See L{combine_paths}."""
 

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests import tries
+from tests import slow, tries
 from tests.connect.chains import compiled
 from tests.features.envoy.resources.snapshots import (
     DB,
@@ -189,6 +189,7 @@ class UpstreamTests(SynchronousTestCase):
         ["10.0.0.1", "::ffff:10.0.0.1", "fd00::1", "FD00:0::1", "a.b", "A.b.", "a-b", "a b", ""]
     )
 
+    @slow
     @settings(max_examples=tries(50), deadline=None)
     @given(
         st.lists(st.tuples(ADDRESSES, ADDRESSES, ADDRESSES), max_size=3),
