@@ -29,7 +29,7 @@ from txconsul.records.query import Context
 from txconsul.records.secrets import same_secret
 from txconsul.state.db.uuid_keys import digits
 from txconsul.state.db.watches import table
-from txconsul.state.replacement import precedes_replacement
+from txconsul.state.replacement import is_late_copy, precedes_replacement
 from txconsul.state.secure import CLUSTER_WATCH
 
 if TYPE_CHECKING:
@@ -258,7 +258,7 @@ class StateTokenResolver:
 
     def _may_have_leaked(self, token: ACLToken) -> bool:
         """Return whether a token, or the auth method of its login, is older than the last replacement of secrets."""
-        if precedes_replacement(self._store, token.create_index, token.accessor_id):
+        if precedes_replacement(self._store, token.create_index, token.accessor_id) or is_late_copy(self._store, token):
             return True
         method = self._store.acl_logins.method(token.auth_method)[1] if token.auth_method else None
         return method is not None and precedes_replacement(self._store, method.modify_index)

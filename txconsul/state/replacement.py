@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from txconsul.language.duration import SECOND
+from txconsul.language.go.time import unpack_time
+from txconsul.records.acl.objects import ACLToken
 from txconsul.records.secure.cluster import StoredReplacement
 from txconsul.state.secure import secure_state
 
@@ -37,3 +40,19 @@ def precedes_replacement(store: Store, index: int, accessor: str | None = None) 
     if (due := due_replacement(store)) is not None:
         return accessor != due.management_accessor
     return last_replacement(store).follows(index, accessor)
+
+
+def is_late_copy(store: Store, token: ACLToken) -> bool:
+    """
+    Return whether a global token is older than the last replacement, although this datacenter has copied it afterwards.
+
+    The index of such a copy shows nothing. So this compares two times of the primary: the token's creation, and the
+    replacement's number. A number that was in the future at the beginning is from a wrong clock, and does not count.
+    """
+    cluster = secure_state(store).cluster
+    if cluster is None or token.local or token.secret_id == cluster.replication_token:
+        return False
+    replacement = cluster.replacement
+    if replacement.management_accessor or not 0 < replacement.index < token.create_index:
+        return False
+    return unpack_time(token.create_time) < replacement.number <= replacement.began * SECOND

@@ -4,13 +4,17 @@ import json
 from pathlib import Path
 
 import jwt
+from msgspec.structs import replace
 
 from tests import slow
 from tests.agent.cluster.connected import Connected
 from tests.agent.secure.leak_commands import LeakCommandTestCase
 from tests.agent.secure.replacing import MANAGEMENT, NEWER
+from tests.cli.invoking import invoke
 from tests.providers.jwt_keys import KEY, PUBLIC
 from txconsul.cli.api_client import APIClient
+from txconsul.leader.secure.writer import FORMER_DNS_SECONDS
+from txconsul.state.replacement import is_late_copy
 
 WEB = {"ServiceIdentities": [{"ServiceName": "web"}]}
 BOTH = ("dc1", "dc2")
@@ -254,3 +258,80 @@ class OlderAccessTests(LeakCommandTestCase):
         self.assertEqual((self.set_recovery(), self.recovers()), (200, True))
         self.replace()
         self.assertFalse(self.recovers())
+
+
+@slow
+class LateCopyTests(LeakCommandTestCase):
+    """A global token that a secondary first copies after the replacement, since it was off."""
+
+    def replace_without_secondary(self):
+        """Create C{self.old} and begin a replacement while C{self.far} is off. Then let that follow."""
+        self.begin(1, 0, BOTH)
+        self.far = self.leader("dc2")
+        self.far.kill()
+        self.policy = self.put("acl/policy", {"Name": "deploy"})
+        self.old = self.put("acl/token", {"Policies": [{"Name": "deploy"}]})["SecretID"]
+        self.cluster.advance(1)
+        number = self.request_replacement()["Number"]
+        self.far.start()
+        self.cluster.until(lambda: all(self.is_done(name, number) for name in BOTH), 90)
+
+    def promote(self):
+        """Make dc2 the primary, and go on there."""
+        self.agent.kill()
+        self.agent, self.datacenters = self.leader("dc2"), ("dc2",)
+        self.agent.kill()
+        self.agent.configuration["primary_datacenter"] = "dc2"
+        self.agent.start()
+        self.cluster.advance(15)
+        self.run_command("operator", "datacenter", "forget", "dc1")
+
+    def test_gainsACLWrite(self):
+        """The secondary refuses it with C{acl:write}, and accepts the new management token."""
+        self.replace_without_secondary()
+        self.put(f"acl/policy/{self.policy['ID']}", {"Name": "deploy", "Rules": 'acl = "write"'})
+        self.cluster.advance(3)
+        self.assertEqual([self.manages(self.far, one) for one in (self.old, self.token)], [False, True])
+
+    def test_otherClocks(self):
+        """An earlier time does not count for a local token or the replication token, nor in the primary."""
+        self.replace_without_secondary()
+        near, far = (server.agent.server.store for server in (self.agent, self.far))
+        copy = far.tables.acl.tokens.rows[self.old]
+        replication = replace(copy, secret_id=self.state().cluster.replication_token)
+        later = replace(copy, create_index=near.index + 1)
+        cases = (far, copy), (far, replace(copy, local=True)), (far, replication), (near, later)
+        self.assertEqual([is_late_copy(*case) for case in cases], [True, False, False, False])
+
+    def test_promoted(self):
+        """After a promotion, C{acl token replace} wants another replacement, and then deletes it."""
+        self.replace_without_secondary()
+        self.promote()
+        self.assertIn("cannot tell", self.run_command("acl", "token", "replace", "-delete", status=1).err)
+        self.replace(NEWER)
+        self.cluster.advance(FORMER_DNS_SECONDS)  # the first replacement's former DNS token expires
+        self.run_command("acl", "token", "replace", "-delete")
+        self.assertNotIn(self.old, self.secrets())
+
+    def test_doctor(self):
+        """After a promotion, the doctor reports it."""
+        self.replace_without_secondary()
+        self.promote()
+        report = invoke("doctor", agent=Connected(self.agent), environment={"CONSUL_HTTP_TOKEN": self.token})
+        self.assertIn(b"tokens from before it still work", b" ".join(report.out.split()))
+
+    def test_promotedWithoutOne(self):
+        """A promoted datacenter without such a copy needs no other replacement."""
+        self.begin(1, 0, BOTH)
+        self.replace()
+        self.promote()
+        self.run_command("acl", "token", "replace", "-delete")
+
+    def test_numberAhead(self):
+        """The new management token is not taken for one, although a wrong clock has left a later number."""
+        self.begin(1, 0, BOTH)
+        self.step_clocks(1800)
+        self.replace()
+        self.step_clocks(-1800)
+        self.replace(NEWER)
+        self.wait(lambda: self.manages(self.leader("dc2")), 5)

@@ -61,7 +61,7 @@ class ReplacementStatus(Record, frozen=True):
     @ivar number: the same in all datacenters that have begun this replacement; 0 before the first.
     @ivar start_time: when this datacenter began it.
     @ivar index: a token that was created up to this index is older than the replacement, unless its accessor ID is in
-        C{exempt}. It is 0 if no token counts as older.
+        C{exempt}. It is 0 if no index tells the older tokens from the others.
     @ivar exempt: the anonymous token, the new management token, and the expiring token for DNS between datacenters.
     @ivar phase: L{WRITING}, L{FETCHING} or L{DELETING}; empty if the datacenter is done.
     @ivar was_contested: whether a token got C{acl:write} here while the others were deleted. It was deleted too, but

@@ -107,7 +107,10 @@ def _why_unknown(status: Status, primary: Status, tokens: list[Item]) -> str:
     if status["Phase"] or status["Number"] != primary["Number"]:
         return f'{name} has not finished "txconsul operator replace-secrets". "txconsul doctor" shows why.'
     if not primary["Index"] or (not status["Index"] and _has_earlier_local_token(tokens, primary["StartTime"])):
-        return f'Since a restore, {name} cannot tell which tokens are old. Repeat "txconsul operator replace-secrets".'
+        return (
+            f"Since a restore or a promotion, {name} cannot tell which tokens are old."
+            ' Repeat "txconsul operator replace-secrets".'
+        )
     return ""
 
 

@@ -12,7 +12,7 @@ from txconsul.records.acl.objects import ACLToken
 from txconsul.records.secure.cluster import StoredReplacement
 from txconsul.remedies.leaks import replace_old_tokens, replace_secrets_again
 from txconsul.state.db.watches import table
-from txconsul.state.replacement import last_replacement
+from txconsul.state.replacement import is_late_copy, last_replacement
 from txconsul.state.secure import CLUSTER_WATCH
 
 if TYPE_CHECKING:
@@ -67,7 +67,9 @@ class LeakStatus(StateWatcher):
         tokens, is_primary = self._store.tables.acl.tokens.rows, not self._server.primary
 
         def is_old(token: ACLToken) -> bool:
-            if token.create_index > replacement.index or not (is_primary or token.local):
+            if not (is_primary or token.local):
+                return False
+            if token.create_index > replacement.index and not is_late_copy(self._store, token):
                 return False
             is_exempt = token.accessor_id in (ANONYMOUS, replacement.management_accessor)
             return not is_exempt and token.secret_id != replacement.former_dns_token

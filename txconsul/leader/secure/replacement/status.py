@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Container, Iterable, Iterator
 from heapq import nsmallest
 from typing import NamedTuple
 
@@ -31,6 +31,7 @@ from txconsul.records.secure.replacement import (
     ReplacementStatus,
 )
 from txconsul.serf.messages import MemberStatus
+from txconsul.state.replacement import is_late_copy
 
 #: The most characters of a name or description in the status.
 _NAME_MAX = 64
@@ -78,6 +79,7 @@ def replacement_status(writer: SecureWriter, find_member: FindMember, caller: st
     others = (one for one in own_writers if one.accessor_id != caller and one.secret_id != cluster.replication_token)
     expiring = server.store.acl_tokens.with_secret(replacement.former_dns_token)[1]
     exempt = ANONYMOUS, replacement.management_accessor, "" if expiring is None else expiring.accessor_id
+    has_late_copy = yield from _owns_late_copy(writer, exempt)
     late = [
         LateAgent(name=name, reason=why) for why in (UNCONFIRMED, FAILED, ABSENT) for name in _first(agents.late[why])
     ]
@@ -87,7 +89,7 @@ def replacement_status(writer: SecureWriter, find_member: FindMember, caller: st
         other_datacenters=tuple(other.name for other in cluster.datacenters),
         number=replacement.number,
         start_time=pack_time(int(replacement.began * SECOND)) if replacement.began else NO_TIME,
-        index=replacement.index,
+        index=0 if has_late_copy else replacement.index,
         exempt=tuple(filter(None, exempt)),
         phase=replacement.phase,
         was_contested=replacement.was_contested,
@@ -127,6 +129,16 @@ def _wanted_version(cluster: SecureCluster) -> int:
     if cluster.replacement.phase == WRITING:
         return cluster.authority.version + 1
     return cluster.authority.version if cluster.replacement.phase == FETCHING else cluster.replacement.version
+
+
+def _owns_late_copy(writer: SecureWriter, exempt: Container[str]) -> Steps[bool]:
+    """Return whether a promoted datacenter has an old token that no index tells from the new ones."""
+    store = writer.server.store
+    for token in () if writer.server.primary else [*store.tables.acl.tokens.rows.values()]:
+        yield
+        if token.accessor_id not in exempt and is_late_copy(store, token):
+            return True
+    return False
 
 
 def _readmitted(writer: SecureWriter) -> Steps[set[str]]:
