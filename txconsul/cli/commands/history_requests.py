@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import time
 from collections.abc import Iterator
 from contextlib import suppress
@@ -10,6 +9,7 @@ from typing import cast
 
 from txconsul.cli.api_client import APIClient, StatusError
 from txconsul.cli.command_call import NO_TOKEN, Call, Failed
+from txconsul.cli.durations import days_as_hours
 from txconsul.errors import TxconsulError
 from txconsul.language.duration import parse_duration
 from txconsul.language.go.time import format_time, pack_time, parse_time
@@ -24,7 +24,6 @@ OMISSIONS = {
     "expired": f"its contents were dropped after {CONTENT_DAYS} days",
     "too-large": "its contents were too large to keep",
 }
-_DAYS = re.compile(r"^-?([0-9]+(?:\.[0-9]+)?)d")
 _UNSUPPORTED = "Error! The agent or a server runs Consul or an earlier txconsul, which has no history"
 
 
@@ -73,9 +72,8 @@ def time_flag(call: Call, flag: str) -> str:
     for whole in text, f"{text}T00:00:00Z":
         with suppress(TxconsulError, ValueError):
             return format_time(parse_time(whole))
-    in_hours = _DAYS.sub(lambda days: f"{float(days[1]) * 24:f}h", text)
     with suppress(TxconsulError, ValueError):
-        return format_time(pack_time(time.time_ns() - abs(parse_duration(in_hours))))
+        return format_time(pack_time(time.time_ns() - abs(parse_duration(days_as_hours(text)))))
     raise Failed(
         f"Error! -{flag}: expected a duration such as 90m or 7d, a date in UTC such as 2027-01-08, or a time such as"
         " 2027-01-08T14:00:00Z"

@@ -32,6 +32,7 @@ from txconsul.cli.commands.acl.object_requests import (
     change_if_unchanged,
     changed_fields,
 )
+from txconsul.cli.durations import DURATION_WITH_DAYS
 from txconsul.cli.go_error_messages import go_quoted
 from txconsul.cli.http_flags import HTTP_FLAGS, HTTP_WRITE_FLAGS
 from txconsul.errors import is_missing_token
@@ -70,7 +71,7 @@ def _accessor_id(call: Call, client: APIClient, missing: str, error_prefix: str 
 
 @command(
     Flag("last-used", BOOL, "Show when each token was last used; the default on a terminal."),
-    Flag("unused", DURATION, "List only the tokens that are certainly unused for this long."),
+    Flag("unused", DURATION_WITH_DAYS, "List only the tokens that are certainly unused for this long."),
     FORMAT_FLAG,
     META,
     *HTTP_FLAGS,

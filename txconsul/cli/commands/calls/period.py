@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from txconsul.cli.command_call import Call, Failed
+from txconsul.cli.durations import DURATION_WITH_DAYS
 from txconsul.language.duration import SECOND
-from txconsul.language.go.flags import DURATION, Flag
+from txconsul.language.go.flags import Flag
 
 SINCE_FLAG = Flag(
     "since",
-    DURATION,
+    DURATION_WITH_DAYS,
     "In a rehearsal, the record of calls must reach back so far, and earlier calls do not count. "
     "By default it must reach back 24h, and all calls count.",
 )
