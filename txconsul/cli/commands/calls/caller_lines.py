@@ -42,16 +42,22 @@ def callers_of(found: ReadCalls) -> list[CutOffCaller]:
     """Return the callers of a rehearsal, the certain ones first. Of several reasons, each has the most direct one."""
     callers: dict[tuple[str, ...], CutOffCaller] = {}
     named = set[tuple[str, ...]]()
+    places: dict[str, set[str]] = {}
+    for call in found.calls:
+        places.setdefault(found.source(call), set()).add(call["SourceDatacenter"])
     for call in sorted(found.calls, key=lambda one: (one["Effect"] != DENIED, "ArrivedAt" in one)):
         pair = call["Source"], call.get("SourcePeer", ""), call["SourceDatacenter"], call["Destination"]
         if "ArrivedAt" not in call or pair not in named:
-            callers.setdefault((*pair, call["Datacenter"]), _caller(found, call))
+            source = found.source(call)
+            # The warning of a write does not know its own datacenter, so it cannot leave that one out.
+            if not call["Datacenter"] and call["SourceDatacenter"] and len(places[source]) > 1:
+                source += f" in {call['SourceDatacenter']}"
+            callers.setdefault((*pair, call["Datacenter"]), _caller(found, call, source))
         named.add(pair)
     return [*callers.values()]
 
 
-def _caller(found: ReadCalls, call: Item) -> CutOffCaller:
-    source = found.source(call)
+def _caller(found: ReadCalls, call: Item, source: str) -> CutOffCaller:
     seen = f"count {call['Count']}, last seen {found.last_seen(call)}"
     if "ArrivedAt" not in call:
         doubt = _GATEWAY_DECIDES if call["Source"].startswith("spiffe://") else _REQUESTS_DECIDE
