@@ -155,6 +155,18 @@ class GuardedAppTests(SynchronousTestCase):
         asyncio.run(self.request("http"))
         self.assertEqual([*self.inbound.calls.open.values()], [self.connection.peer.id])
 
+    def test_endedResponseIsNoCall(self):
+        """A response that a deny has ended is no open call, although its handler still runs."""
+
+        async def ignore_disconnect(scope, receive, send):
+            self.set_default(allow=False)
+            await self.guarded._review(*self.inbound.present())
+            self.assertEqual(self.inbound.calls.open, {})
+
+        self.app.side_effect = ignore_disconnect
+        asyncio.run(self.request("http"))
+        self.connection.abort.assert_called_once()
+
     def test_requestAfterLockout(self):
         """A connection that takes no more requests is aborted at its next one."""
         self.connection.is_locked_out, self.connection.takes_requests = True, False

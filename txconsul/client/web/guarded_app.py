@@ -97,7 +97,10 @@ class GuardedApp:
         if allowed.exchange.is_running():
             asyncio.get_running_loop().call_later(REVIEW_SECONDS, self._forget_when_over, allowed)
         else:
-            del self._running[channel], self._inbound.calls.open[channel]
+            self._forget(channel)
+
+    def _forget(self, channel: object) -> None:
+        del self._running[channel], self._inbound.calls.open[channel]
 
     async def _admit(self, exchange: ServedExchange, scope: Message) -> tuple[ConnectedService, JudgedRequest, str]:
         """Return the caller, the judged request and the service's protocol. @raise TxconsulError: it is refused."""
@@ -165,9 +168,11 @@ class GuardedApp:
                 peer, request, exchange = allowed
                 if peer.id not in denials or not _judges_only_caller(credentials, rules):
                     denials[peer.id] = await self._denial(peer, request, credentials, rules)
-                if denials[peer.id] and self._running.get(exchange.channel) is allowed and exchange.is_running():
-                    self._listener.warn(f"Ending a request of {peer.id}: {denials[peer.id]}")
-                    exchange.end()
+                if denials[peer.id] and self._running.get(exchange.channel) is allowed:
+                    if exchange.is_running():
+                        self._listener.warn(f"Ending a request of {peer.id}: {denials[peer.id]}")
+                        exchange.end()
+                    self._forget(exchange.channel)  # its handler may ignore the disconnect, but it is no open call
             await asyncio.sleep(0)
 
 
