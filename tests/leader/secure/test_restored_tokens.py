@@ -11,10 +11,12 @@ from txconsul.leader.secure.restored_tokens import (
     DROPPED,
     DROPPED_RIGHTS,
     KEPT,
+    KEPT_OBJECTS,
     LEFT_OUT,
     MISSING,
     PROMOTED,
     REGAINED,
+    REPLACE_AGAIN,
     REVIVED,
     Circumstances,
     choose_tokens,
@@ -56,14 +58,15 @@ class ChoiceTestCase(SynchronousTestCase):
 
     def policy(self, id, rules=WRITE, *, is_saved=True, **saved_fields):
         """Give both sides a policy, and return its ID."""
-        self.running.acl.policies.put(digits(id), policy := ACLPolicy(id=id, rules=rules))
+        self.running.acl.policies.put(digits(id), policy := ACLPolicy(id=id, name="policy", rules=rules))
         if is_saved:
             self.saved.policies[digits(id)] = replace(policy, **saved_fields)
         return id
 
     def new_role(self, policy):
         """Give the running side a role, and return it."""
-        self.running.acl.roles.put(digits(id_of("role")), role := ACLRole(id=id_of("role"), policies=links(policy)))
+        role = ACLRole(id=id_of("role"), name="role", policies=links(policy))
+        self.running.acl.roles.put(digits(role.id), role)
         return role
 
     def save(self, token):
@@ -93,6 +96,12 @@ class DeletionTests(ChoiceTestCase):
         """A missing token without a note is restored, and named."""
         self.save(token("a"))
         self.assertEqual(self.choose().notices, [notice(REGAINED, "a")])
+
+    def test_beforeReplacement(self):
+        """A warning counts the returning tokens that are older than the last replacement of secrets."""
+        for name, index in ("old", 10), ("new", 25):
+            self.note(self.save(token(name, "", create_index=index)), is_writer=False)
+        self.assertEqual(self.choose(replacement=StoredReplacement(index=20)).notices[1:], [REPLACE_AGAIN.format(1)])
 
     def test_createdAgain(self):
         """A writer that was deleted after the snapshot and exists again is not left out."""
@@ -190,6 +199,13 @@ class KeptWriterTests(ChoiceTestCase):
         self.assertEqual((changes.kept, changes.roles), ([caller], [role]))
         self.assertEqual([policy.id for policy in changes.policies], [id_of("p")])
 
+    def test_keptObjectsNotice(self):
+        """The notices name the kept roles and policies."""
+        role = self.new_role(self.policy(id_of("p"), is_saved=False))
+        caller = self.run_with(token("a", "", roles=links(role.id)))
+        expected = [f"{KEPT_OBJECTS.format('roles')}: role", f"{KEPT_OBJECTS.format('policies')}: policy"]
+        self.assertEqual(self.choose(caller=caller.accessor_id).notices[1:], expected)
+
     def test_callerInOtherDatacenter(self):
         """The caller is promoted if the snapshot gives it C{acl:write} only in another datacenter."""
         self.save(self.run_with(token("a", self.policy(id_of("p"), datacenters=("dc2",)))))
@@ -234,7 +250,8 @@ class KeptWriterTests(ChoiceTestCase):
         """A present writer with a new role stays as the last one, instead of the deleted one."""
         self.delete_last_manager()
         self.run_with(token("a", "", roles=links(self.new_role(MANAGEMENT).id)))
-        self.assertEqual(self.choose().notices, [notice(LEFT_OUT, "both"), notice(KEPT, "a")])
+        expected = [notice(LEFT_OUT, "both"), notice(KEPT, "a"), f"{KEPT_OBJECTS.format('roles')}: role"]
+        self.assertEqual(self.choose().notices, expected)
 
     def test_olderThanReplacement(self):
         """The servers refuse a writer from before a replacement of all secrets, so the present one stays beside it."""

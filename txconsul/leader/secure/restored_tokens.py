@@ -28,7 +28,7 @@ from txconsul.language.go.time import unpack_time
 from txconsul.leader.secure.saved_contents import SavedContents
 from txconsul.records.acl.builtin_policies import ANONYMOUS, MANAGEMENT
 from txconsul.records.acl.objects import ACLLink, ACLPolicy, ACLRole, ACLToken, expires
-from txconsul.records.secure.cluster import StoredReplacement
+from txconsul.records.secure.cluster import DNS_POLICY_ID, REPLICATION_POLICY_ID, StoredReplacement
 from txconsul.state.acl.deletion_notes import is_noted, is_noted_as_writer
 from txconsul.state.acl.hashes import token_hash
 from txconsul.state.db.uuid_keys import digits
@@ -36,6 +36,8 @@ from txconsul.state.schema.tables import Tables
 
 #: The most accessor IDs in one notice. All notices must fit into the reply to a forwarded restore.
 ACCESSORS_MAX = 200
+#: The most names of roles or policies in one notice.
+NAMES_MAX = 20
 
 REVIVED = "Warning: these deleted tokens work again, because no other one without an expiry has acl:write. Replace them"
 LEFT_OUT = "Left out these tokens with acl:write, which were deleted after the snapshot"
@@ -45,8 +47,13 @@ KEPT = "Kept these present tokens with acl:write, which the snapshot lacks or ha
 PROMOTED = "Gave your token the policy global-management, because the snapshot's policies give it no acl:write"
 DROPPED = "Dropped these tokens with acl:write, which the snapshot lacks"
 DROPPED_RIGHTS = "Took acl:write from these tokens, which do not have it in the snapshot"
+KEPT_OBJECTS = "Kept these present {}, which the snapshot lacks and kept tokens have"
 RETURNED = "Deleted tokens without acl:write that work again"
 HOW_TO_LIST = "The leader's log lists them, and 'txconsul history token' shows who has deleted a token."
+REPLACE_AGAIN = (
+    "Warning: the last replace-secrets came after {:,} of them, which may have leaked."
+    " Run 'txconsul acl token replace' again, and later add -delete."
+)
 
 #: Tokens by their secrets.
 type _Tokens = dict[str, ACLToken]
@@ -157,9 +164,14 @@ class _Choice:
         writers_after = yield from self._select(after, lambda token: token in writers)
 
         notices = yield from self._describe(decided, after, writers_after)
+        notices += _names_notice("roles", roles.values())
+        of_users = _without(policies, (digits(DNS_POLICY_ID), digits(REPLICATION_POLICY_ID)))
+        notices += _names_notice("policies", of_users.values())
         returned = _without(_among(decided.deleted, after), writers_after)
         if returned := _without(returned, self._running.acl.tokens.rows):
             notices.append(f"{RETURNED}: {len(returned):,}. {HOW_TO_LIST}")
+        if older := (yield from self._select(returned, self._is_older)):
+            notices.append(REPLACE_AGAIN.format(len(older)))
         return TokenChanges(
             kept=[*added.values()],
             roles=[*roles.values()],
@@ -311,8 +323,10 @@ class _Choice:
         return self._select(_without(writers, self._own), self._lasts)
 
     def _lasts(self, token: ACLToken) -> bool:
-        is_older = self._circumstances.replacement.follows(token.create_index, token.accessor_id)
-        return not expires(token) and not is_older and self._would_write(token)
+        return not expires(token) and not self._is_older(token) and self._would_write(token)
+
+    def _is_older(self, token: ACLToken) -> bool:
+        return self._circumstances.replacement.follows(token.create_index, token.accessor_id)
 
     def _select(self, tokens: Mapping[str, ACLToken], condition: Callable[[ACLToken], bool]) -> Steps[_Tokens]:
         """Return the tokens that meet a condition and have not expired."""
@@ -340,6 +354,12 @@ def _without[T](rows: dict[str, T], excluded: Collection[str]) -> dict[str, T]:
 
 def _among(tokens: _Tokens, included: Collection[str]) -> _Tokens:
     return {secret: token for secret, token in tokens.items() if secret in included}
+
+
+def _names_notice(kind: str, objects: Iterable[ACLRole | ACLPolicy]) -> Iterator[str]:
+    if names := sorted(one.name for one in objects):
+        more = f", and {len(names) - NAMES_MAX} more" if len(names) > NAMES_MAX else ""
+        yield f"{KEPT_OBJECTS.format(kind)}: {', '.join(names[:NAMES_MAX])}{more}"
 
 
 def _notice(text: str, tokens: Iterable[ACLToken]) -> Iterator[str]:
