@@ -45,8 +45,8 @@ _NOT_BOOTSTRAPPED = (
     "ACL system must be bootstrapped before making any requests that require authorization: ACL not found"
 )
 _MAY_HAVE_LEAKED = (
-    "the token has acl:write, but it or its auth method is older than the last replace-secrets, so replace it:"
-    " ACL not found"
+    "the token with AccessorID '{}' has acl:write, but it or its auth method is older than the last replace-secrets,"
+    " so replace it: ACL not found"
 )
 _SYNTHESIZED = ACLToken(accessor_id=ANONYMOUS, secret_id=ANONYMOUS_SECRET, description="synthesized anonymous token")
 
@@ -132,6 +132,14 @@ def is_own_token(server: ServerContext, secret: str) -> bool:
     if server.acl.awaits_role():
         return True
     return server.acl.keeps_own_tokens() and (secret or ANONYMOUS_SECRET) in server.store.tables.acl.tokens.rows
+
+
+def may_have_leaked(store: Store, token: ACLToken) -> bool:
+    """Return whether a token, or the auth method of its login, is older than the last replacement of secrets."""
+    if precedes_replacement(store, token.create_index, token.accessor_id) or is_late_copy(store, token):
+        return True
+    method = store.acl_logins.method(token.auth_method)[1] if token.auth_method else None
+    return method is not None and precedes_replacement(store, method.modify_index)
 
 
 class StateTokenResolver:
@@ -237,8 +245,10 @@ class StateTokenResolver:
         effective = token or _SYNTHESIZED
         policies = tuple(policies_of(effective, self._role_by_id, self._policy_by_id, self._datacenter))
         decision = self._decisions.of(policies, default=self._default)
-        if decision.may("write", "acl") and self._may_have_leaked(effective):
-            raise ACLNotFound(_MAY_HAVE_LEAKED)
+        if decision.may("write", "acl") and may_have_leaked(self._store, effective):
+            if secret != ANONYMOUS_SECRET:
+                raise ACLNotFound(_MAY_HAVE_LEAKED.format(effective.accessor_id))
+            decision = self._decisions.of((), default=False)  # no refusal, since some requests need no permission
         until = unpack_time(effective.expiration_time) if effective.expiration_time and expires(effective) else None
         cached = _CachedToken(
             TokenAuthorizer(
@@ -255,13 +265,6 @@ class StateTokenResolver:
         )
         self._cache.put(presented, cached, TOKEN_BYTES)
         return cached
-
-    def _may_have_leaked(self, token: ACLToken) -> bool:
-        """Return whether a token, or the auth method of its login, is older than the last replacement of secrets."""
-        if precedes_replacement(self._store, token.create_index, token.accessor_id) or is_late_copy(self._store, token):
-            return True
-        method = self._store.acl_logins.method(token.auth_method)[1] if token.auth_method else None
-        return method is not None and precedes_replacement(self._store, method.modify_index)
 
     def _role_by_id(self, id: str) -> ACLRole | None:
         return self._store.tables.acl.roles.rows.get(digits(id))

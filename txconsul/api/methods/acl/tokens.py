@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 
 from txconsul.acl.token_policies import synthetic_policy, templated_policies
+from txconsul.api.methods.acl.acl_writers import ACLWriters
 from txconsul.api.methods.acl.check_and_set import require_unchanged
 from txconsul.api.methods.acl.deletion_notes import propose_note
 from txconsul.api.methods.acl.objects import stubs_of
@@ -24,7 +25,7 @@ from txconsul.door import long_reads
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.method_registry import Method, Rows, Rule, call_method, read, server, write
 from txconsul.door.read_responses import ReadResponse
-from txconsul.door.token_resolver import ACLNotFound, require_initial_objects
+from txconsul.door.token_resolver import ACLNotFound, may_have_leaked, require_initial_objects
 from txconsul.errors import ACLDisabled, InvalidRequest, RequestRefused, TxconsulError
 from txconsul.language.go.time import pack_time
 from txconsul.language.uuids import UUID_TEXT
@@ -70,6 +71,9 @@ if TYPE_CHECKING:
 
 
 _TOKENS = (table("acl-tokens"), table("acl-policies"), table("acl-roles"))
+_ANONYMOUS_WRITER = (
+    "the anonymous token has acl:write, which it may not have after replace-secrets, so take that away: ACL not found"
+)
 #: The start of the error for a second bootstrap.
 BOOTSTRAP_REFUSED = "ACL bootstrap no longer allowed"
 #: The description of the token that the leader creates from C{acl.tokens.initial_management}.
@@ -190,6 +194,8 @@ def token(server: ServerContext, request: ACLTokenGetRequest, authorizer: Author
         raise ACLNotFound("token does not exist: ACL not found")
     if has_expired(stored, server.leader):
         raise ACLNotFound("token has expired: ACL not found")
+    if stored.accessor_id == ANONYMOUS and request.token_id_type != BY_ACCESSOR:
+        _check_anonymous(server, stored)
     visible = _redact_secret(stored, authorizer) if request.token_id_type == BY_ACCESSOR else stored
     response = ACLTokenResponse(
         token=visible,
@@ -197,6 +203,14 @@ def token(server: ServerContext, request: ACLTokenGetRequest, authorizer: Author
         source_datacenter=request.datacenter or server.status.datacenter,
     )
     return server.read_response(index, _expand(server, stored, response) if request.expanded else response)
+
+
+def _check_anonymous(server: ServerContext, anonymous: ACLToken) -> None:
+    """Refuse the anonymous token if servers give it no rights. A client agent would otherwise use its policies."""
+    if may_have_leaked(server.store, anonymous):
+        acl = server.store.tables.acl
+        if ACLWriters(acl.roles.rows, acl.policies.rows).writes_in(server.status.datacenter, anonymous):
+            raise ACLNotFound(_ANONYMOUS_WRITER)
 
 
 def _expand(server: ServerContext, token: ACLToken, response: ACLTokenResponse) -> ACLTokenResponse:
