@@ -12,7 +12,7 @@ from txconsul.remedies import invitations, leaks
 
 UNTESTED = {
     leaks.replace_secrets_again: "it is the command of replace_known_secrets",
-    leaks.drop_recovery_token: "it is for agents of an earlier release",
+    leaks.drop_agent_token: "it is one command, whose effect the tests of AgentTokens show",
 }
 
 

@@ -22,6 +22,6 @@ def replace_old_tokens(datacenter: str) -> str:
     )
 
 
-def drop_recovery_token() -> str:
-    """Return the command for an agent that does not drop its recovery token at a replacement."""
-    return "txconsul acl set-agent-token recovery ''"
+def drop_agent_token(kind: str) -> str:
+    """Return the command that removes a token which was set at an agent."""
+    return f"txconsul acl set-agent-token {kind} ''"

@@ -5,6 +5,7 @@ from __future__ import annotations
 import shlex
 from collections.abc import Sequence
 
+from txconsul.remedies.leaks import drop_agent_token
 from txconsul.remedies.wording import RemedySteps, manual
 
 #: The rules that a replication token needs. With fewer, intentions do not arrive, and a secondary signs nothing.
@@ -29,6 +30,13 @@ def _keep(kind: str, is_secured: bool) -> str:
     )
 
 
+def _use_issued(kind: str, is_secured: bool) -> str:
+    """Return the step by which a secured agent returns to the token that the cluster has issued to it."""
+    if not is_secured or kind == "default":
+        return ""
+    return f" If the token was set by hand, it is enough to return to the cluster's: {drop_agent_token(kind)}."
+
+
 def give_agent_token(node: str, datacenter: str, *, is_secured: bool, has_token: bool = False) -> RemedySteps:
     """
     Return the steps for an agent that may not write its node.
@@ -40,14 +48,15 @@ def give_agent_token(node: str, datacenter: str, *, is_secured: bool, has_token:
     if has_token:
         return RemedySteps(f"Give the agent's token this permission, or the agent another token: {use}.{keep}", (use,))
     create = f"txconsul acl token create -node-identity {_identity(node, datacenter)}"
-    return RemedySteps(f"Create a token with {create}, then run on {node or 'that agent'}: {use}.{keep}", (create, use))
+    text = f"Create a token with {create}, then run on {node or 'that agent'}: {use}.{keep}"
+    return RemedySteps(text + _use_issued("agent", is_secured), (create, use))
 
 
 def give_default_token(kind: str, *, is_secured: bool) -> RemedySteps:
     """Return the steps for an agent whose C{default} or C{dns} token does not exist."""
     use = _set_command(kind)
     text = f"Create a token with the permissions that it needs, then run on that agent: {use}.{_keep(kind, is_secured)}"
-    return RemedySteps(text, (use,))
+    return RemedySteps(text + _use_issued(kind, is_secured), (use,))
 
 
 def give_registration_token(node: str, datacenter: str, *, may_be_of_node: bool) -> RemedySteps:

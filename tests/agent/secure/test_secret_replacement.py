@@ -121,6 +121,32 @@ class ReplacementTests(ReplacingTestCase):
         self.assertNotEqual(token["AccessorID"], before.token_accessor)
         self.assertEqual((token["ServiceIdentities"], credentials.dns_token), ([{"ServiceName": "web"}], ""))
 
+    def test_anonymousGainsWrite(self):
+        """An anonymous token that gains C{acl:write} has no rights at any agent, and other tokens go on working."""
+        self.begin(1, 1)
+        self.replace()
+        self.put(f"acl/token/{ANONYMOUS}", MANAGEMENT)
+        self.cluster.advance(31)
+        for agent in self.leader(), self.agent:
+            self.get(agent, "/v1/acl/token/self")
+            for path in "acl/tokens", "agent/self":
+                self.assertEqual(self.ask(agent, "GET", f"/v1/{path}", token="").status, 403)
+            own = self.ask(agent, "GET", "/v1/acl/token/self", token="anonymous")
+            self.assertIn(b"the anonymous token has acl:write", own.body)
+        self.get(self.agent, f"/v1/acl/token/{ANONYMOUS}")
+        self.put(f"acl/token/{ANONYMOUS}", READER)
+        self.cluster.advance(31)
+        self.assertEqual(self.ask(self.agent, "GET", "/v1/agent/self", token="").status, 200)
+
+    def test_handSetTokens(self):
+        """A client agent with a dead agent token and a DNS token of C{set-agent-token} returns to the cluster's."""
+        self.begin(1, 1)
+        self.put("agent/token/dns", {"Token": self.put("acl/token", {})["SecretID"]})
+        self.put("agent/token/agent", {"Token": OTHER_ID})
+        self.replace()
+        credentials, tokens = secured(self.agent).credentials, self.agent.agent.tokens
+        self.assertEqual((tokens.agent, tokens.dns), (credentials.agent_token, credentials.dns_token))
+
     def test_writerInFlight(self):
         """A token that gets C{acl:write} while the others are ended is deleted too, and the status says so."""
         self.begin(3)

@@ -26,6 +26,29 @@ class ReplacedSecretsTests(SynchronousTestCase):
         tokens = self.start(SECOND)
         self.assertEqual((tokens.recovery, tokens.default), ("", "default"))
 
+    def test_agentAndDNS(self):
+        """The issued tokens take the place of an agent token and a DNS token of the HTTP API, also in the file."""
+        tokens, second = self.start(FIRST), SECOND | {"dns": "dns 2"}
+        tokens.set("agent", "set")
+        tokens.set("dns", "set")
+        tokens.use_issued(second)
+        for one in tokens, self.start(second):
+            self.assertEqual((one.agent, one.dns), ("agent 2", "dns 2"))
+
+    def test_noIssuedDNS(self):
+        """A DNS token of the HTTP API stays if the cluster has issued none."""
+        tokens = self.start(FIRST)
+        tokens.set("dns", "set")
+        tokens.use_issued(SECOND | {"dns": ""})
+        self.assertEqual(tokens.dns, "set")
+
+    def test_emptyToken(self):
+        """The issued tokens take the place of an empty agent token and DNS token without a reload."""
+        tokens = self.start(FIRST | {"dns": "dns 1"}, {"agent": "configured"})
+        tokens.set("agent", "")
+        tokens.set("dns", "")
+        self.assertEqual((tokens.agent, tokens.dns), ("agent 1", "dns 1"))
+
     def test_sameAgentToken(self):
         """A restart, or another replication token alone, drops nothing."""
         self.start(FIRST).set("agent_recovery", "recovery")

@@ -16,7 +16,7 @@ from txconsul.cli.commands.operator.replace_secrets.wording import first_names
 from txconsul.records.acl.builtin_policies import ANONYMOUS
 from txconsul.records.codec.apipath import api_path
 from txconsul.records.secure.cluster import SERVER
-from txconsul.remedies.leaks import drop_recovery_token
+from txconsul.remedies.leaks import drop_agent_token
 from txconsul.remedies.mesh import LOCK_OUT
 
 FIRST = (
@@ -28,6 +28,8 @@ FIRST = (
 LAST = (
     "Then, when 'txconsul acl token replace -delete' has ended with status 0:",
     "  Review the changes of all authors since the leak, in each datacenter: txconsul history -since=TIME",
+    "  An old token may have set an agent's tokens, such as default. At each agent, set your own again, and remove the"
+    f" others: {drop_agent_token('TYPE')}",
     "  Replace the secrets in keys and config entries.",
     "  txconsul operator rotate-gossip-key",
     f"  {LOCK_OUT}",
@@ -68,7 +70,10 @@ def _access(client: APIClient, status: Status) -> Iterator[str]:
             f" delete the others, which also ends their tokens: {methods}"
         )
     if older := ", ".join(status["Older"] or ()):
-        yield f"at each agent of an earlier release, run {drop_recovery_token()}: {older}"
+        yield (
+            f"at each agent of an earlier release, run {drop_agent_token('recovery')}, the same for agent and dns,"
+            f" and then txconsul reload: {older}"
+        )
     if count := len(old_tokens(TOKEN.list_all(client, dc=name), status)):
         tokens = "1 older token still works" if count == 1 else f"{count} older tokens still work"
         yield f"{tokens}: txconsul acl token replace -datacenter={name}"

@@ -18,6 +18,7 @@ _ALWAYS = (
     "logins that give acl:write, until you write their auth method again",
     "all invitations",
     "recovery tokens of set-agent-token, and a replication token that was set by hand in a secondary datacenter",
+    "agent and dns tokens of set-agent-token: agents return to those of their configuration, or else of the cluster",
     "a restore of any earlier snapshot onto new servers, also of a scheduled one: agents will not accept those servers",
 )
 
