@@ -17,7 +17,7 @@ from txconsul.records.acl.builtin_policies import ANONYMOUS
 from txconsul.rpc.suspicion import PROBE_SECONDS, PROBES_MAX
 
 #: Beginnings of the targets whose writes only the primary datacenter accepts.
-SHARED = ("config", "txconsul/config", "connect/intentions", "acl/token", "acl/policy", "acl/role")
+SHARED = ("config", "txconsul/config", "connect/intentions", "acl/token", "acl/policy", "acl/role", "operator/secrets")
 #: Those that a datacenter without tokens leaves to the primary, or refuses.
 TOKENS = ("acl/token", "acl/binding-rule", "acl/auth-method", "acl/log")
 #: Those that cover all datacenters.

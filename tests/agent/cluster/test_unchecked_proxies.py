@@ -47,6 +47,9 @@ class UncheckedProxyTests(UncheckedTestCase):
         services.append({"Name": "app", "Port": 80, "Connect": {"SidecarService": {"Proxy": {"Mode": "transparent"}}}})
         for service in (*services, {"Name": "old", "Port": 80}):
             self.write(self.client, "PUT", "agent/service/register", service, SECRET)
+        # Without a gateway, dc1 would have an empty route, and lose it when the restarted servers no longer know dc1.
+        gateway = {"Service": "far", "Kind": "mesh-gateway", "Port": 8443}
+        self.write(self.primary, "PUT", "catalog/register", {"Node": "far", "Address": "192.0.2.7", "Service": gateway})
         self.cluster.advance(5)
         ids = (*GATEWAYS, "app-sidecar-proxy")
         self.envoys = {id: Stream(self, self.client, id, SECRET, self.client.node_name).envoy for id in ids}
