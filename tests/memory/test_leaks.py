@@ -19,6 +19,7 @@ from txconsul.records.config_entry.kinds import KINDS
 WITHOUT_WORKLOAD = {
     "PUT /v1/acl/bootstrap": "it works once",
     "PUT /v1/txconsul/datacenter/confirm-primary": "it needs a primary datacenter that was built anew",
+    "PUT /v1/operator/secrets": "it ends the token of all workloads",
     "* /v1/query/": "it always fails",
     "GET /v1/agent/host": "it reads the real host",
 }
