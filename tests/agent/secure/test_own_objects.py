@@ -75,7 +75,7 @@ class OwnObjectsTests(OperatedTestCase):
         accessor = self.accessor(secured(self.client).credentials.agent_token)
         for spelling in (accessor, accessor.upper()):
             refused = self.ask(self.client, "DELETE", f"/v1/acl/token/{spelling}")
-            self.assertRegex(refused.text, "renews its certificate.*txconsul operator remove-agent server1")
+            self.assertRegex(refused.text, "own token.*txconsul operator remove-agent server1")
         self.assertEqual(self.acl("token", "read", "-accessor-id", accessor).status, 0)
 
     def test_otherTokens(self):
