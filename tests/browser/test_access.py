@@ -16,7 +16,7 @@ NO_UPDATES = "localStorage.setItem('consul:client', JSON.stringify({blocking: fa
 
 #: The last use of tokens is read again after a short time.
 FAST_REFRESH = "const every = setInterval; window.setInterval = (run, ms) => every(run, ms === 15000 ? 300 : ms)"
-#: Just before the next write with a condition, somebody else writes these fields of its object.
+#: Just before the next write with a condition, another user writes these fields of its object.
 CHANGE_BEFORE_WRITE = """
 const [fields, ask] = [arguments[0], fetch];
 window.fetch = async (path, options) => {

@@ -71,7 +71,7 @@ class LargestBodyTests(SynchronousTestCase):
                 self.assertTaken(PATH, {"Entries": in_requests(entries)[0].entries}, "none")
 
     def test_rehearsalOfWriter(self):
-        """Whoever may write a large entry may rehearse it."""
+        """A token that may write a large entry may rehearse it."""
         sources = [{"Name": f"s{number}", "Action": "allow"} for number in range(6000)]
         self.assertTaken(PATH, {"Entries": [{"Name": "web-large", "Sources": sources}]}, "limited")
 

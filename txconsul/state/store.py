@@ -79,7 +79,7 @@ class Store:
     @ivar derived: data derived from the state. It is updated before the watches are called, so that these never see
         outdated data.
     @ivar caches: they are invalidated before the watches are called, too.
-    @ivar listeners: each gets the watch keys that a batch of commands has touched, but is not told of a restore.
+    @ivar listeners: each gets the watch keys that a batch of commands has touched, but is not called for a restore.
     @ivar kept_index: the last snapshot has undone no write up to this index, as far as this server can tell. It is 0 if
         the state has gone back or has another origin. Otherwise it is the snapshot's L{index}, since this server may
         have missed later writes.

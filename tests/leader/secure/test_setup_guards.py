@@ -302,7 +302,7 @@ class RenewalTests(SetupTestCase):
         self.assertRefused("was removed from the cluster", self.renew)
 
     def test_tokenNotYetReplaced(self):
-        """While a replacement writes the new tokens, an agent whose token was deleted is told to ask again."""
+        """While a replacement writes the new tokens, an agent whose token was deleted must ask again."""
         agent = self.admit("c1")
         self.result(self.writer.exclusively(lambda: self.writer.delete_tokens([agent.token_accessor])))
         self.put(replace(self.founding.cluster, replacement=StoredReplacement(phase=WRITING)))

@@ -2,7 +2,7 @@
 Replaces the secrets that a secured cluster has made for itself, after a leak.
 
 A thief has tokens and snapshots, but no agent's private key. So the cluster can replace every other secret, and give
-the new ones to whoever proves a recorded key. B{Each secret is replaced only when no old token can read its successor},
+the new ones to agents with a recorded key. B{Each secret is replaced only when no old token can read its successor},
 which decides the order of the steps.
 
 In L{beginning}, without other writes of the cluster's record in between:

@@ -1,7 +1,7 @@
 // The form of a token, policy, role or binding rule.
 //
 // A write replaces the whole object. So saving reads the object again, and writes it by check-and-set with only the
-// edited fields replaced. If somebody else has changed one of these, the user decides.
+// edited fields replaced. If another user has changed one of these, the user decides.
 import { html, useEffect, useRef, useState } from "../../vendor/preact-htm.js";
 import { Action } from "../../action.js";
 import { APIError, read, send, url, write } from "../../data/api.js";
