@@ -53,6 +53,7 @@ class MemoryCluster:
         configuration: Mapping[str, object] | None = None,
         plugins: Iterable[object] = (),
         secure: bool = False,
+        dial_out: Iterable[str] = (),
     ) -> None:
         """
         @param servers: the number of servers in each datacenter: C{server1} and so on; after the first datacenter,
@@ -62,6 +63,8 @@ class MemoryCluster:
         @param configuration: for every agent: keys and values as in a configuration file.
         @param plugins: that the agents can use although they are not installed.
         @param secure: make a secured cluster. L{start} founds it with C{server1}, and invites the other agents.
+        @param dial_out: the datacenters that only dial out. Each is behind NAT (see L{put_behind_nat}), and its servers
+            have the setting C{dial_out}. This needs C{secure}.
         """
         self.seed = seed
         self._steps = 0
@@ -76,6 +79,10 @@ class MemoryCluster:
         self._random = Random(f"{seed} cluster")
         self._configuration = dict(configuration or {})
         self._datacenters = list(datacenters)
+        self._dial_out = list(dial_out)
+        self._sources_behind_nat: dict[str, set[str]] = {}
+        for datacenter in self._dial_out:
+            self.put_behind_nat(datacenter)
         # By name, since addresses may change.
         self._first_servers = [f"server{number}" for number in range(1, servers + 1)]
         for datacenter in datacenters:
@@ -111,6 +118,11 @@ class MemoryCluster:
         if self._secure:  # the invitations have the addresses
             keys = {key: keys[key] for key in keys if key not in ("retry_join", "retry_join_wan", "bootstrap_expect")}
             keys |= {"secure": True} if name == "server1" else {}
+        if server and datacenter in self._dial_out:
+            keys |= {"dial_out": True, "retry_join_wan": self._first_servers}
+        if (sources := self._sources_behind_nat.get(datacenter)) is not None:
+            sources.add(name)
+            self.wire.allowed_sources[name] = sources
         node_id = str(UUID(bytes=self._random.randbytes(16), version=4))
         address = f"10.{number}.{2 if read_replica else 0 if server else 1}.{count}"
         agent = self.agents[name] = MemoryAgent(self, name, address, node_id, {**keys, **self._configuration})
@@ -277,6 +289,24 @@ class MemoryCluster:
     def mend(self) -> None:
         """Remove all partitions."""
         self.wire.mend()
+
+    def put_behind_nat(self, datacenter: str) -> None:
+        """
+        Let no other datacenter connect to the hosts of this one, or send them datagrams, even after L{mend}. Existing
+        connections remain, and the test's own requests still arrive.
+
+        @raise ValueError: the cluster has no such datacenter.
+        """
+        if datacenter not in self._datacenters:
+            raise ValueError(f"{datacenter!r} is not one of the datacenters {self._datacenters}")
+        hosts = [name for name, agent in self.agents.items() if agent.configuration["datacenter"] == datacenter]
+        sources = self._sources_behind_nat[datacenter] = {self.client.name, *hosts}
+        self.wire.allowed_sources |= dict.fromkeys(hosts, sources)
+
+    def remove_nat(self, datacenter: str) -> None:
+        """Undo L{put_behind_nat}. The servers keep their settings."""
+        for host in self._sources_behind_nat.pop(datacenter):
+            self.wire.allowed_sources.pop(host, None)
 
 
 def _know_each_other(servers: Sequence[MemoryAgent]) -> bool:

@@ -12,11 +12,14 @@ DAY = 86400
 class SecuredDatacentersTestCase(SynchronousTestCase):
     """Starts dc1 and further datacenters, and acts in them as an operator."""
 
-    def federate(self, count=2, servers=1, clients=0, *, started=None, **configuration):
-        """@param started: the number of datacenters that are started; by default all."""
+    def federate(self, count=2, servers=1, clients=0, *, started=None, dial_out=(), **configuration):
+        """
+        @param started: the number of datacenters that are started; by default all.
+        @param dial_out: the datacenters that are behind NAT, and only dial out.
+        """
         names = [f"dc{number}" for number in range(1, count + 1)]
         self.cluster = cluster = MemoryCluster(
-            servers, clients, datacenters=names, secure=True, configuration=configuration
+            servers, clients, datacenters=names, secure=True, dial_out=dial_out, configuration=configuration
         )
         cluster.applicants = []
         self.addCleanup(lambda: [agent.kill() for agent in cluster.agents.values()])

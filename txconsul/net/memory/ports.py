@@ -151,7 +151,7 @@ class DatagramPort(Port):
         wire = self.network.wire
         if name not in wire.hosts or not wire.can_reach(self.network.name, name):
             return
-        if (self.network.name, name, "UDP", port) in wire.blocked:
+        if wire.is_blocked(self.network.name, name, "UDP", port):
             return
         remote = wire.port_at(name, "UDP", host, port)
         if isinstance(remote, DatagramPort):
@@ -225,7 +225,7 @@ class MemoryConnectionAttempt:
         network, wire = self._network, self._network.wire
         if self.done.called or name not in wire.hosts or not wire.can_reach(network.name, name):
             return
-        if (network.name, name, "TCP", self._port) in wire.blocked:
+        if wire.is_blocked(network.name, name, "TCP", self._port):
             return
         if self._streams is None:
             kind = "TCP" if self._host else "UNIX"
