@@ -1,0 +1,28 @@
+"""What an agent can ask for on a control connection, and the two ways in which that fails."""
+
+from __future__ import annotations
+
+import msgspec
+
+from txconsul.errors import Unavailable
+
+#: Seconds in which a request must lead to a connection.
+OPEN_SECONDS = 8.0
+#: In a list of relayed datacenters: all others.
+ALL = "*"
+
+
+class Target(msgspec.Struct, frozen=True, order=True):
+    """An instance in the mesh or, without C{service_id}, a server's port. It is never an address."""
+
+    datacenter: str
+    node: str
+    service_id: str = ""
+
+
+class NoWay(Unavailable):
+    """There is no connection by this way. Another server may have one."""
+
+
+class TargetRefused(Unavailable):
+    """The target itself cannot be connected to."""
