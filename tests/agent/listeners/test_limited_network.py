@@ -8,7 +8,7 @@ from twisted.protocols.policies import WrappingFactory
 
 from tests.agent.configuring import ConfigurationTestCase
 from tests.net.protocols import Idle
-from txconsul.agent.listeners.limited_network import LimitedNetwork
+from txconsul.agent.listeners.limited_network import LOCAL_PORTS, RELAYS, LimitedNetwork
 from txconsul.testing import MemoryCluster
 
 
@@ -35,3 +35,26 @@ class TransportTests(ConfigurationTestCase):
         """
         self.assertEqual(self.count_accepted(8500, lambda factory: factory), 28)
         self.assertEqual(self.count_accepted(9500, WrappingFactory), 28)
+
+
+class LaterShareTests(ConfigurationTestCase):
+    """The shares for relays and local ports. Of 896 files, 448 are spare."""
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.network = LimitedNetwork(MemoryCluster(0).client, self.load("-client=10.0.0.1"))
+        self.network.divide(1024)
+
+    def test_takenAtFirstUse(self) -> None:
+        """HTTP gives up a part of its reserved files only when the local ports need their share."""
+        http = self.network._limits["HTTP"]
+        before = http.maximum
+        self.network.share(LOCAL_PORTS)
+        self.assertEqual((before, http.maximum), (358, 199))
+
+    def test_separate(self) -> None:
+        """When the relays have taken all files that they may, each other share keeps its own."""
+        relays, ports = self.network.share(RELAYS), self.network.share(LOCAL_PORTS)
+        relays.add(self.network.files_left(relays))
+        reached = [name for name, limit in self.network._limits.items() if limit.is_reached()]
+        self.assertEqual((reached, self.network.files_left(ports)), ([RELAYS], ports.maximum))

@@ -18,6 +18,9 @@ from txconsul.net.http_server.server import TOO_MANY_CONNECTIONS
 
 #: Half of the connections are reserved for the enabled ports, in these shares. Any port may use the other half.
 SHARES = {"HTTP": 16, "HTTPS": 16, "RPC": 12, "WAN": 12, "gRPC": 4, "gRPC with TLS": 4, "DNS": 2, "gossip": 2}
+#: The shares for mesh calls that cross the link of a datacenter that only dials out: at servers, and at the caller.
+RELAYS, LOCAL_PORTS = "relays", "local ports"
+SHARES |= {RELAYS: 16, LOCAL_PORTS: 16}
 #: So many connections may be accepted in place of closed ones, whose files are free only at the end of the turn.
 REPLACING_MAX = 64
 
@@ -60,12 +63,31 @@ class LimitedNetwork:
         self._names[description] = "WAN"
         self._limits["WAN"] = self._new_limit("WAN")
 
+    def share(self, name: str) -> ConnectionLimit:
+        """
+        Return the share L{RELAYS} or L{LOCAL_PORTS}. The first call takes it from the others, so call this only when
+        there is something to count.
+
+        Its user counts its files with C{add}, or listens with a factory from C{apply_to}.
+        """
+        if name not in self._limits:
+            self._limits[name] = self._new_limit(name)
+            self._set_maximums()
+        return self._limits[name]
+
+    def files_left(self, limit: ConnectionLimit) -> int:
+        """Return how many more files the user of a share may open now."""
+        return max(limit.maximum - limit.count, 0) + max(self._spare_left(), 0)
+
     def divide(self, files: int) -> None:
         """Set the limits; until then, no connection is accepted. @param files: the process's limit of open files."""
-        self._spare = half = connections_allowed(files) // 2
+        self._spare = connections_allowed(files) // 2
+        self._set_maximums()
+
+    def _set_maximums(self) -> None:
         total = sum(SHARES[name] for name in self._limits)
         for name, limit in self._limits.items():
-            limit.maximum = max(half * SHARES[name] // total, 1)
+            limit.maximum = max(self._spare * SHARES[name] // total, 1)
 
     def with_same_limits(self, network: INetwork) -> INetwork:
         """Apply these limits to a transport's network, which may open sockets of its own."""
@@ -75,9 +97,12 @@ class LimitedNetwork:
         limited._network = network
         return limited
 
+    def _spare_left(self) -> int:
+        return self._spare - sum(max(limit.count - limit.maximum, 0) for limit in self._limits.values())
+
     def _make_room(self, name: str) -> bool:
         """Return whether a port may accept a connection beyond its share: a spare one, or in place of a closed one."""
-        spare_left = self._spare - sum(max(limit.count - limit.maximum, 0) for limit in self._limits.values())
+        spare_left = self._spare_left()
         return spare_left > 0 or (spare_left > -REPLACING_MAX and name in self.drop_closed and self.drop_closed[name]())
 
     def listen(self, description: str, factory: IProtocolFactory) -> Deferred[IListeningPort]:
