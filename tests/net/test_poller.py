@@ -1,5 +1,6 @@
 """The order in which our own epoll reactor serves connections."""
 
+import os
 import select
 import socket
 from typing import Any
@@ -145,6 +146,22 @@ class EpollPollerTests(SynchronousTestCase):
             self.poller.doRead()
             self.assertEqual(sum(len(one.calls) for one in descriptors), turn * 3)
         self.assertTrue(all(one.calls == ["read"] for one in descriptors))
+
+    def test_removedBeforeItsTurn(self) -> None:
+        """The event of a descriptor that is removed before its turn does not end the next one with that number."""
+        slow, closed = self.add(2)
+        slow.on_read = lambda: self.reactor.advance(2 * SLICE_SECONDS)
+        self.poller.change(closed, False, False)
+        closed.theirs.close()
+        self.poller.doRead()
+        self.poller.remove(closed)
+        new = Descriptor()
+        self.addCleanup(new.close)
+        os.dup2(new.fileno(), closed.fileno())
+        self.poller.add(closed)
+        slow.on_read = None
+        self.poller.doRead()
+        self.assertEqual(closed.calls, ["read"])
 
     def test_answersLeaveTogether(self) -> None:
         """

@@ -140,6 +140,8 @@ class EpollPoller(_WriteQueue):
         number = descriptor.fileno()
         with suppress(OSError):  # closing the descriptor also removes it
             self._epoll.unregister(number)
+        if self._left:  # the next descriptor with this number must not get its event
+            self._left = [event for event in self._left if event[0] != number]
         if self._descriptors.pop(number, None) is not None and not self._descriptors:
             self._left = ()
             self._reactor.removeReader(self)
@@ -226,3 +228,22 @@ def poller_for(reactor: IReactor) -> Poller:
     if IS_LINUX:
         return EpollPoller(reactor)
     return ReactorPoller(reactor)
+
+
+class BulkPoller:
+    """
+    One poller for connections that may all carry much data at once, whichever port or dialer has opened them. Together
+    they get the time of one port in each turn, and the connections of Raft do not wait behind them.
+
+    A L{Stream<txconsul.net.stream.Stream>} moves here if its producer has this object as C{bulk_poller}. A producer
+    reaches it through the wrappers of any transport, which a method of the stream would not.
+    """
+
+    def __init__(self) -> None:
+        self._poller: Poller | None = None
+
+    def get(self, reactor: IReactor) -> Poller:
+        """Return the poller, which is created at its first use."""
+        if self._poller is None:
+            self._poller = poller_for(reactor)
+        return self._poller

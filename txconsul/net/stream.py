@@ -374,10 +374,19 @@ class Stream:
         self._producer = producer
         self._producer_streaming = streaming
         self._producer_paused = False
+        if (bulk_poller := getattr(producer, "bulk_poller", None)) is not None:
+            self._move_to(bulk_poller.get(self._reactor))
         if not streaming and not self._writing:
             # A pull producer is called once a turn while the socket is writable.
             self._writing = True
             self._poller.change(self, self._reading, True)
+
+    def _move_to(self, poller: Poller) -> None:
+        self._poller.remove(self)
+        self._poller = poller
+        poller.add(self)
+        if self._writing or not self._reading:
+            poller.change(self, self._reading, self._writing)
 
     def unregisterProducer(self) -> None:
         self._producer = None

@@ -8,8 +8,9 @@ from twisted.internet.task import Clock
 from twisted.internet.testing import StringTransport
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.cli.proxy.relay import AcceptedTLSRelay, RelayProtocol
+from txconsul.cli.proxy.relay import AcceptedTLSRelay
 from txconsul.errors import PermissionDenied
+from txconsul.net.relay import RelayProtocol
 
 
 class _Transport(StringTransport):

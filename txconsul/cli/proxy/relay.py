@@ -1,4 +1,4 @@
-"""Forwards bytes between two connections."""
+"""The connections that a proxy accepts, each of which it joins with an outgoing one."""
 
 from __future__ import annotations
 
@@ -6,72 +6,15 @@ from collections.abc import Callable, Coroutine
 
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.interfaces import IDelayedCall, IHandshakeListener
-from twisted.internet.protocol import Protocol, connectionDone
+from twisted.internet.protocol import connectionDone
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from txconsul.cli.proxy.metrics import Traffic
 from txconsul.errors import TxconsulError, error_text
-from txconsul.metrics.instruments import Counter
+from txconsul.net.relay import RelayProtocol
 from txconsul.net.tls.errors import tls_error
-from txconsul.system.reactor_types import IStreamTransport
 from txconsul.system.throttled_log import ThrottledLog
-
-
-class RelayProtocol(Protocol):
-    """
-    One of two joined connections.
-
-    @ivar counter: counts the received bytes.
-    """
-
-    counter: Counter
-    transport: IStreamTransport
-
-    def __init__(self) -> None:
-        self._other: RelayProtocol | None = None
-        self._buffered: list[bytes] = []
-        self._lost = False
-
-    def join(self, other: RelayProtocol) -> None:
-        """Forward the received and future bytes of each connection to the other, with flow control."""
-        pairs = (self, other), (other, self)
-        for side, opposite in pairs:
-            side._other = opposite
-            buffered, side._buffered = side._buffered, []
-            for data in buffered:
-                side.dataReceived(data)
-        for side, opposite in pairs:  # only now: a transport that is closing stops its producer at once
-            if not side._lost:
-                side.transport.registerProducer(opposite.transport, True)
-        for side in (self, other):
-            if side._lost:
-                side._close_other()
-
-    def dataReceived(self, data: bytes) -> None:
-        if self._other is None:
-            self._buffered.append(data)
-        elif not self._other._lost:
-            self.counter.count += len(data)
-            self._other.transport.write(data)
-
-    def abortConnection(self) -> None:
-        """Close the connection at once."""
-        self.transport.abortConnection()
-
-    def connectionLost(self, reason: Failure = connectionDone) -> None:
-        """See L{Protocol}. The other connection still sends its pending bytes."""
-        self._lost = True
-        if self._other is not None:
-            self._close_other()
-
-    def _close_other(self) -> None:
-        other, self._other = self._other, None
-        if other is not None and not other._lost:
-            other._other = None
-            other.transport.unregisterProducer()
-            other.transport.loseConnection()
-
 
 #: Opens the outgoing connection for the transport of an accepted one.
 Connect = Callable[[object], Coroutine[Deferred[RelayProtocol], object, RelayProtocol]]
@@ -109,8 +52,6 @@ class AcceptedRelay(RelayProtocol):
             self._traffic.connections.value += 1
             self._counted = True
         self.join(other)
-        if not self._lost:
-            self.transport.resumeProducing()
 
     def _on_connect_failure(self, reason: Failure) -> None:
         self._connecting = None

@@ -448,6 +448,11 @@ class _WatchedProducer:
         self._producer = producer
         self._tls = tls
 
+    @property
+    def bulk_poller(self) -> object:
+        """See L{BulkPoller<txconsul.net.poller.BulkPoller>}."""
+        return getattr(self._producer, "bulk_poller", None)
+
     def pauseProducing(self) -> None:
         self._tls._is_producer_paused = True
         self._producer.pauseProducing()
