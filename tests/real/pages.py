@@ -35,6 +35,8 @@ _RUNS = re.compile(
 _SHOWS = re.compile(r"\$ cat (\S+)$")
 _LATER = re.compile(r"sleep \d+; ")
 _EXPORTS = re.compile(r"export (\w+)=(\S+)$")
+#: A write prints this if its rehearsal takes over 1.5 s, as on a busy machine or before a server is the leader.
+_SLOW_REHEARSAL = re.compile(r"Warning: it is not known whom this cuts off: .*timed out")
 _OURS = (_STARTS, _KILLS, _RUNS, _SHOWS)
 
 
@@ -82,7 +84,7 @@ def pattern(line: str) -> str:
 def match_output(shown: list[str], lines: list[str]) -> re.Match[str] | None:
     """Compare lines with those that the page shows. The groups of the match are the ids."""
     patterns = ["(?:.*\n)*" if line == "..." else f"{pattern(line)}\n" for line in shown]
-    return re.fullmatch("".join(patterns), "".join(f"{line}\n" for line in lines))
+    return re.fullmatch("".join(patterns), "".join(f"{line}\n" for line in lines if not _SLOW_REHEARSAL.match(line)))
 
 
 class PageTestCase(ProcessTestCase):
