@@ -203,7 +203,7 @@ class CallersTests(CallersTestCase):
         self.comes(lambda: plane.trusted_roots.closing_mark > 0, True)
         dropped.set()
         for request in running:
-            self.assertIsInstance(request.exception(), (requests.ConnectionError, httpx.TransportError))
+            self.assertIsInstance(request.exception(), (requests.ConnectionError, httpx.NetworkError))
 
 
 class PatchedTests(CallersTestCase):

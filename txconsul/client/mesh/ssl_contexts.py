@@ -157,8 +157,9 @@ class _Verifier:
 
 
 def _read[T](read: Callable[[], T], check: Callable[[], None]) -> T:
+    check()  # httpx ignores a refused write, and would wait for the response
     result = read()
-    check()  # only now, since the read may have waited for long
+    check()  # the read may have waited for long
     return result
 
 
