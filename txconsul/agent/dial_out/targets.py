@@ -12,12 +12,17 @@ OPEN_SECONDS = 8.0
 ALL = "*"
 
 
-class Target(msgspec.Struct, frozen=True, order=True):
-    """An instance in the mesh or, without C{service_id}, a server's port. It is never an address."""
+class Target(msgspec.Struct, frozen=True, order=True, omit_defaults=True):
+    """
+    An instance in the mesh or, without C{service_id}, a server's port. It is never an address.
+
+    @ivar origin: the datacenter for which an open server asks for an instance, if that is not its own.
+    """
 
     datacenter: str
     node: str
     service_id: str = ""
+    origin: str = ""
 
 
 class NoWay(Unavailable):
