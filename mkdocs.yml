@@ -140,6 +140,8 @@ nav:
           - Overview: docs/internals/README.md
           - docs/internals/tour.md
           - docs/internals/design.md
+          - docs/internals/differences.md
+          - docs/internals/ci.md
           - docs/internals/recipes.md
           - docs/internals/tools.md
           - docs/internals/releases.md

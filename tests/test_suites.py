@@ -130,7 +130,7 @@ class StageTests(SynchronousTestCase):
         self.assertLessEqual(set(OWN_STAGES), set(stages))
         whole = " ".join(re.findall(r"at_a_time \d+ ([\w -]+)", script)).split()
         self.assertCountEqual([*whole, "quick"], stages)
-        table = (ROOT / "docs/contributing.md").read_text().partition("| stage |")[2].partition("\n\n")[0]
+        table = (ROOT / "docs/internals/ci.md").read_text().partition("| stage |")[2].partition("\n\n")[0]
         self.assertCountEqual(re.findall(r"`([\w-]+)`", "".join(re.findall(r"^\|[^|]*", table, re.M))), stages)
 
     def tally(self, reason: str, ended: str | None) -> tuple[int, str]:

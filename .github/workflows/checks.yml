@@ -1,6 +1,6 @@
 # README's two commands, lint, types, the tests with real processes, and the slow ones.
 # They need nothing beside the checkout.
-# docs/contributing.md describes these stages and the others.
+# docs/internals/ci.md describes these stages and the others.
 name: Checks
 
 on:
