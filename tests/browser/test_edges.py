@@ -1,31 +1,14 @@
 """The topology and the routing draw as working only what works."""
 
-from tests.browser.shared_agents import VIEWER, SharedAgentsTestCase
-
-#: The name and the label of each edge, as a screen reader says them.
-SPOKEN = """
-const text = [...document.querySelectorAll(".graph-spoken")].map((one) => one.textContent).join("");
-return text.split(" Leads to ").slice(1).map((edge) => edge.slice(0, -1)).sort();
-"""
+from tests.browser.graphs import GraphTestCase
+from tests.browser.shared_agents import VIEWER
 
 
 def permission(action, prefix):
     return {"Action": action, "HTTP": {"PathPrefix": prefix}}
 
 
-class EdgeTests(SharedAgentsTestCase):
-    def leads_to(self, *edges):
-        """Wait for exactly these edges."""
-        self.assertEventually(lambda: self.browser.execute_script(SPOKEN), sorted(edges))
-
-    def topology(self, name, *edges):
-        self.open(f"dc1/services/{name}/topology")
-        self.leads_to(*edges)
-
-    def routing(self, name, *edges):
-        self.open(f"dc1/routing-config/{name}")
-        self.leads_to(*edges)
-
+class EdgeTests(GraphTestCase):
     def fail_over(self, name, backup, envoy=False):
         """Register two services. The first one is critical, and fails over to the second."""
         self.service(name).set_health("critical")

@@ -9,13 +9,14 @@ import { executeQuery } from "./target_health.js";
 // A peer routes its own services, and a terminating gateway connects directly.
 const isRouted = ({ Peer, Kind, isOutside }) => !Peer && !Kind && !isOutside;
 
-const asNeighbour = ({ Service: Name, Datacenter, Peer, ServiceSubset, Subset, External }, dc) => ({
+const asNeighbour = ({ Service: Name, Datacenter, Peer, ServiceSubset, Subset, External, MeshGateway }, dc) => ({
   Name,
   Datacenter: Datacenter || dc,
   Peer,
   ServiceSubset,
   Subset,
   isOutside: External,
+  gatewayMode: MeshGateway?.Mode,
 });
 
 // The service that a prepared query finds now. A query that does not exist stands for itself.
@@ -25,13 +26,16 @@ async function readTargetOfQuery(query, signal) {
   return { Name: found.Service, Datacenter: found.Datacenter || query.dc, Peer: found.Nodes?.[0]?.Service.PeerName };
 }
 
-async function readTargets({ dc, Name, Datacenter, protocol, isQuery }, signal) {
+async function readTargets({ dc, Name, Datacenter, protocol, gatewayMode, isQuery }, signal) {
   if (isQuery) {
     const query = { name: Name, dc: Datacenter };
-    return [{ ...(await readTargetOfQuery(query, signal)), query, failovers: [] }];
+    const target = await readTargetOfQuery(query, signal);
+    // A query leads through a mesh gateway only to a peer.
+    return [{ ...target, query, gatewayMode: target.Peer && gatewayMode, failovers: [] }];
   }
   const path = url`/v1/discovery-chain/${Name}?dc=${dc}&compile-dc=${Datacenter}`;
-  const override = protocol && { method: "POST", body: JSON.stringify({ OverrideProtocol: protocol }), changes: false };
+  const body = JSON.stringify({ OverrideProtocol: protocol, OverrideMeshGateway: { Mode: gatewayMode } });
+  const override = (protocol || gatewayMode) && { method: "POST", body, changes: false };
   const { Chain } = await readEvenIfStale(path, { signal, ...override });
   return targetsOf(Chain).map((target) => ({
     ...asNeighbour(target, dc),
@@ -42,7 +46,14 @@ async function readTargets({ dc, Name, Datacenter, protocol, isQuery }, signal) 
 // called: services as callers in dc name them. Returns a function from one of them to the services that get its
 // requests, each with its "failovers", to undefined while they are read, or to null if they are not known.
 export function useTargets(dc, called) {
-  const questionOf = ({ Name, Datacenter, protocol, isQuery }) => ({ dc, Name, Datacenter, protocol, isQuery });
+  const questionOf = ({ Name, Datacenter, protocol, gatewayMode, isQuery }) => ({
+    dc,
+    Name,
+    Datacenter,
+    protocol,
+    gatewayMode,
+    isQuery,
+  });
   const resultOf = usePolled(called.filter(isRouted).map(questionOf), readTargets);
   const asked = new Set(called.map(keyOf));
   return (service) => {

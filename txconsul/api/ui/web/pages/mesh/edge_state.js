@@ -35,7 +35,7 @@ function stateOf({ verdict, share, health, before = [], after = [] }) {
   const getsRequests = share === "some" && before.every(isDown);
   if (getsRequests && isDown(health) && !after.every(isDown)) return "failsOver";
   if (verdict === "denied") return "denied";
-  if (getsRequests && isDown(health)) return "failing";
+  if (getsRequests && (isDown(health) || health.isCutOff)) return "failing";
   if ([verdict, share].includes("loading") || [health, ...before].some(isLoading)) return "loading";
   if (!getsRequests || !verdict) return "unknown";
   if (health.usable === undefined) return "healthUnknown";

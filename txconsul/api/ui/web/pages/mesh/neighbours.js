@@ -12,16 +12,24 @@ export const placeOf = ({ Peer, Datacenter }, dc) =>
 export const nameAndPlace = (service, dc) => `${service.Name} ${placeOf(service, dc)}`.trim();
 
 // The services and prepared queries that the registrations of proxies name as upstreams.
-export const registered = (upstreams = []) =>
-  upstreams
-    .filter(({ DestinationName: name }) => name && name !== "*")
-    .map(({ DestinationType: type, DestinationName: Name, DestinationPeer: Peer, Datacenter, Config }) => ({
-      Name,
-      Peer,
-      Datacenter,
-      protocol: Config?.protocol,
-      isQuery: type === "prepared_query",
-    }));
+const registered = (proxies = []) =>
+  proxies.flatMap((proxy) =>
+    (proxy.Upstreams || [])
+      .filter(({ DestinationName: name }) => name && name !== "*")
+      .map(
+        ({ DestinationType: type, DestinationName: Name, DestinationPeer: Peer, Datacenter, Config, MeshGateway }) => ({
+          Name,
+          Peer,
+          Datacenter,
+          protocol: Config?.protocol,
+          gatewayMode: MeshGateway?.Mode || proxy.MeshGateway?.Mode,
+          isQuery: type === "prepared_query",
+        }),
+      ),
+  );
+
+// The mode of mesh gateways for the upstreams that transparent proxies do not name.
+const defaultMode = (proxies = []) => proxies.map((proxy) => proxy.MeshGateway?.Mode).find(Boolean);
 
 // The services of an ingress or terminating gateway, from /v1/catalog/gateway-services.
 export const linked = (rows) =>
@@ -39,23 +47,27 @@ export const bound = (entry) => Object.keys(entry?.Services || {}).map((Name) =>
 export const inDatacenter = (services, dc) =>
   (services || []).map((service) => ({ ...service, Datacenter: service.Datacenter || dc }));
 
-// The services that one calls. named: the result of registered, linked or bound.
-export function upstreamsOf(topology, named, dc) {
+// The services that one calls. proxies: the settings of its sidecars. links: the result of linked or bound.
+export function upstreamsOf(topology, proxies, links, dc) {
+  const named = [...registered(proxies), ...links];
+  const gatewayMode = defaultMode(proxies);
   const all = new Map(inDatacenter(named, dc).map((service) => [keyOf(service), service]));
   const names = new Set(named.filter(({ isQuery }) => !isQuery).map((service) => service.Name.toLowerCase()));
   for (const service of inDatacenter(topology.Upstreams, dc)) {
     const key = keyOf(service);
     const isOnlyElsewhere = names.has(service.Name.toLowerCase()) && !all.has(key) && !topology.TransparentProxy;
-    if (!isOnlyElsewhere) all.set(key, { ...all.get(key), ...service });
+    if (!isOnlyElsewhere) all.set(key, { gatewayMode, ...all.get(key), ...service });
   }
   return [...all.values()];
 }
 
-// The services that a downstream calls, and that may lead to the one with this name. named: the result of registered.
-export function callsOf(downstream, name, named, dc) {
+// The services that a downstream calls, and that may lead to the one with this name. proxies: as in upstreamsOf.
+export function callsOf(downstream, name, proxies, dc) {
+  const named = registered(proxies);
+  const gatewayMode = defaultMode(proxies);
   return (downstream.CalledAs || [name]).flatMap((Name) => {
     const own = named.filter((service) => !service.isQuery && sameName(service.Name, Name));
-    return inDatacenter(own.length && !downstream.TransparentProxy ? own : [...own, { Name }], dc);
+    return inDatacenter(own.length && !downstream.TransparentProxy ? own : [...own, { Name, gatewayMode }], dc);
   });
 }
 

@@ -19,7 +19,7 @@ const LEGEND = [
   ["open", "requests"],
   ["standby", "not used, or failover"],
   ["partial", "requests fail over"],
-  ["failing", "no healthy instance"],
+  ["failing", "requests fail"],
   ["unknown", "not known now"],
 ];
 
@@ -110,13 +110,21 @@ const CONTENTS = { start: Start, route: Route, splitter: Splitter, resolver: Tar
 
 function Picture({ dc, chain, instances }) {
   const { roots, steps, edges: plain } = graphOf(chain);
-  const targetOf = ({ Service: service, Datacenter, Peer: peer, Subset: subset, External: withoutProxy }) => ({
+  const targetOf = ({
+    Service: service,
+    Datacenter,
+    Peer: peer,
+    Subset: subset,
+    External: withoutProxy,
+    MeshGateway,
+  }) => ({
     withoutProxy,
     service,
     dc: Datacenter || dc,
     peer,
     filter: subset?.Filter,
     onlyPassing: subset?.OnlyPassing,
+    gatewayMode: MeshGateway?.Mode,
   });
   const targets = Object.fromEntries(Object.entries(chain.Targets).map(([id, target]) => [id, targetOf(target)]));
   const healthOf = useTargetHealth(dc, targets, instances);

@@ -3,7 +3,7 @@ import { byText, matches } from "../../list.js";
 import { useTargets } from "./calls.js";
 import { edgeOf, isDown, wayTo } from "./edge_state.js";
 import { useShares } from "./gateway_routes.js";
-import { callsOf, keyOf, nameAndPlace, placeOf, receiversOf, registered, sameName } from "./neighbours.js";
+import { callsOf, keyOf, nameAndPlace, placeOf, receiversOf, sameName } from "./neighbours.js";
 import { useTargetHealth } from "./target_health.js";
 import { useDecisionsOnCallers, useDecisionsOnTargets } from "./verdicts.js";
 
@@ -12,7 +12,7 @@ const ROUTED_MIN = 40;
 const DESTINATION = { unknown: "It is an address outside the catalog." };
 const byName = byText((service) => service.Name);
 
-export const targetOf = ({ Name, Datacenter, Peer, Subset, Kind, isOutside, query }) => ({
+export const targetOf = ({ Name, Datacenter, Peer, Subset, Kind, isOutside, query, gatewayMode }) => ({
   service: Name,
   dc: Datacenter,
   peer: Peer,
@@ -20,6 +20,7 @@ export const targetOf = ({ Name, Datacenter, Peer, Subset, Kind, isOutside, quer
   onlyPassing: Subset?.OnlyPassing,
   withoutProxy: Boolean(Kind || isOutside),
   query,
+  gatewayMode,
 });
 
 // Intentions name the services, not their gateway.
@@ -56,7 +57,7 @@ export function useDownstreams(about, downstreams, limit) {
   const all = found.map((service) => ({ ...service, decision: decisionOf(service) })).sort(byUrgency);
   const first = all.slice(0, limit);
   const healthOf = useHealth({ dc }, first);
-  const callsBy = (service) => callsOf(service, name, registered(healthOf(service).upstreams), dc);
+  const callsBy = (service) => callsOf(service, name, healthOf(service).proxies, dc);
   const targetsOf = useTargets(dc, first.flatMap(callsBy));
   const shareOf = useShares(dc, first);
   const isOwn = (service) => sameName(service.Name, name) && !placeOf(service, dc);
@@ -116,7 +117,7 @@ export function useUpstreams({ dc, name, kind, filter, decided }, called, limit)
   const failoversOf = (service) => (isDown(healthOf(service)) ? service.failovers : []);
   const failoverHealthOf = useHealth({ dc }, first.flatMap(failoversOf));
 
-  // A row for a receiver, and one for the failover target that gets its requests.
+  // A row for a receiver, for the failover target that gets its requests, and for those before it that lack a gateway.
   const rowsOf = (service) => {
     const { calledAs: routed, calls, isUnresolved } = service;
     const healths = [healthOf(service), ...failoversOf(service).map(failoverHealthOf)];
@@ -133,15 +134,14 @@ export function useUpstreams({ dc, name, kind, filter, decided }, called, limit)
       ...shares.map((share) => share.problem),
     ];
     const row = { service, ways: waysTo(service, 0), routed, notes };
-    const position = healths.findIndex((health) => !isDown(health));
-    if (position < 1) return [row];
-    const failover = withDecision(inTurn(service)[position]);
     const origin = service.ServiceSubset ? `subset ${service.ServiceSubset}` : nameAndPlace(service, dc);
-    const ways = waysTo(failover, position);
-    return [
-      row,
-      { service: failover, ways, routed: routed.length ? routed : [service], notes: [`failover of ${origin}`] },
-    ];
+    const isShown = (health, i) => healths.slice(0, i).every(isDown) && (!isDown(health) || health.gatewayProblem);
+    const failoverRow = (i) => {
+      const failover = withDecision(inTurn(service)[i]);
+      const ways = waysTo(failover, i);
+      return { service: failover, ways, routed: routed.length ? routed : [service], notes: [`failover of ${origin}`] };
+    };
+    return [row, ...healths.flatMap((health, i) => (i > 0 && isShown(health, i) ? failoverRow(i) : []))];
   };
   const shown = [...Map.groupBy(first.flatMap(rowsOf), (row) => keyOf(row.service)).values()].map((rows) => ({
     service: rows[0].service,

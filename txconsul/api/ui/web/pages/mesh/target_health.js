@@ -1,29 +1,23 @@
 // The health of the instances that the mesh sends requests to.
 import { html, useContext } from "../../vendor/preact-htm.js";
-import { parseBody, send, url } from "../../data/api.js";
-import { OUT_OF_REACH, useOutage } from "../../data/connection.js";
-import { NOT_OF_CONSUL_SECONDS, allowingStale, isFiltered, outageFor } from "../../data/live_query.js";
+import { url } from "../../data/api.js";
+import { useOutage } from "../../data/connection.js";
+import { NOT_OF_CONSUL_SECONDS } from "../../data/live_query.js";
 import { usePolled } from "../../data/polled.js";
 import { useImports } from "../../imports.js";
 import { failingByChecks, isProxy, keyOf, withSidecars } from "../../instances.js";
 import { IsLastKnown } from "../../parts.js";
+import { isUsable, readAll } from "./health_requests.js";
+import { useMeshGateways } from "./mesh_gateways.js";
 
 const TARGETS_MAX = 40; // whose health is asked for
 
-// A target is {service, dc, peer, filter, onlyPassing, withoutProxy, query}. The filter selects a subset, as for a proxy.
-// With a query, {name, dc}, its instances are those that this prepared query finds.
+// A target is {service, dc, peer, filter, onlyPassing, withoutProxy, query, gatewayMode}. The filter selects a subset,
+// as for a proxy. With a query, {name, dc}, its instances are those that this prepared query finds.
 const pathOf = ({ service, dc, peer, filter, withoutProxy }) =>
   url`/v1/health/${withoutProxy ? "service" : "connect"}/${service}?dc=${dc}` +
-  (peer ? url`&peer=${peer}` : "") +
+  (peer ? url`&peer=${peer}` : withoutProxy ? "" : "&merge-central-config") +
   (filter ? url`&filter=${filter}` : "");
-
-async function readAll(path, signal) {
-  const outage = outageFor(path);
-  if (OUT_OF_REACH.includes(outage?.cause)) throw new Error(`${outage.title}.`);
-  const response = await send(outage ? allowingStale(path) : path, { signal, isStrict: true });
-  if (isFiltered(response.headers)) throw new Error("Your token may not read all instances.");
-  return parseBody(await response.text()) || [];
-}
 
 const instancesOf = (target, signal) => readAll(pathOf(target), signal);
 
@@ -74,23 +68,22 @@ async function countsOf(target, entries, signal) {
 }
 
 // usable: the number of instances that proxies send requests to. These may have a warning, or fail behind a sidecar that
-// has no alias check.
+// has no alias check. proxies: the settings of its sidecars.
 async function healthOf(target, signal) {
   if (target.query) return healthOfQuery(target.query, signal);
-  const isUsable = ({ Checks }) =>
-    Checks.every(({ Status }) => Status === "passing" || (Status === "warning" && !target.onlyPassing));
+  const getsRequests = (instance) => isUsable(instance, target.onlyPassing);
   let instances = await instancesOf(target, signal);
-  const upstreams = instances.flatMap((instance) => instance.Service.Proxy?.Upstreams || []);
+  const proxies = instances.filter(({ Service }) => isProxy(Service)).map(({ Service }) => Service.Proxy);
   // For a service behind a terminating gateway, the mesh has only the instances of the gateway.
   const isLinked = ({ Service }) => Service.Kind === "terminating-gateway" && !target.withoutProxy;
   const gateway = instances.length > 0 && instances.every(isLinked) && instances[0].Service.Service;
-  const gatewayFails = Boolean(gateway) && !instances.some(isUsable);
+  const gatewayFails = Boolean(gateway) && !instances.some(getsRequests);
   if (gateway) instances = await instancesOf({ ...target, withoutProxy: true }, signal);
-  const usable = gatewayFails ? 0 : instances.filter(isUsable).length;
+  const usable = gatewayFails ? 0 : instances.filter(getsRequests).length;
   return {
     ...(await countsOf(gateway ? { ...target, withoutProxy: true } : target, instances, signal)),
     usable,
-    upstreams,
+    proxies,
     withoutProxy: target.withoutProxy,
     gateway,
     problem: gatewayFails && `Its gateway ${gateway} fails`,
@@ -112,6 +105,7 @@ export function useTargetHealth(dc, targets, instances) {
     .slice(0, TARGETS_MAX)
     .sort((a, b) => (b.dc === dc) - (a.dc === dc));
   const resultOf = usePolled(asked, healthOf, instances?.data?.map((instance) => instance.status).join());
+  const throughGateways = useMeshGateways(dc, asked);
   const imports = useImports(
     dc,
     asked.map(({ peer }) => ({ PeerName: peer })),
@@ -119,7 +113,7 @@ export function useTargetHealth(dc, targets, instances) {
   const isLastKnown = useContext(IsLastKnown);
   return (id) => {
     if (!asked.includes(targets[id])) return { unknown: `Only the first ${TARGETS_MAX} are asked for.` };
-    const { data, error } = resultOf(targets[id]);
+    const { data, error } = throughGateways(targets[id], resultOf(targets[id]));
     const unknown = error?.message || (data && doubtAbout(targets[id].peer, imports));
     return { ...data, unknown, isOld: isLastKnown || Boolean(data && unknown) };
   };
@@ -127,12 +121,12 @@ export function useTargetHealth(dc, targets, instances) {
 
 // optional: nothing says that the service should have instances in the mesh.
 export function TargetHealth({ health, optional }) {
-  const { healthy, usable, all, unknown, isOld, withoutProxy, gateway, problem } = health;
+  const { healthy, usable, all, unknown, isOld, withoutProxy, gateway, problem, gatewayProblem } = health;
   const outage = useOutage(); // its banner gives the reason once, for all targets
   const reason = !outage && unknown;
   if (all === undefined) return html`<div class="soft">${unknown ? html`Health is not known. ${reason}` : "…"}</div>`;
   if (!all && optional) return html`<div class="soft">Not in the mesh</div>`;
-  const failure = problem || (!all && `No instances${gateway || withoutProxy ? "" : " in the mesh"}`);
+  const failure = gatewayProblem || problem || (!all && `No instances${gateway || withoutProxy ? "" : " in the mesh"}`);
   if (isOld) {
     const passing = `${healthy} of ${all} ${healthy === 1 ? "was" : "were"} passing`;
     return html`<div class="soft">${failure ? `Last known: ${failure}` : passing}. ${reason}</div>`;

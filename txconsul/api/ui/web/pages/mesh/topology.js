@@ -9,7 +9,7 @@ import { Empty, IsLastKnown, Loaded } from "../../parts.js";
 import { address, serviceAddress, useRoute } from "../../router.js";
 import { idOf } from "./intentions.js";
 import { useTargets } from "./calls.js";
-import { bound, inDatacenter, linked, placeOf, registered, sameName, upstreamsOf } from "./neighbours.js";
+import { bound, inDatacenter, linked, placeOf, sameName, upstreamsOf } from "./neighbours.js";
 import { useObserved } from "./observed.js";
 import { targetOf, useDownstreams, useUpstreams } from "./sides.js";
 
@@ -81,10 +81,7 @@ function Picture({ dc, name, kind, topology, links, filtered, instances }) {
   const itself = { Name: name, Datacenter: dc, Kind: kind };
   const own = useTargetHealth(dc, { self: targetOf(itself) }, instances)("self");
   const isRoutedAway = useTargets(dc, [itself])(itself)?.every((target) => !sameName(target.Name, name));
-  const lists = [
-    inDatacenter(topology.Downstreams, dc),
-    upstreamsOf(topology, [...registered(own.upstreams), ...links], dc),
-  ];
+  const lists = [inDatacenter(topology.Downstreams, dc), upstreamsOf(topology, own.proxies, links, dc)];
   const about = { dc, name, kind, filter: query.filter, instances, own, decided: topology.Upstreams || [] };
   const found = [useDownstreams(about, lists[0], limits[0]), useUpstreams(about, lists[1], limits[1])];
   const observed = useObserved(dc, kind ? "" : name, lists[0]);
