@@ -19,7 +19,8 @@ class InstanceTests(SynchronousTestCase):
         context, cache = Mock(), Mock()
         context.slices.run = lambda steps: succeed(finish(steps))
         cache.call.return_value = ReadResponse(1, [CheckServiceNode(node=Node(), service=one) for one in services])
-        reader = SubscriptionReader(context, cache, "", translates_addresses=False)
+        reachable = Mock(read=lambda request, send, index: send(index))
+        reader = SubscriptionReader(context, cache, reachable, "", translates_addresses=False)
         return json.loads(self.successResultOf(reader.read(MeshSubscription(kind=INSTANCES, name="db"), 0)).text)
 
     def test_terminatingGateway(self):

@@ -21,11 +21,13 @@ from txconsul.records.base import Record
 #:     its service is healthy. Missing mesh gateways also count for a registered sidecar whose Envoy has not started.
 #:     A skipped extension counts too, unless a constraint on a version is the reason.
 #:   - checks: the program of a script check cannot be started. Its service is critical then, however healthy it is.
+#:   - local ports: an instance that only servers can reach gets no port, or the servers do not connect to it.
 #:
 #: A caller's own mistake never counts. A missing leader, server or datacenter has a finding of its own.
 CONNECTIONS, HTTP, RPC, DNS, RECURSORS = "connections", "http", "rpc", "dns", "recursors"
 SIGNING, LOGINS, PROXIES, CHECKS = "signing", "logins", "proxies", "checks"
-ENTRANCES = (CONNECTIONS, HTTP, RPC, DNS, RECURSORS, SIGNING, LOGINS, PROXIES, CHECKS)
+LOCAL_PORTS = "local-ports"
+ENTRANCES = (CONNECTIONS, HTTP, RPC, DNS, RECURSORS, SIGNING, LOGINS, PROXIES, CHECKS, LOCAL_PORTS)
 #: The causes of failures: a limit or another setting refuses, a token of the agent is refused, the agent has no file
 #: descriptors left, a part of the mesh does not exist, or anything else.
 LIMIT, SETTING, OWN_TOKEN, NO_FILES, NO_ROUTE, FAULT = "limit", "setting", "token", "files", "route", "fault"

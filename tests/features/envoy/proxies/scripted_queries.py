@@ -20,7 +20,7 @@ class QueriesTestCase(SynchronousTestCase):
 
     def setUp(self):
         self.clock, self.waiting, self.door, self.changed = Clock(), {}, Mock(call=self._call), Mock()
-        sources = Mock(clock=self.clock, door=self.door, datacenter="dc1", uses_tokens=True)
+        sources = Mock(clock=self.clock, door=self.door, datacenter="dc1", uses_tokens=True, reachable=None)
         sources.has_state_of.return_value = False
         self.watches = SharedWatches(sources)
         self.queries = self.new_stream()

@@ -23,6 +23,7 @@ from txconsul.records.operator.entrances import (
     FAULT,
     HTTP,
     LIMIT,
+    LOCAL_PORTS,
     LOGINS,
     NO_ROUTE,
     OWN_TOKEN,
@@ -107,7 +108,8 @@ async def _try_recursors(dns: DNSServer) -> Sequence[EntranceFailure]:
 def _readable(failure: EntranceFailure, authorizer: Authorizer) -> EntranceFailure:
     """Return a failure without the secrets in its error. Hide the error if it may have names the token cannot read."""
     failure = replace(failure, error=public_text(failure.error))
-    if failure.cause not in (FAULT, NO_ROUTE, EXTENSION) or failure.entrance in (RECURSORS, SIGNING):
+    has_names = failure.cause in (FAULT, NO_ROUTE, EXTENSION) or failure.entrance == LOCAL_PORTS
+    if not has_names or failure.entrance in (RECURSORS, SIGNING):
         return failure
     if failure.entrance == LOGINS:
         missing = "" if authorizer.may("read", "acl") else "acl:read"

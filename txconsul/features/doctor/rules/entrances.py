@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 from txconsul.basics.wording import join_names
 from txconsul.features.doctor.rules import conditions
 from txconsul.features.doctor.rules.clients import merge_groups
+from txconsul.features.doctor.rules.local_ports import LEFT_OUT, RELAYED_CALLS
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time
 from txconsul.records.operator.client_problems import ProblemGroup
@@ -30,6 +31,7 @@ from txconsul.records.operator.entrances import (
     FAULT,
     HTTP,
     LIMIT,
+    LOCAL_PORTS,
     LOGINS,
     NO_FILES,
     NO_ROUTE,
@@ -65,6 +67,7 @@ _ENTRANCES = {
     ),
     CHECKS: ("Starts of script checks", "Check that the program exists there, and that the agent's user may run it."),
     PROXIES: ("Configurations of proxies", "Correct the registration or the config entry that the log there names."),
+    LOCAL_PORTS: RELAYED_CALLS,
 }
 #: For each known cause: its words, and what to do.
 _CAUSES = {
@@ -136,7 +139,7 @@ def _failing_requests(
     counted = "1 agent" if count == 1 else f"{count} agents"
     names = join_names(nodes, count) if nodes else f"{counted} (names need node:read)"
     what, advice = _ENTRANCES[entrance]
-    why, advice = _CAUSES.get(cause, ("", advice))
+    why, advice = LEFT_OUT.get(kind) or _CAUSES.get(cause, ("", advice))
     token = "dns" if entrance == DNS else "default"
     is_secured = examination.reports[0].is_secured
     steps = tokens.give_default_token(token, is_secured=is_secured) if cause == OWN_TOKEN else RemedySteps(advice)
@@ -160,7 +163,7 @@ def _failing_requests(
         action=steps.text,
         commands=steps.commands,
         severity=CRITICAL if most_fail and cause not in (SETTING, OVERLOAD, EXTENSION) else WARNING,
-        area=MESH if entrance == PROXIES else SERVERS if has_server else NODES,
+        area=MESH if entrance in (PROXIES, LOCAL_PORTS) else SERVERS if has_server else NODES,
         subject=only,
         nodes=tuple(nodes),
         since=pack_time(min(starts) * SECOND) if starts else None,
@@ -184,6 +187,9 @@ def _conditions(
     entrance: str, cause: str, nodes: Sequence[str], examination: Examination
 ) -> tuple[tuple[str, ...], tuple[str, ...]]:
     """Return the conditions that such failures break, and that they need. A request may pass several entrances."""
+    if entrance == LOCAL_PORTS:
+        links = (link for report in examination.reports for link in report.datacenters if cause == FAULT)
+        return (), tuple(dict.fromkeys(conditions.responds(link.name) for link in links))
     if cause == LIMIT:
         return (_WITHIN_LIMITS,) if entrance in (RPC, SIGNING) else (), (_WITHIN_LIMITS, conditions.SIGNING)
     if cause == NO_FILES:

@@ -8,6 +8,7 @@ primary, but also arrives while the catalog cannot be read, for example because 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 from typing import Any, NamedTuple
 
 from twisted.internet.task import deferLater
@@ -38,8 +39,18 @@ class _Listing(NamedTuple):
 _HIDDEN = _Listing((), -1)
 
 
+def is_relayed(queries: Queries, datacenter: str) -> bool:
+    """Return whether proxies reach a datacenter only through servers, or whether that is still unknown."""
+    reachable = queries.sources.reachable
+    if reachable is None or datacenter == queries.datacenter:
+        return False
+    return queries.result(f"the way to {datacenter}", partial(reachable.is_relayed, datacenter)) is not False
+
+
 def mesh_gateways(queries: Queries, datacenter: str) -> tuple[CheckServiceNode, ...] | None:
-    """Return the mesh gateways of a datacenter; None while they are unknown."""
+    """Return the mesh gateways of a datacenter; None while they are unknown. No server relays to a mesh gateway."""
+    if is_relayed(queries, datacenter):
+        return ()
     catalog, states = _watch_catalog(queries, datacenter), _watch_states(queries)
     state_gateways = tuple((states.value or {}).get(datacenter, ()))
     if catalog.value is None or catalog.value is _HIDDEN:
