@@ -67,7 +67,7 @@ class RelayTests(SynchronousTestCase):
         caller = self.connect(self.relay.near, 1)
         caller.transport.write(LARGE)
         self.cluster.advance(5)
-        self.assertLessEqual(sum(map(len, self.relay.near._buffered)), READ_BYTES_MAX)
+        self.assertLessEqual(len(self.relay.near.early_data), READ_BYTES_MAX)
         target = self.connect(self.relay.far, 2)
         self.cluster.advance(5)
         self.assertEqual(target.data, LARGE)

@@ -5,6 +5,7 @@ Outgoing connections with a target, TLS and a timeout, whose errors have the mes
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Any, NamedTuple, cast, overload
 
 from twisted.internet.defer import CancelledError, Deferred, maybeDeferred
@@ -30,7 +31,8 @@ from txconsul.net.tls.certificates import ANONYMOUS, Identity
 from txconsul.net.tls.client import ClientTLS
 from txconsul.net.tls.contexts import UNLIMITED, TLSLimits
 from txconsul.net.tls.errors import tls_error
-from txconsul.net.tls.transport import TLSFactory
+from txconsul.net.tls.handshakes import HandshakeQueue
+from txconsul.net.tls.transport import Creator, TLSFactory
 from txconsul.system.reactor_types import IStreamTransport
 
 #: The host of an address that names none.
@@ -234,14 +236,38 @@ def dial(
     return connected.addBoth(_end_dial, network.clock.callLater(timeout, connected.cancel), target)
 
 
+def dial_tls(
+    network: INetwork,
+    target: DialTarget,
+    creator: Creator,
+    factory: IProtocolFactory,
+    timeout: float,
+    handshakes: HandshakeQueue | None = None,
+) -> Deferred[IProtocol]:
+    """
+    Connect as L{dial} does, with TLS that L{TLSOptions} cannot describe.
+
+    @param target: has no C{tls}.
+    @param handshakes: see L{TLSTransport<txconsul.net.tls.transport.TLSTransport>}.
+    """
+    return dial(network, target, factory, timeout, partial(_connect, network, creator=creator, handshakes=handshakes))
+
+
 def _connect(
-    network: INetwork, target: DialTarget, factory: IProtocolFactory, connect: Connect | None
+    network: INetwork,
+    target: DialTarget,
+    factory: IProtocolFactory,
+    connect: Connect | None = None,
+    *,
+    creator: Creator | None = None,
+    handshakes: HandshakeQueue | None = None,
 ) -> Deferred[IProtocol]:
     handshake = None
     if (tls := target.tls) is not None:
         creator = tls.settings.client(tls.verify, tls.protocols, tls.legacy_servers).creator(tls.name(target.host))
+    if creator is not None:
         handshake = TLSHandshake(factory)
-        factory = TLSFactory(creator, factory_for(lambda: handshake), is_client=True)
+        factory = TLSFactory(creator, factory_for(lambda: handshake), is_client=True, handshakes=handshakes)
     connected: Deferred[IProtocol]
     connected = network.connect(target.description(), factory) if connect is None else connect(target, factory)
     return connected if handshake is None else connected.addBoth(handshake.await_completion)

@@ -26,6 +26,7 @@ class RelayProtocol(Protocol):
     One of two joined connections, and the producer of the other. Before L{join}, its first data pauses it.
 
     @ivar counter: counts the bytes that it has received and passed on.
+    @ivar early_data: what it has received before L{join}.
     @ivar bulk_poller: serves the other connection from L{join} on; None leaves it where it is.
     """
 
@@ -34,8 +35,8 @@ class RelayProtocol(Protocol):
     bulk_poller: BulkPoller | None = None
 
     def __init__(self) -> None:
+        self.early_data = b""
         self._other: RelayProtocol | None = None
-        self._buffered: list[bytes] = []
         self._is_joined = False
         self._lost = False
 
@@ -45,8 +46,8 @@ class RelayProtocol(Protocol):
         for side, opposite in pairs:
             side._other = opposite
             side._is_joined = True
-            buffered, side._buffered = side._buffered, []
-            for data in buffered:
+            data, side.early_data = side.early_data, b""
+            if data:
                 side.dataReceived(data)
         for side, opposite in pairs:  # only now: a transport that is closing stops its producer at once
             if not side._lost:
@@ -58,12 +59,15 @@ class RelayProtocol(Protocol):
 
     def dataReceived(self, data: bytes) -> None:
         if not self._is_joined:
-            self._buffered.append(data)
-            self.transport.pauseProducing()
+            self._on_early_data(data)
         elif (other := self._other) is not None and not other._lost:
             if self.counter is not None:
                 self.counter.count += len(data)
             other.transport.write(data)
+
+    def _on_early_data(self, data: bytes) -> None:
+        self.early_data += data
+        self.transport.pauseProducing()
 
     def pauseProducing(self) -> None:
         self.transport.pauseProducing()
@@ -99,12 +103,14 @@ class Relay:
 
     @ivar near: for the connection from the caller.
     @ivar far: for the connection towards the target.
+    @ivar on_connected: called once, when both have a connection.
     """
 
     def __init__(self, bulk_poller: BulkPoller, on_end: Callable[[Relay], object]) -> None:
         """@param on_end: called once, when each end has lost its connection or will get none."""
         self.near = RelayEnd(self, bulk_poller)
         self.far = RelayEnd(self, bulk_poller)
+        self.on_connected: Callable[[Relay], object] = lambda relay: None
         self._on_end = on_end
 
     def abort(self) -> None:
@@ -112,10 +118,14 @@ class Relay:
         for end in (self.near, self.far):
             end.close_at_once()
 
-    def on_connected(self) -> None:
-        """For L{RelayEnd}: one has a connection."""
-        if self.near.transport is not None and self.far.transport is not None:
-            self.near.join(self.far)
+    @property
+    def is_connected(self) -> bool:
+        """Whether both ends have got a connection. It may be lost since."""
+        return bool(self.near.connected and self.far.connected)
+
+    def proceed(self) -> None:
+        """Join the ends. A subclass may wait: until it joins them, each early data and each loss calls this again."""
+        self.near.join(self.far)
 
     def on_closed(self) -> None:
         """For L{RelayEnd}: one is over."""
@@ -134,8 +144,14 @@ class RelayEnd(RelayProtocol):
     def connectionMade(self) -> None:
         if self.relay is None:
             self.transport.abortConnection()
-        else:
-            self.relay.on_connected()
+        elif (relay := self.relay).is_connected:
+            relay.on_connected(relay)
+            relay.proceed()
+
+    def _on_early_data(self, data: bytes) -> None:
+        super()._on_early_data(data)
+        if self.relay is not None and self.relay.is_connected:
+            self.relay.proceed()
 
     def discard(self) -> None:
         """Abort the relay, because this end will get no connection."""
@@ -144,14 +160,17 @@ class RelayEnd(RelayProtocol):
 
     def close_at_once(self) -> None:
         """For L{Relay}: abort the connection, or expect none."""
-        if self.transport is None:
+        if not self.connected:
             self._leave()
         elif not self._lost:
             self.transport.abortConnection()
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
         super().connectionLost(reason)
+        relay = self.relay
         self._leave()
+        if relay is not None and relay.is_connected and not self._is_joined:
+            relay.proceed()
 
     def _leave(self) -> None:
         relay, self.relay = self.relay, None

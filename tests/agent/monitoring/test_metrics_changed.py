@@ -20,6 +20,7 @@ ELSEWHERE = {
     "catalog.ingress.*": "tests.door.test_request_metrics.DoorTests.test_ingress",
     "client.rpc.exceeded": "tests.door.test_rate_limits",
     "data_dir.free_percent": "tests.agent.monitoring.test_metrics_jobs.DiskTests.test_free",
+    "dial_out.relay.*": "tests.agent.dial_out.test_relays.RelayMetricTests",
     "dns.stale_queries": "tests.api.dns.test_server.KeepingTests.test_stale",
     "health.ingress.query-tags": "tests.door.test_request_metrics.DoorTests.test_ingress",
     "host.*": "tests.agent.introspection.test_host_info",

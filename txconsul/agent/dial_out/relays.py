@@ -2,27 +2,65 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Coroutine
+from functools import partial
+from typing import Any
 
+from msgspec.structs import replace
+from twisted.application.service import Service
+from twisted.internet.defer import Deferred, DeferredSemaphore, TimeoutError
 from twisted.internet.interfaces import IProtocol
 
+from txconsul.agent.dial_out.hello_relay import HelloRelay
 from txconsul.agent.dial_out.instances import OwnInstances
-from txconsul.agent.dial_out.relay import RelayEnd
-from txconsul.agent.dial_out.targets import NoWay, Target
+from txconsul.agent.dial_out.relay_metrics import MESH, SERVER, RelayMetrics
+from txconsul.agent.dial_out.relay_shares import RelayShares
+from txconsul.agent.dial_out.targets import OPEN_SECONDS, NoWay, Target
+from txconsul.agent.listeners.limited_network import LimitedNetwork
+from txconsul.metrics.jobs import NoJob
+from txconsul.metrics.metrics import Metrics
+from txconsul.net.relay import Relay, RelayEnd
+from txconsul.system.scheduling.time_slices import FairQueue
 
-#: The most connections that a server relays for services. One datacenter gets as many as remain free.
-MESH_RELAYS_MAX = 2000
+#: The most connections that a server relays to instances, and between the servers of closed datacenters.
+MESH_RELAYS_MAX, SERVER_RELAYS_MAX = 2000, 10_000
+#: The most unanswered requests that a server has passed on from one datacenter to another; further ones wait. It is
+#: half of what a control connection takes, so that requests which never finish leave room for those of others.
+FORWARDED_MAX = 256
 
 
-class Relays:
+class Relays(Service):
     """The connections that a server relays. The link has already decided that the caller may ask for the target."""
 
+    jobs = NoJob("callers get its errors")
+
     def __init__(
-        self, datacenter: str, instances: OwnInstances, connect: Callable[[Target, IProtocol], Awaitable[None]]
+        self,
+        datacenter: str,
+        network: LimitedNetwork,
+        metrics: Metrics,
+        instances: OwnInstances,
+        connect: Callable[[Target, IProtocol], Awaitable[None]],
+        is_closed: Callable[[str], bool],
     ) -> None:
-        """@param connect: connects a protocol to a target in another datacenter."""
-        self._datacenter, self._instances, self._connect = datacenter, instances, connect
-        self._mesh_relays: dict[str, set[RelayEnd]] = {}
+        """
+        @param connect: connects a protocol to a target in another datacenter.
+        @param is_closed: returns whether a datacenter only dials out.
+        """
+        self._datacenter = datacenter
+        self._clock = network.clock
+        self._instances = instances
+        self._connect = connect
+        self._is_closed = is_closed
+        self._mesh = RelayShares(MESH_RELAYS_MAX, network, RelayMetrics(metrics, MESH))
+        self._servers = RelayShares(SERVER_RELAYS_MAX, network, RelayMetrics(metrics, SERVER))
+        self._turns = FairQueue(network.clock)
+        self._forwarded: dict[tuple[str, str], DeferredSemaphore] = {}
+
+    def stopService(self) -> object:
+        self._mesh.abort_all()
+        self._servers.abort_all()
+        return super().stopService()
 
     async def serve(self, caller: Target, target: Target) -> RelayEnd:
         """
@@ -34,20 +72,57 @@ class Relays:
         @param target: an instance in any datacenter, or a server of a closed one.
         @raise TxconsulError: there is no connection.
         """
-        relays: set[RelayEnd] = set()
-        if target.service_id:
-            site = (target if caller.datacenter == self._datacenter else caller).datacenter
-            self._mesh_relays = {name: ends for name, ends in self._mesh_relays.items() if ends}
-            relays = self._mesh_relays.setdefault(site, relays)
-            if len(relays) >= MESH_RELAYS_MAX - sum(map(len, self._mesh_relays.values())):
-                raise NoWay(f"the server relays {len(relays)} connections for {site}, which is its share")
-        near, far = RelayEnd.pair(relays)
+        origin = self._origin(caller, target)
+        is_foreign = origin != self._datacenter
+        site = origin if is_foreign else target.datacenter
+        relay: Relay
+        if target.datacenter == self._datacenter:
+            relay = to_instance = self._mesh.create(HelloRelay, site, is_caller=is_foreign)
+            connect = partial(self._instances.connect, target, to_instance)
+        else:
+            shares = self._mesh if target.service_id else self._servers
+            relay = shares.create(Relay, site, is_caller=is_foreign)
+            connect = partial(self._forward, origin, target, relay)
         try:
-            if target.datacenter == self._datacenter:
-                await self._instances.connect(target, far)
-            else:
-                await self._connect(target, far)
+            await self._in_turn(site, connect)
         except BaseException:
-            near.discard()
+            relay.abort()
             raise
-        return near
+        return relay.near
+
+    def _origin(self, caller: Target, target: Target) -> str:
+        """Return the datacenter from which a request comes. Only an open server passes on those of others."""
+        may_forward = caller.datacenter != self._datacenter and not self._is_closed(caller.datacenter)
+        return target.origin if target.origin and may_forward else caller.datacenter
+
+    def _in_turn(self, site: str, connect: Callable[[], Coroutine[Any, Any, None]]) -> Deferred[None]:
+        """Start to connect. If many requests arrive at once, the sites take turns, and the reactor is not held up."""
+        turn: Deferred[None] = Deferred()
+        connected = turn.addCallback(lambda _: Deferred.fromCoroutine(connect()))
+        self._turns.run(site, _fire_unless_cancelled, turn)
+        return connected
+
+    async def _forward(self, origin: str, target: Target, relay: Relay) -> None:
+        """Ask a server of another datacenter for the target."""
+        way = origin, target.datacenter
+        places = self._forwarded.setdefault(way, DeferredSemaphore(FORWARDED_MAX))
+        try:
+            await places.acquire().addTimeout(OPEN_SECONDS / 2, self._clock)
+        except TimeoutError:
+            raise NoWay(f"{FORWARDED_MAX} requests from {origin} to {target.datacenter} are not answered") from None
+        try:
+            is_named = target.service_id and origin != self._datacenter
+            await self._connect(replace(target, origin=origin if is_named else ""), relay.far)
+        finally:
+            self._clock.callLater(0, self._release, way)
+
+    def _release(self, way: tuple[str, str]) -> None:
+        places = self._forwarded[way]
+        places.release()
+        if places.tokens == places.limit:
+            del self._forwarded[way]
+
+
+def _fire_unless_cancelled(turn: Deferred[None]) -> None:
+    if not turn.called:
+        turn.callback(None)

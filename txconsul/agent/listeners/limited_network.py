@@ -7,7 +7,7 @@ from copy import copy
 from functools import partial
 
 from twisted.internet.defer import Deferred
-from twisted.internet.interfaces import IListeningPort, IProtocol, IProtocolFactory
+from twisted.internet.interfaces import IListeningPort, IProtocol, IProtocolFactory, ITransport
 from zope.interface import implementer
 
 from txconsul.configuration.agent_configuration import AgentConfiguration
@@ -52,6 +52,8 @@ class LimitedNetwork:
         # The factory for which a transport is opening a port now. Copies share this list.
         self._opening: list[LimitedFactory] = []
         self._entrance = entrance
+        # The limits of the ports at which servers accept relayed connections, by the ports' numbers.
+        self._server_ports: dict[int, ConnectionLimit] = {}
         self._limits = {name: self._new_limit(name) for name in {*self._names.values(), "gossip"}}
 
     def _new_limit(self, name: str) -> ConnectionLimit:
@@ -78,6 +80,13 @@ class LimitedNetwork:
     def files_left(self, limit: ConnectionLimit) -> int:
         """Return how many more files the user of a share may open now."""
         return max(limit.maximum - limit.count, 0) + max(self._spare_left(), 0)
+
+    def server_port_limit(self, transport: ITransport) -> ConnectionLimit | None:
+        """Return the limit for which a connection counts, if a server port has accepted it."""
+        try:
+            return self._server_ports.get(getattr(transport.getHost(), "port", 0))
+        except OSError:  # it is lost
+            return None
 
     def divide(self, files: int) -> None:
         """Set the limits; until then, no connection is accepted. @param files: the process's limit of open files."""
@@ -123,7 +132,14 @@ class LimitedNetwork:
             listening: Deferred[IListeningPort] = self._network.listen(description, self._opening[-1])
         finally:
             self._opening.pop()
+        if limit in (self._limits.get("RPC"), self._limits.get("WAN")):
+            listening.addCallback(self._note_server_port, limit)
         return listening
+
+    def _note_server_port(self, port: IListeningPort, limit: ConnectionLimit) -> IListeningPort:
+        if number := getattr(port.getHost(), "port", 0):
+            self._server_ports[number] = limit
+        return port
 
     def connect(self, description: str, factory: IProtocolFactory) -> Deferred[IProtocol]:
         """See L{INetwork}."""

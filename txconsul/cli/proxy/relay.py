@@ -67,7 +67,7 @@ class AcceptedRelay(RelayProtocol):
         super().connectionLost(reason)
         if self._counted:
             self._traffic.connections.value -= 1
-        if self._connecting is not None and not self._buffered:  # TLS may deliver data despite the pause
+        if self._connecting is not None and not self.early_data:  # TLS may deliver data despite the pause
             self._connecting.cancel()
 
 

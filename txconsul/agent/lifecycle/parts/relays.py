@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from random import Random
 from typing import TYPE_CHECKING
 
 from txconsul.agent.dial_out.instances import OwnInstances
@@ -15,5 +16,13 @@ if TYPE_CHECKING:
 
 def add_relays(basic: BasicParts, dial_out: DialOut, delegate: ServerDelegate) -> None:
     """Make a server accept control connections, and relay what they ask for."""
-    instances = OwnInstances(basic.network, lambda: delegate.server.store, basic.environment.now_utc)
-    dial_out.serve_at(delegate.port.port, Relays(basic.configuration.datacenter, instances, dial_out.connect))
+    datacenter = basic.configuration.datacenter
+    random = Random(f"{basic.stores.node_id} relays")
+    instances = OwnInstances(
+        datacenter, basic.network, lambda: delegate.server.store, basic.environment.now_utc, random
+    )
+    relays = Relays(
+        datacenter, basic.network, basic.metrics, instances, dial_out.connect, lambda name: name in dial_out.closed
+    )
+    relays.setServiceParent(basic.parent)
+    dial_out.serve_at(delegate.port.port, relays)

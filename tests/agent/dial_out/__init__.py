@@ -1,0 +1,1 @@
+"""Tests of L{txconsul.agent.dial_out}."""
