@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field
 from typing import NoReturn, runtime_checkable
 
-from twisted.internet.defer import Deferred, DeferredLock, succeed
+from twisted.internet.defer import Deferred, succeed
 
 from txconsul.errors import InvalidRequest
 from txconsul.records.acl.objects import ACLAuthMethod
@@ -17,6 +17,7 @@ from txconsul.records.acl.oidc import ACLOIDCAuthURLParams, ACLOIDCCallbackParam
 from txconsul.records.acl.requests import ACLReplicationStatus, ACLTokenResponse
 from txconsul.records.acl.token_use import ServerTokenUse, TokenUseResponse
 from txconsul.records.base import Record
+from txconsul.system.scheduling.flat_lock import FlatLock
 
 
 class LoginIdentity(Record, frozen=True):
@@ -158,7 +159,7 @@ class ACLContext:
     reset_index: Callable[[], Awaitable[int]] = lambda: succeed(0)
     forget_reset: Callable[[], Awaitable[None]] = lambda: succeed(None)
     methods: AuthMethodTypes = field(default_factory=_NoMethods)
-    oidc_writes: DeferredLock = field(default_factory=DeferredLock)
+    oidc_writes: FlatLock = field(default_factory=FlatLock)
     replication: Callable[[], ACLReplicationStatus] = ACLReplicationStatus
     primary_tokens: PrimaryTokenCache | None = None
     usage: TokenUseSource | None = None

@@ -14,7 +14,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING
 
 from twisted.application.service import Service
-from twisted.internet.defer import Deferred, DeferredLock
+from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import LoopingCall
 from twisted.logger import Logger
@@ -26,6 +26,7 @@ from txconsul.leader.guards import Admission
 from txconsul.metrics.jobs import Job
 from txconsul.raft.autopilot import ChangeKind, ServerChange, demotions, promotions, removals
 from txconsul.raft.runner import Consensus
+from txconsul.system.scheduling.flat_lock import FlatLock
 
 if TYPE_CHECKING:
     from txconsul.leader.autopilot_zones import ZoneVoters
@@ -49,7 +50,7 @@ class RaftMembership(Service):
         self._clock = clock
         self._loop = LoopingCall(self._promote_or_remove)
         self._loop.clock = clock
-        self._changing = DeferredLock()
+        self._changing = FlatLock()
         self._job = Job("autopilot", clock.seconds)
         self.jobs = [self._job]
         self._admission = admission

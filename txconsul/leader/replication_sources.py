@@ -16,7 +16,7 @@ from functools import partial
 
 import msgspec
 from twisted.application.service import Service
-from twisted.internet.defer import Deferred, DeferredLock
+from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
@@ -66,6 +66,7 @@ from txconsul.state.descent import (
 )
 from txconsul.state.secure import secure_state
 from txconsul.system.scheduling.alarm import Alarm
+from txconsul.system.scheduling.flat_lock import FlatLock
 
 #: The prefix of the keys in the system metadata that have the times of the last successes.
 SUCCESS_KEYS = "txconsul-replicated/"
@@ -108,7 +109,7 @@ class VerifiedSource(ReplicationSource):
         self.replications: list[Replication] = []
         self.token = ""
         self.job = Job("replication_source", server.clock.seconds, datacenter)
-        self._writing = DeferredLock()
+        self._writing = FlatLock()
         self._is_following = False
         self._expects_promotion_until = 0.0
         self._last_seen = ClusterIdentity()

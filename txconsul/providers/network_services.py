@@ -5,13 +5,14 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from twisted.application.service import IService
-from twisted.internet.defer import CancelledError, Deferred, DeferredList, DeferredLock
+from twisted.internet.defer import CancelledError, Deferred, DeferredList
 from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.interfaces import INetwork
 from txconsul.providers.plugin_calls import PluginCaller
+from txconsul.system.scheduling.flat_lock import FlatLock
 
 START_SECONDS = 30.0
 STOP_SECONDS = 5.0
@@ -32,7 +33,7 @@ class NetworkServices:
         self._stop_failed = stop_failed
         self._known: list[tuple[INetwork, object, PluginCaller]] = []
         self._started: dict[int, tuple[object, PluginCaller]] = {}
-        self._stopping = DeferredLock()
+        self._stopping = FlatLock()
 
     def add(self, network: INetwork, original: object, caller: PluginCaller) -> None:
         """Remember a network if it is a service. @param original: the transport's result, which C{network} may wrap."""

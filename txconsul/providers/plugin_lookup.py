@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from twisted.internet.defer import Deferred, DeferredLock
+from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 
@@ -10,6 +10,7 @@ from txconsul.errors import InvalidRequest
 from txconsul.providers.plugin_calls import PluginCaller
 from txconsul.storage.disk_thread import Worker
 from txconsul.system.process.plugin_loading import PluginError, PluginKind
+from txconsul.system.scheduling.flat_lock import FlatLock
 
 #: The least time between two searches of Python's path, in seconds.
 SEARCH_INTERVAL_SECONDS = 60.0
@@ -32,7 +33,7 @@ class PluginLookup[Plugin]:
         self._installed: dict[str, Plugin] = {}
         self._verified: dict[str, Plugin] = {}
         self._next_search = float("-inf")
-        self._searching = DeferredLock()
+        self._searching = FlatLock()
 
     def names(self) -> list[str]:
         """The names of the plugins that L{find} has seen, sorted."""

@@ -11,7 +11,7 @@ from functools import partial
 from typing import Any
 
 from twisted.internet import defer, error
-from twisted.internet.defer import Deferred, DeferredLock
+from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 from zope.interface import directlyProvides, implementer, providedBy
 
@@ -20,6 +20,7 @@ from txconsul.interfaces import ISnapshotSink
 from txconsul.net.http_client.response_owner import ResponseOwner
 from txconsul.providers.plugin_calls import PluginCaller, is_built_in
 from txconsul.system.process.plugin_loading import PluginError
+from txconsul.system.scheduling.flat_lock import FlatLock
 
 #: These are about another host or a port, and are no fault of a plugin.
 NETWORK_ERRORS = (
@@ -126,7 +127,7 @@ class _SinkProxy:
     def __init__(self, sink: object, caller: PluginCaller) -> None:
         self._sink = sink
         self._caller = caller
-        self._writing = DeferredLock()
+        self._writing = FlatLock()
         self._failures: list[Failure] = []
 
     def write(self, data: bytes) -> Deferred[None] | None:

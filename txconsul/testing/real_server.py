@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import Any
 
 import msgspec
-from twisted.internet.defer import CancelledError, Deferred, DeferredLock, gatherResults, succeed
+from twisted.internet.defer import CancelledError, Deferred, gatherResults, succeed
 from twisted.internet.task import deferLater
 from twisted.python.failure import Failure
 
@@ -24,6 +24,7 @@ from txconsul.records.raft.log import Server, Suffrage
 from txconsul.state.machine import StateMachine
 from txconsul.storage.memory import MemoryDisk, MemorySnapshotStore
 from txconsul.system.reactor_types import IReactor
+from txconsul.system.scheduling.flat_lock import FlatLock
 from txconsul.testing.free_ports import LOOPBACK, FreePorts
 from txconsul.testing.memory_agent import Body
 
@@ -92,7 +93,7 @@ class TestServer:
         self._agent: Agent | None = None
         self._disk = MemoryDisk(reactor)
         self._node_id = ""
-        self._stopping = DeferredLock()
+        self._stopping = FlatLock()
         self._index = self._term = 0  # of Raft, at the last stop
         self._starts_empty = False
 

@@ -2,21 +2,19 @@
 
 from unittest.mock import patch
 
-from twisted.internet.defer import Deferred, gatherResults
-from twisted.internet.task import Clock
+from twisted.internet.defer import gatherResults
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow
 from txconsul.agent.cache.leaves.stored_leaves import StoredLeaves
 from txconsul.errors import DiskFull
-from txconsul.leader.mesh.concurrency_limit import ConcurrencyLimit
 from txconsul.testing import MemoryCluster
 from txconsul.testing.cache_disk import CacheDisk
 
 
 @slow
 class ManyLeavesTests(SynchronousTestCase):
-    """See L{ConcurrencyLimit}."""
+    """The agent and the leader each work on a few requests at a time."""
 
     def test_withinRateLimit(self) -> None:
         """
@@ -62,24 +60,3 @@ class ManyLeavesTests(SynchronousTestCase):
             cluster.result(client.request("PUT", "/v1/agent/service/register", b'{"Name": "web"}'))
             cluster.advance(1)
         self.assertEqual({call.args[1].service for call in save.call_args_list}, {"web"})
-
-    def test_order(self) -> None:
-        """
-        Tasks that wait at a L{ConcurrencyLimit} start in their order, and only in a later turn of the reactor, even if
-        2,000 of them wait.
-        """
-        clock, started = Clock(), []
-        limit, first_done = ConcurrencyLimit(1, clock), Deferred[None]()
-
-        async def task(number: int) -> None:
-            async with limit:
-                started.append(number)
-                if number == 0:
-                    await first_done
-
-        tasks = [Deferred.fromCoroutine(task(number)) for number in range(2000)]
-        first_done.callback(None)
-        self.assertEqual(started, [0])
-        clock.advance(0)
-        self.assertEqual(started, [*range(2000)])
-        self.successResultOf(gatherResults(tasks))

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from twisted.internet.defer import Deferred, DeferredLock
+from twisted.internet.defer import Deferred
 
 from txconsul.connect.ca.spiffe import ServerID, trust_domain
 from txconsul.connect.peering_token import server_name
@@ -14,6 +14,7 @@ from txconsul.metrics.jobs import Job
 from txconsul.net.tls.certificates import ANONYMOUS, Identity, pair
 from txconsul.state.db.watches import table
 from txconsul.state.schema.names import ROOTS
+from txconsul.system.scheduling.flat_lock import FlatLock
 
 if TYPE_CHECKING:
     from txconsul.door.server_context import ServerContext
@@ -70,7 +71,7 @@ class ServerCertificateRenewal(StateWatcher):
         super().__init__(server.store, server.clock)
         self._certificate = ServerCertificate(server, now_utc)
         self._renewed = renewed
-        self._renewing = DeferredLock()
+        self._renewing = FlatLock()
         self._job = Job("server_certificate", server.clock.seconds)
         self.jobs = [self._job]
 

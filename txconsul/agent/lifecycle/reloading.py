@@ -14,7 +14,7 @@ from collections.abc import Awaitable, Callable, Generator, Iterable
 from contextlib import closing
 from typing import TYPE_CHECKING
 
-from twisted.internet.defer import Deferred, DeferredLock, maybeDeferred
+from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
@@ -25,6 +25,7 @@ from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.errors import ConfigurationError, TxconsulError, Unavailable
 from txconsul.metrics.jobs import Job
 from txconsul.storage.disk_thread import Inline, Worker
+from txconsul.system.scheduling.flat_lock import FlatLock
 
 if TYPE_CHECKING:
     from txconsul.agent.local.local_state import LocalState
@@ -78,7 +79,7 @@ class Reloading:
         self._parts = parts
         self._check = check
         self._worker = worker or Inline()
-        self._lock = DeferredLock()
+        self._lock = FlatLock()
         self._stopped = False
         #: The callers that wait for the next reload; None if none was requested.
         self._waiting: dict[Deferred[None], None] | None = None

@@ -10,7 +10,6 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, NamedTuple
 
 from OpenSSL import SSL
-from twisted.internet.defer import DeferredLock
 from twisted.internet.interfaces import IAddress, IOpenSSLServerConnectionCreator
 from twisted.internet.protocol import Factory, Protocol
 from twisted.internet.ssl import CertificateOptions
@@ -28,6 +27,7 @@ from txconsul.net.tls.certificates import Identity
 from txconsul.net.tls.contexts import RenewableOptions, wrap
 from txconsul.net.tls.errors import tls_connection
 from txconsul.records.operator.entrances import CONNECTIONS
+from txconsul.system.scheduling.flat_lock import FlatLock
 
 if TYPE_CHECKING:
     from txconsul.net.grpc.server import GRPCServer
@@ -62,7 +62,7 @@ class GRPCTLSPort:
         self._envoys: _Service | None = None
         self._peers: _Service | None = None
         self._ports = Ports(network, configuration)
-        self._changing = DeferredLock()
+        self._changing = FlatLock()
         maximum = configuration.limits.grpc_max_conns_per_client
         self.client_limit = ClientLimit(
             "limits.grpc_max_conns_per_client", maximum, self.clock, metrics.entrances[CONNECTIONS]

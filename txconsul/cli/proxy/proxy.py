@@ -8,7 +8,7 @@ from random import Random
 from typing import Any
 
 from twisted.application.service import MultiService
-from twisted.internet.defer import CancelledError, Deferred, DeferredLock, maybeDeferred
+from twisted.internet.defer import CancelledError, Deferred, maybeDeferred
 from twisted.internet.error import CannotListenError
 from twisted.internet.interfaces import IListeningPort
 from twisted.logger import Logger
@@ -29,6 +29,7 @@ from txconsul.language.ip_addresses import ANY_IPV4
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.connection_limit import ConnectionLimit, connections_allowed
 from txconsul.system.scheduling.alarm import Alarm
+from txconsul.system.scheduling.flat_lock import FlatLock
 lazy from txconsul.cli.proxy.telemetry import proxy_telemetry
 
 #: Seconds before a port that is in use is tried again.
@@ -101,7 +102,7 @@ class BuiltinProxy(MultiService):
         self._failing: set[_Port] = set()
         self._files = files
         self._limits: dict[str, ConnectionLimit] = {}
-        self._listeners_lock = DeferredLock()
+        self._listeners_lock = FlatLock()
         self._alarm = Alarm(agent.network.clock, self._update_listeners)
         self._defaults_alarm = Alarm(agent.network.clock, self._stop_waiting_for_defaults)
         self._awaits_defaults = True

@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Any
 
-from twisted.internet.defer import CancelledError, Deferred, DeferredLock, maybeDeferred
+from twisted.internet.defer import CancelledError, Deferred, maybeDeferred
 from twisted.internet.endpoints import quoteStringArgument, serverFromString
 from twisted.internet.interfaces import IAddress, IListeningPort, IProtocolFactory, IReactorCore, IStreamServerEndpoint
 from twisted.logger import Logger
@@ -23,6 +23,7 @@ from txconsul.client.registration import DRAIN, TTL, Registration
 from txconsul.client.runtime.async_results import call_in_loop, running_loop
 from txconsul.errors import Unavailable
 from txconsul.system.reactor_types import IReactor
+from txconsul.system.scheduling.flat_lock import FlatLock
 
 #: The kinds of endpoints that have no IP address, or TLS of their own.
 _UNUSABLE = ("unix", "stdio", "ssl", "tls", "mesh")
@@ -151,7 +152,7 @@ class _MeshPort:
         self._admission = admission
         self._instance = instance
         self._first_registration = first_registration
-        self._stopping = DeferredLock()
+        self._stopping = FlatLock()
         self._reactor: Any = IReactorCore(clock, None)
         self._trigger = self._reactor and self._reactor.addSystemEventTrigger("before", "shutdown", self._on_shutdown)
         admission.startService()

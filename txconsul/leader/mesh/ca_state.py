@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 
 from msgspec.structs import replace
-from twisted.internet.defer import Deferred, DeferredLock
+from twisted.internet.defer import Deferred
 
 from txconsul.api.methods.mesh.ca import NotInitialized
 from txconsul.connect.ca.ca_settings import exceeds_limits
@@ -23,6 +23,7 @@ from txconsul.records.mesh.ca import CAConfiguration, CALeafRequest, CARequest, 
 from txconsul.state.commands import encode_command
 from txconsul.state.schema.names import ROOTS
 from txconsul.state.store import Store
+from txconsul.system.scheduling.flat_lock import FlatLock
 
 
 class CAChanges:
@@ -35,7 +36,7 @@ class CAChanges:
     def __init__(self, propose: Propose, term: CurrentTerm) -> None:
         self._propose = propose
         self._term = term
-        self._lock = DeferredLock()
+        self._lock = FlatLock()
         self._began_in: Term | None = None
 
     @property

@@ -11,7 +11,7 @@ from itertools import cycle
 from weakref import WeakValueDictionary
 
 from msgspec.structs import replace
-from twisted.internet.defer import Deferred, DeferredLock, TimeoutError
+from twisted.internet.defer import Deferred, TimeoutError
 from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import deferLater
 
@@ -48,6 +48,7 @@ from txconsul.records.query import ITSELF
 from txconsul.records.secrets import same_secret
 from txconsul.remedies.mesh import delete_ended_peering
 from txconsul.state.store import Store
+from txconsul.system.scheduling.flat_lock import FlatLock
 
 #: The gRPC method that exchanges a token's secret.
 EXCHANGE = "/hashicorp.consul.internal.peerstream.PeerStreamService/ExchangeSecret"
@@ -81,7 +82,7 @@ class PeeringTokens:
         self._has_mesh = has_mesh
         self._has_port = has_port
         #: By the peer's name, while in use. Concurrent requests could create two peerings with one name.
-        self._locks: WeakValueDictionary[str, DeferredLock] = WeakValueDictionary()
+        self._locks: WeakValueDictionary[str, FlatLock] = WeakValueDictionary()
         self.with_stream_status = peers.with_stream_status
         self.prepare_withdrawal = peers.withdrawals.prepare
 
@@ -101,7 +102,7 @@ class PeeringTokens:
     # ---- creating a token ----
 
     def generate_token(self, request: PeeringGenerateTokenRequest) -> Deferred[str]:
-        lock = self._locks.setdefault(request.peer_name, DeferredLock())
+        lock = self._locks.setdefault(request.peer_name, FlatLock())
         return lock.run(lambda: Deferred.fromCoroutine(self._generate(request)))
 
     async def _generate(self, request: PeeringGenerateTokenRequest) -> str:

@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 
 import msgspec
-from twisted.internet.defer import Deferred, DeferredLock
+from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
 
 from txconsul.errors import CallLost, PeerMisbehaved, Unavailable
@@ -36,6 +36,7 @@ from txconsul.records.peer_stream import UPSERT, ReplicationMessage, Replication
 from txconsul.records.peering import Peering, Withdrawal
 from txconsul.state.db.watches import metadata, table
 from txconsul.state.store import Store
+from txconsul.system.scheduling.flat_lock import FlatLock
 
 #: For so many seconds after a deletion, the peer is called.
 WITHDRAWAL_SECONDS = 7 * 24 * 3600
@@ -77,7 +78,7 @@ class Withdrawals(StateWatcher):
         self._call = call
         self._wall = wall
         #: All withdrawals are in one row, so only one change may be under way.
-        self._lock = DeferredLock()
+        self._lock = FlatLock()
         #: By the secret of the withdrawal.
         self._dialers: dict[str, PeerDialer] = {}
         #: The secrets of the stored withdrawals that need no more calls.

@@ -44,13 +44,13 @@ from txconsul.errors import Cancelled, PermissionDenied, RequestRefused, Txconsu
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import unpack_time
-from txconsul.leader.mesh.concurrency_limit import ConcurrencyLimit
 from txconsul.metrics.jobs import Job
 from txconsul.metrics.metrics import Gauge, Metrics
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.mesh.certificate_requests import CASignRequest, IndexedCARoots, IssuedCert
 from txconsul.records.query import Context, QueryOptions
 from txconsul.system.scheduling.core_driver import Driver
+from txconsul.system.scheduling.flat_lock import FlatSemaphore
 from txconsul.system.scheduling.query_loop import follow
 from txconsul.system.scheduling.timers import cancel
 
@@ -117,7 +117,7 @@ class LeafCertificates(Service):
         self._wait = wait
         self._cached: dict[Subject, CachedLeaf] = {}
         self._sizes: SizedCache[Subject, None] = SizedCache("certificates", budget or Budget())
-        self._requesting = ConcurrencyLimit(REQUESTS_MAX, signing_context.clock)
+        self._requesting = FlatSemaphore(REQUESTS_MAX, signing_context.clock)
         #: The hashes of the last subjects whose requests were skipped.
         self._skipped: deque[int] = deque(maxlen=CACHED_MAX)
         self._roots = IndexedCARoots()
