@@ -14,7 +14,7 @@ from typing import Any
 
 from msgspec.structs import replace
 from twisted.application.service import Service
-from twisted.internet.defer import Deferred, DeferredLock
+from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import deferLater
 
@@ -31,6 +31,7 @@ from txconsul.records.health import CRITICAL
 from txconsul.records.operator.entrances import LOCAL_PORTS, NO_FILES, NO_ROUTE, EntranceFailure
 from txconsul.state.schema.gateway_kinds import TERMINATING
 from txconsul.system.scheduling.alarm import Alarm
+from txconsul.system.scheduling.flat_lock import FlatLock
 from txconsul.system.scheduling.time_slices import TimeSlicer
 from txconsul.system.throttled_log import ThrottledLog
 
@@ -59,7 +60,7 @@ class ReachableInstances(Service):
         self._clock = clock
         self._log = ThrottledLog(clock, "txconsul.agent")
         self._slices = TimeSlicer(clock)
-        self._turns = DeferredLock()
+        self._turns = FlatLock()
         self._blocked: dict[Deferred[Any], None] = {}
         self._repeat = Alarm(clock, self._end_blocked)
         #: By datacenter and service: when instances were last left out, and why.
