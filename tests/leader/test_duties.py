@@ -232,7 +232,7 @@ class IPv6SwitchTests(SynchronousTestCase):
 
     def test_builds(self) -> None:
         """A server of Consul keeps it off. A server of txconsul does not."""
-        for build, is_on in (("1.21.4:abc", False), ("1.21.4:txconsul-0.16.0", True)):
+        for build, is_on in (("1.21.4:abc", False), ("1.21.4:txconsul-0.17.0", True)):
             server = replace(server_member("s1", build=build), addr=bytes(15) + b"\x01")
             keys = [write.request.entry.key for write in features(Store(), "dc1", [server])]
             self.assertEqual(IPV6_SWITCH in keys, is_on, build)

@@ -85,7 +85,7 @@ class SurveyTests(SynchronousTestCase):
     def test_consulMember(self):
         """A member that runs Consul is late for that reason."""
         self.add_member(build="1.21.4:abcdef")
-        self.assertNames(late=["n: runs Consul or an earlier release, which never answers"])
+        self.assertNames(late=["n: runs Consul, which never answers"])
 
     def test_unseenAgent(self):
         """An agent outside the pool is named only if the leader misses it."""

@@ -32,7 +32,7 @@ def with_build(agent, build):
 class OlderLeaderTests(SynchronousTestCase):
     def test_named(self):
         """If the servers lack the method, the command finds the older ones among the members, and makes no key."""
-        builds = {"old": "1.21.4:txconsul-0.16.0", "new": BUILD}
+        builds = {"old": "1.21.4:abcdef12", "new": BUILD}
         members = [{"Name": name, "Status": 1, "Tags": {"role": "consul", "build": builds[name]}} for name in builds]
         responses = {
             "GET /v1/connect/ca/rotation": answer("rpc: can't find method ConnectCA.RotationProgress", 500),
@@ -292,8 +292,8 @@ class TwoDatacentersTests(LockoutTestCase):
         self.assertEqual(len(self.roots(self.far)), 1)
 
     def test_olderServer(self):
-        """With a server of an earlier release in another datacenter, the command names it and makes no key."""
-        with_build(self.far, "1.21.4:txconsul-0.16.0")
+        """With a server of Consul in another datacenter, the command names it and makes no key."""
+        with_build(self.far, "1.21.4:abcdef12")
         self.cluster.advance(5)
         self.assertIn("dc2-server1.dc2", self.ca(*LOCK_OUT, at=self.server, status=1))
         self.assertEqual(len(self.roots()), 1)

@@ -209,7 +209,7 @@ class GatheringTests(SynchronousTestCase):
 class AskingTests(SynchronousTestCase):
     """L{ask_for_group} asks a server of txconsul or of Consul."""
 
-    OURS = "1.21.4:txconsul-0.16.0"
+    OURS = "1.21.4:txconsul-0.17.0"
 
     def ask(self, build: str, response: object, status: MemberStatus = MemberStatus.ALIVE) -> Deferred[bool | None]:
         """Ask a server with this build. It has one peer, and gives this response for its statistics."""

@@ -21,11 +21,11 @@ from txconsul.connect.ca.spiffe import trust_domain
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.server_context import ServerContext
 from txconsul.records.health import CRITICAL
-from txconsul.records.mesh.ca_rotation import DISTRUST_RELEASE, CARotationProgress, CARotationRequest, ConnectedProxies
+from txconsul.records.mesh.ca_rotation import CARotationProgress, CARotationRequest, ConnectedProxies
 from txconsul.records.peering import FAILING
 from txconsul.serf.members import Member
 from txconsul.serf.messages import MemberStatus
-from txconsul.serf.server_members import ServerParts, release_of
+from txconsul.serf.server_members import OLDEST_RELEASE, ServerParts, has_extensions
 from txconsul.state.catalog.external_nodes import has_agent
 
 #: The most entries in each list of the progress.
@@ -86,7 +86,7 @@ class RotationSurvey:
             num_unconfirmed=len(tally.unconfirmed),
             unconfirmed=tuple(nsmallest(NAMES_MAX, tally.unconfirmed)),
             other_datacenters=tuple(server.authority.other_datacenters()),
-            older_servers=tuple(server.leader.servers_before(DISTRUST_RELEASE)),
+            older_servers=tuple(server.leader.servers_before(OLDEST_RELEASE)),
         )
 
     def _count_agents(self, members: list[Member], answers: Mapping[str, RenewalAnswer], tally: _Tally) -> Steps[None]:
@@ -147,6 +147,4 @@ class RotationSurvey:
 
 
 def _why_silent(member: Member) -> str:
-    if release_of(member.tags.get("build", "")) < DISTRUST_RELEASE:
-        return "runs Consul or an earlier release, which never answers"
-    return "has not answered yet"
+    return "has not answered yet" if has_extensions(member) else "runs Consul, which never answers"

@@ -45,7 +45,6 @@ from txconsul.metrics.metrics import Metrics
 from txconsul.records.base import Record
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.codec.gomsgpack import BadMessage
-from txconsul.records.mesh.call_constants import FIRST_RELEASE
 from txconsul.records.operator.snapshot_requests import Notices, SnapshotRequest
 from txconsul.records.query import Context, Relayed
 from txconsul.rpc.dialer import Peer
@@ -192,8 +191,8 @@ class Forwarder:
             waiting.wait()
             response = waiting.response
         else:
-            if method == observed_calls.name and server.release < FIRST_RELEASE:
-                server = self._newer_server(server, where, method)
+            if method == observed_calls.name and not server.has_extensions:
+                server = self._instead_of_consul(server, where, method)
             response = self._send_to(server, method, request, context)
             if where is _DATACENTER:
                 response.addErrback(failover.try_other_remotes, server, method, request, context, router.seconds())
@@ -206,11 +205,11 @@ class Forwarder:
                 response.addErrback(failover.try_alternative, {server.name}, method, request, context, router.seconds())
         return response
 
-    def _newer_server(self, older: RoutableServer, where: NextHop, method: str) -> RoutableServer:
-        """Return a server that knows observed calls. Without one, raise the error that C{older} would send and log."""
-        others = self._router.servers_of(older.datacenter) if where in (_SERVER, _DATACENTER) else []
+    def _instead_of_consul(self, consul: RoutableServer, where: NextHop, method: str) -> RoutableServer:
+        """Return a server that knows observed calls. Without one, raise the error that Consul would send and log."""
+        others = self._router.servers_of(consul.datacenter) if where in (_SERVER, _DATACENTER) else []
         for server in others:
-            if server.release >= FIRST_RELEASE and not self._router.is_suspected(server):
+            if server.has_extensions and not self._router.is_suspected(server):
                 return server
         raise error_from_message(HOP + str(errors.UnknownMethod(method)))
 

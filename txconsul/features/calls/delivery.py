@@ -1,4 +1,4 @@
-"""Sends an agent's report of calls to the leader, unless that runs Consul or an older release."""
+"""Sends an agent's report of calls to the leader, unless that runs Consul."""
 
 from __future__ import annotations
 
@@ -13,10 +13,9 @@ from txconsul.door.door_context import DoorContext
 from txconsul.door.method_registry import call_method
 from txconsul.errors import NoLeader
 from txconsul.records.catalog.requests import DCSpecificRequest
-from txconsul.records.mesh.call_constants import FIRST_RELEASE
 from txconsul.records.mesh.calls import CallReceipt, CallReport
 from txconsul.records.query import Context
-from txconsul.rpc.router import RoutableServer, Router
+from txconsul.rpc.router import Router
 
 
 async def deliver(
@@ -32,15 +31,11 @@ async def deliver(
     if not agent.status.is_leader:
         if not servers:
             raise NoLeader()
-        if not any(map(_knows_reports, servers)):
+        if not any(server.has_extensions for server in servers):
             return None
-        if not all(map(_knows_reports, servers)):  # an older server cannot even forward it
+        if not all(server.has_extensions for server in servers):  # Consul cannot even forward it
             address = await call_method(agent.ask, status.leader, DCSpecificRequest(datacenter=datacenter), context)
             if (leader := router.at(address)) is None:
                 raise NoLeader()
-            return await forwarder.ask(leader, report_calls.name, report, token()) if _knows_reports(leader) else None
+            return await forwarder.ask(leader, report_calls.name, report, token()) if leader.has_extensions else None
     return await call_method(agent.ask, report_calls, report, context)
-
-
-def _knows_reports(server: RoutableServer) -> bool:
-    return server.release >= FIRST_RELEASE

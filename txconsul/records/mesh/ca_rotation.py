@@ -5,9 +5,6 @@ from __future__ import annotations
 from txconsul.records.base import Record, Uint
 from txconsul.records.query import WriteRequest
 
-#: The first release whose servers can drop old roots, and whose agents report their renewals.
-DISTRUST_RELEASE = (0, 17, 0)
-
 
 class CARotationRequest(WriteRequest, frozen=True):
     """Asks for a new key of the mesh's certificate authority, or for the progress of one datacenter after it."""

@@ -60,7 +60,7 @@ class StateComparisonTests(LoggingTestCase):
         self.follower.agent.server.consensus._applier.pause()
         self.assertIn(f"Not compared: - {self.follower.name}: no response within 50 s", self.verify()[1])
         self.follower.kill()
-        self.follower.build = "1.21.4:txconsul-0.16.0"
+        self.follower.build = "1.21.4:txconsul-0.17.0"
         self.follower.start()
         self.cluster.advance(5)
         self.assertIn(f"{self.follower.name}: it runs Consul, or another release", self.verify()[1])

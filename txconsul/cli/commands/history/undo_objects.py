@@ -86,7 +86,7 @@ def _was_taken_back_by_restore(client: APIClient, row: Row) -> bool:
     saved_index = math.inf
     for later in read_later_changes(client, row):
         if later["Action"] == "restore" and later["Index"] <= saved_index:  # else a later restore has taken it back
-            saved_index = later.get("SnapshotIndex", 0)  # a server of 0.16.0 does not tell
+            saved_index = later["SnapshotIndex"]
     return saved_index < row["Index"]
 
 

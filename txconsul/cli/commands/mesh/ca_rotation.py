@@ -15,8 +15,7 @@ from txconsul.cli.interrupts import sleep
 from txconsul.errors import is_unknown_method
 from txconsul.language.duration import SECOND
 from txconsul.language.go.flags import BOOL, DURATION, Flag
-from txconsul.records.mesh.ca_rotation import DISTRUST_RELEASE
-lazy from txconsul.serf.server_members import release_of
+lazy from txconsul.serf.server_members import OLDEST_RELEASE, release_of
 
 _ROTATION, _DISTRUST = "/v1/connect/ca/rotation", "/v1/connect/ca/distrust"
 #: Seconds between two requests for the progress, and the least between two lines about it.
@@ -237,14 +236,14 @@ class _Lockout:
         """Return the servers in the agent's pool that cannot drop roots, as far as the token may see them."""
         members = self._client.call("GET", "/v1/agent/members", error_prefix="Error listing the servers").json()
         servers = [one for one in members or () if one["Tags"].get("role") == "consul" and one["Status"] != _LEFT]
-        return sorted(one["Name"] for one in servers if release_of(one["Tags"].get("build", "")) < DISTRUST_RELEASE)
+        return sorted(one["Name"] for one in servers if release_of(one["Tags"].get("build", "")) < OLDEST_RELEASE)
 
 
 def _require_upgraded(older_servers: Iterable[str] | None) -> None:
     if older_servers:
         raise Failed(
-            "Servers of Consul and of txconsul before 0.17.0 cannot drop old roots. Upgrade these first, or remove"
-            f" those that are lost: {', '.join(older_servers)}"
+            "Servers of Consul cannot drop old roots. Upgrade these first, or remove those that are lost:"
+            f" {', '.join(older_servers)}"
         )
 
 
