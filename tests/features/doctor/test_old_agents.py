@@ -7,7 +7,7 @@ from tests import slow
 from tests.agent.cluster.secured import ROOT, acl
 from txconsul.testing import MemoryCluster
 
-OLD, LAST, CONSUL = "1.21.4:txconsul-0.15.0", "1.21.4:txconsul-0.16.0", "1.21.4:abcdef12"
+OLD, LAST, CONSUL = "1.21.4:txconsul-0.16.0", "1.21.4:txconsul-0.17.0", "1.21.4:abcdef12"
 
 
 @slow
@@ -38,11 +38,11 @@ class OldAgentTests(SynchronousTestCase):
         return {line.partition("later: ")[2] for line in map(formatEvent, self.events) if "too old" in line}
 
     def test_named(self):
-        """The log and one finding name each agent before 0.16.0."""
+        """The log and one finding name each agent before 0.17.0."""
         self.add(OLD, server=True)
         self.add(OLD, server=False)
         self.assertEqual(self.named(), [["client1", "server2"]])
-        self.assertEqual(self.logged(), {"node=client1 release=0.15.0", "node=server2 release=0.15.0"})
+        self.assertEqual(self.logged(), {"node=client1 release=0.16.0", "node=server2 release=0.16.0"})
 
     def test_loggedOnce(self):
         """A change of its tags does not repeat the line."""
@@ -54,7 +54,7 @@ class OldAgentTests(SynchronousTestCase):
         self.assertEqual(self.logged(), set())
 
     def test_supported(self):
-        """Agents of 0.16.0 and of Consul are not named."""
+        """Agents of 0.17.0 and of Consul are not named."""
         self.add(LAST, server=True)
         self.add(CONSUL, server=False)
         self.assertEqual((self.named(), self.logged()), ([], set()))

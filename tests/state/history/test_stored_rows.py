@@ -1,39 +1,19 @@
-"""Rows in snapshots, also those of 0.16.0 and for it."""
+"""Rows in snapshots, also those of 0.16.0."""
 
 from base64 import b64decode
 from pathlib import Path
 
-import msgspec
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.basics.steps import finish
 from txconsul.records.history import GapCause
-from txconsul.state.history.authors import LEADER, ChangeAuthor
+from txconsul.state.history.authors import LEADER
 from txconsul.state.history.contents import all_sources
 from txconsul.state.history.rows import NAME_MAX, RecordedChange, gap_row
 from txconsul.state.history.stored_rows import decode_row, encode_row
 
 #: As 0.16.0 has encoded them: a change of an intention, a gap for each of its causes, and a restore.
 FORMER_ROWS = [*map(b64decode, Path(__file__).with_name("rows-0.16.0.txt").read_text().split())]
-
-
-class FormerRow(msgspec.Struct, array_like=True):
-    """The fields that 0.16.0 reads and saves."""
-
-    index: int
-    time: int
-    kind: str
-    action: str
-    id: str
-    name: str
-    author: ChangeAuthor
-    former_name: str
-    content: bytes
-    content_bytes: int
-
-
-def saved_by_former_release(row):
-    return msgspec.msgpack.encode(msgspec.msgpack.decode(encode_row(row), type=FormerRow))
 
 
 class StoredRowTests(SynchronousTestCase):
@@ -58,10 +38,10 @@ class StoredRowTests(SynchronousTestCase):
     def test_formerLongName(self):
         """A long name that 0.16.0 has stored is cut."""
         row = RecordedChange(1, 2, "token", "create", "id", "a" * 100_000)
-        self.assertEqual(len(decode_row(saved_by_former_release(row)).name), NAME_MAX)
+        self.assertEqual(len(decode_row(encode_row(row)).name), NAME_MAX)
 
-    def test_throughFormerRelease(self):
-        """0.16.0 can read gaps and restores, and its snapshot still has their causes and indexes."""
+    def test_gapsAndRestores(self):
+        """Gaps return with their causes, and restores with their indexes."""
         restore = RecordedChange(9, 9, "cluster", "restore", author=LEADER, snapshot_index=7)
         for row in (restore, *(gap_row(3, 3, "mesh", cause) for cause in GapCause)):
-            self.assertEqual(decode_row(saved_by_former_release(row)), row)
+            self.assertEqual(decode_row(encode_row(row)), row)

@@ -239,7 +239,6 @@ class SecuredStart:
             node_name=file.node_name,
             node_id=file.node_id,
             role=self._role,
-            reports_presence=True,
             datacenter=invitation.datacenter,
             secret=invitation.secret,
         )

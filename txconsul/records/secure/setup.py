@@ -45,7 +45,6 @@ class SetupRequest(RecordWithSecrets, frozen=True):
         agent's IP address.
     @ivar authority: the certificate authority of a new datacenter.
     @ivar report: the caller's report of its datacenter, for C{EXCHANGE}.
-    @ivar reports_presence: always set. Without it, a leader of 0.16.0 ignores the invitation's C{take_over_after}.
     """
 
     authority: PublicAuthority | None = None
@@ -55,7 +54,6 @@ class SetupRequest(RecordWithSecrets, frozen=True):
     node_name: str = ""
     public_key: str = ""
     report: DatacenterReport | None = None
-    reports_presence: bool = False
     role: str = ""
     secret: str = ""
     source: str = ""

@@ -1,9 +1,4 @@
-"""
-The form of a row in snapshots.
-
-Release 0.16.0 reads the first ten fields of a row, and saves only those. So the name of a gap repeats its cause, and
-that of a restore its index. These then survive a snapshot that such a server saves.
-"""
+"""The form of a row in snapshots."""
 
 from __future__ import annotations
 
@@ -27,8 +22,6 @@ _decode = msgspec.msgpack.Decoder(RecordedChange).decode
 
 def encode_row(row: RecordedChange) -> bytes:
     """Return a row as a snapshot has it."""
-    if row.action in ("gap", "restore"):
-        row = replace(row, name=row.cause or str(row.snapshot_index))
     return _encode(row)
 
 
@@ -37,7 +30,7 @@ def decode_row(data: bytes) -> RecordedChange:
     row = _decode(data)
     if row.action == "gap":
         return replace(row, name="", cause=row.cause or _FORMER_CAUSES.get(row.name, row.name))
-    if row.action == "restore":
+    if row.action == "restore" and row.name:
         index = row.snapshot_index or msgspec.convert(row.name.removeprefix(_FORMER_RESTORE), int, strict=False)
         return replace(row, name="", snapshot_index=index)
     return with_short_names(row)
