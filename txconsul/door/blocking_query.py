@@ -32,7 +32,8 @@ from txconsul.state.db.watches import Wait
 if TYPE_CHECKING:
     from txconsul.door.door_context import DoorContext
     from txconsul.door.read_responses import ReadResult
-    from txconsul.door.server_context import ReadIndexWaiter, ServerContext
+    from txconsul.door.server_context import ServerContext
+    from txconsul.door.server_parts import ReadIndexWaiter
     from txconsul.records.query import Context
 
 

@@ -20,7 +20,8 @@ from txconsul.door.method_registry import AnyMethod, Read, ServerMethod
 from txconsul.door.read_responses import ReadResponse
 from txconsul.door.request_routing import place
 from txconsul.door.retries import Retry
-from txconsul.door.server_context import ReadIndexWaiter, ServerContext
+from txconsul.door.server_context import ServerContext
+from txconsul.door.server_parts import ReadIndexWaiter
 from txconsul.errors import NotYetWritten
 from txconsul.records.query import Context, ReadRequest, not_relayed
 

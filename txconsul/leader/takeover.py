@@ -22,7 +22,8 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.connect.ca.root_records import is_of_secondary
-from txconsul.door.server_context import CurrentTerm, RaftAccess
+from txconsul.door.server_context import CurrentTerm
+from txconsul.door.server_parts import RaftAccess
 from txconsul.errors import InvalidRequest, NotYetWritten
 from txconsul.leader.cluster_identity import ClusterIdentity, stored_identity
 from txconsul.metrics.jobs import Job

@@ -9,8 +9,9 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow
 from tests.agent.caching import CachedServer
-from txconsul.agent.cache.agent_cache import FETCH_SECONDS, NoCachedResponse
 from txconsul.agent.cache.cache_settings import CACHED
+from txconsul.agent.cache.fetches import FETCH_SECONDS
+from txconsul.agent.cache.waiting_clients import NoCachedResponse
 from txconsul.api.methods.all_methods import METHODS
 from txconsul.basics.caching.entry import FAILURES_FREE, FetchLimits
 from txconsul.door.method_registry import Read

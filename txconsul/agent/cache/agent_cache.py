@@ -1,19 +1,19 @@
 """
 The agent cache: one shared entry for each distinct request, however many clients send it.
 
-The core, L{txconsul.basics.caching.core}, makes the decisions. This module connects it with the clock, the door and the
-waiting clients. A I{fetch} is the call through the door that fills or refreshes an entry. A client agent also I{stores}
-the responses that its programs and DNS need in its data directory, so that it can restart while no server responds.
+The core, L{txconsul.basics.caching.core}, makes the decisions. This module passes requests to it, and says which
+entries must stay. L{CacheFetches} sends each I{fetch}, the call through the door that fills or refreshes an entry, and
+L{WaitingClients} responds to those that wait. A client agent also I{stores} the responses that its programs and DNS
+need in its data directory, so that it can restart while no server responds.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Iterable, Mapping, Sized
+from collections.abc import Callable, Hashable, Iterable, Mapping
 from functools import partial
 from itertools import count
 from random import Random
 from typing import Any, cast
-from weakref import ref
 
 import msgspec
 from twisted.internet.defer import Deferred
@@ -22,12 +22,14 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
-from txconsul.agent.cache.cache_options import cache_options, has_default_age
+from txconsul.agent.cache.cache_options import cache_options
 from txconsul.agent.cache.expected_watches import ExpectedWatches
+from txconsul.agent.cache.fetches import CacheFetches, call_denying_unchecked
 from txconsul.agent.cache.kept_reads import KeptReads
 from txconsul.agent.cache.proxy_data import ProxyData
 from txconsul.agent.cache.sorted_queries import read_for_client
-from txconsul.agent.cache.stored_entries import EntryStorage, Loaded, as_response, is_refusal, keeps_route
+from txconsul.agent.cache.stored_entries import EntryStorage, Loaded
+from txconsul.agent.cache.waiting_clients import NoCachedResponse, WaitingClients, response_for_client
 from txconsul.agent.stored.kept_keys import KEY_METHODS
 from txconsul.agent.stored.response_owners import ResponseKey
 from txconsul.agent.stored.responses import StoredResponses
@@ -42,54 +44,29 @@ from txconsul.basics.caching.entry import (
     CacheEntry,
     FetchLimits,
     WaitingRequest,
-    limit_wait,
 )
 from txconsul.basics.sized_cache import Budget
-from txconsul.door.blocking_query import FIRST_VALUE_SECONDS, bounded_seconds
 from txconsul.door.forwarding.to_server import CACHE_SOURCE
-from txconsul.door.read_responses import CacheStatus, ReadResponse, View
+from txconsul.door.read_responses import ReadResponse
 from txconsul.door.token_resolver import ACLNotFound
 from txconsul.errors import (
-    PermissionDenied,
     StoredDataDropped,
-    TokenUnchecked,
-    TxconsulError,
-    Unavailable,
 )
 from txconsul.interfaces import ICaller
-from txconsul.language.duration import SECOND
 from txconsul.records.catalog.prepared_queries import PreparedQueryExecuteRequest
 from txconsul.records.catalog.requests import ServiceSpecificRequest
 from txconsul.records.codec.gomsgpack import encode
 from txconsul.records.config_entry.requests import ConfigEntryQuery
-from txconsul.records.memory_size import memory_size
 from txconsul.records.mesh.discovery_chain import DiscoveryChainRequest
 from txconsul.records.mesh.subscriptions import ENTRY_KINDS
 from txconsul.records.query import Context, QueryOptions, ReadRequest
 from txconsul.system.scheduling.core_driver import Driver
 from txconsul.system.scheduling.time_slices import TimeSlicer
-from txconsul.system.scheduling.timers import cancel
 
-#: Seconds that a background fetch waits for a change before it is repeated.
-FETCH_SECONDS = 600
-#: The same after a change of permissions. A secondary datacenter gets tokens, roles and policies one after the other,
-#: and cannot end a query that is still on its way.
-SHORT_FETCH_SECONDS = 5
 #: Bytes of an entry without its response: with its request, and the blocking query that refreshes it.
 ENTRY_BYTES = 10_000
 #: If the caches exceed their budget by more, no entry stays for the next request of a watch.
 WATCHED_BYTES_MAX = 256 << 20
-#: Seconds that a request without an age waits for a new response, before it gets the outdated one.
-REVALIDATION_SECONDS = 0.5
-#: The least seconds between two fetches with a token that the servers cannot check. Proxies retry twice a second.
-UNCHECKED_SECONDS = 5.0
-
-
-class NoCachedResponse(Unavailable):
-    """The time was up, or the agent stopped, before the first response came."""
-
-    is_fault = False
-    text = "no answer came from a server in time, and none is cached"
 
 
 @implementer(ICaller)
@@ -98,7 +75,7 @@ class AgentCache:
     Serves reads that allow it (C{options.use_cache}) from the cache, and passes on everything else.
 
     An entry's C{request} is the tuple (method, request, context) for its fetches, and its C{index} is 0 until it has a
-    response. A waiter's C{client} is the pair (Deferred, timer). Draining the driver carries out the core's outputs.
+    response. Draining the driver carries out the core's outputs.
 
     @ivar on_unavailable: called with the datacenter of each failed fetch, unless a server has refused the request.
     """
@@ -134,11 +111,9 @@ class AgentCache:
         @param denies_unchecked: whether a token that the servers cannot check loses its cached responses.
         """
         self._door = door
-        self._ask = partial(_call_denying_unchecked, door) if denies_unchecked else door.call
+        self._ask = partial(call_denying_unchecked, door) if denies_unchecked else door.call
         self._kinds = kinds
         self._clock = clock
-        self._default_query_time = default_query_time
-        self._max_query_time = max_query_time
         self._budget = budget
         self._is_proxy_token = is_proxy_token
         self._has_expired = has_expired
@@ -154,22 +129,31 @@ class AgentCache:
             on_evicted=lambda: self._driver.schedule_drain(),
             on_proxy_use=self._proxies.review,
         )
-        self._fetches: dict[int, Deferred[object]] = {}  # the running fetches, by their numbers
         self._stored = None
         if stored is not None:
             self._stored = EntryStorage(stored, self._ask, self._is_roots, self._on_loaded)
             stored.on_dropped = self._on_stored_dropped
         self._closed = False
         self.on_unavailable: Callable[[str], object] = lambda datacenter: None
+        self._clients = WaitingClients(self._core, clock, default_query_time, max_query_time)
+        self._fetches = CacheFetches(
+            self._core,
+            lambda: self._driver.drain(),
+            self._ask,
+            self._stored,
+            clock,
+            budget,
+            lambda datacenter: self.on_unavailable(datacenter),
+        )
         self._driver = Driver(
             self._core,
             clock,
             {
-                Fetch: self._fetch,
-                Deliver: self._deliver,
-                DeliverError: self._deliver_error,
+                Fetch: self._fetches.start,
+                Deliver: self._clients.deliver,
+                DeliverError: self._clients.deliver_error,
                 Changed: self._notify_watchers,
-                CancelFetch: self._cancel_fetch,
+                CancelFetch: self._fetches.cancel,
             },
             failed=self._on_internal_error,
         )
@@ -249,11 +233,11 @@ class AgentCache:
         if type(cached) is CachedResponse:
             if not kind.refreshes:  # not refreshed in the background, so the core may have scheduled a fetch now
                 self._driver.schedule_drain()
-            return _cached_response(cached)
+            return response_for_client(cached)
         assert isinstance(cached, WaitingRequest)
         if cached.entry.on_removed is None:  # only a new entry lacks this callback
             self._on_new_entry(cached.entry)
-        waiting = self._wait(cached, options, fallback_after)
+        waiting = self._clients.add(cached, options, fallback_after)
         self._driver.drain()
         return waiting
 
@@ -342,10 +326,7 @@ class AgentCache:
         """Disable the cache after a bug in it, and fail the waiting requests. The door gets all later ones."""
         self._log.failure("the cache failed, and is not used any more", failure)
         self._closed = True
-        for waiter in self._core.waiting():
-            self._core.remove_waiter(waiter)
-            cancel(waiter.client[1])
-            waiter.client[0].errback(TxconsulError())
+        self._clients.fail_all()
 
     def _is_pinned(self, entry: CacheEntry) -> bool:
         """
@@ -410,7 +391,7 @@ class AgentCache:
         """Give the core an entry's response from disk, or None if there is none, to serve until a server responds."""
         stored, size = None, 0
         if loaded is not None:
-            response, size = self._with_view(entry, loaded[0])
+            response, size = self._fetches.with_view(entry, loaded[0])
             stored = CachedResponse(response.index, response, hit=True, age=loaded[1])
         self._core.on_stored(entry, stored, size, self._clock.seconds())
         self._driver.drain()
@@ -422,7 +403,7 @@ class AgentCache:
             self._core.remove(entry, StoredDataDropped())
             self._driver.drain()
 
-    # ---- waiting requests ----
+    # ---- keys, tokens and watchers ----
 
     def _key(self, method: str, request: ReadRequest, token: str) -> tuple[str, bytes, str]:
         """
@@ -435,39 +416,6 @@ class AgentCache:
             normalized = msgspec.structs.replace(normalized, service_tags=tuple(sorted(tags)))
         return method, encode(normalized), token if self._kinds[method].by_token else ""
 
-    def _wait(
-        self, waiter: WaitingRequest, options: QueryOptions, fallback_after: float | None
-    ) -> Deferred[ReadResponse[object]]:
-        """
-        Start the timeout of a request that waits for its entry, and return the Deferred of its response. The wait is
-        short if a restore of a snapshot has lowered the entry's index below the request's (L{limit_wait}), if the
-        caller has another response to fall back on, or if the entry has an outdated response that the request can get.
-        """
-        seconds = FIRST_VALUE_SECONDS
-        if options.min_query_index:
-            seconds = bounded_seconds(options.max_query_time, self._default_query_time, self._max_query_time)
-        seconds = limit_wait(seconds, options.min_query_index, waiter.entry.index, waiter.entry.peak_index)
-        if fallback_after is not None:
-            seconds = 0.0 if waiter.entry.failures else fallback_after  # no wait if the last fetch has failed
-        elif waiter.entry.index and has_default_age(waiter.entry.kind, options):
-            seconds = REVALIDATION_SECONDS
-        done: Deferred[ReadResponse[object]] = Deferred(lambda _: self._on_cancel(waiter))
-        waiter.client = (done, self._clock.callLater(seconds, self._on_timeout, waiter))
-        return done
-
-    def _on_cancel(self, waiter: WaitingRequest) -> None:
-        self._core.remove_waiter(waiter)
-        cancel(waiter.client[1])
-
-    def _on_timeout(self, waiter: WaitingRequest) -> None:
-        """Respond to a request whose wait is over with the cached response, or fail it if there is none."""
-        waiter.client = (waiter.client[0], None)  # drop the timer, which is in a reference cycle with the waiter
-        cached = self._core.on_timeout(waiter, self._clock.seconds())
-        if cached is None:
-            waiter.client[0].errback(NoCachedResponse())
-        else:
-            waiter.client[0].callback(_cached_response(cached))
-
     def _on_token_changed(self, entry: CacheEntry) -> None:
         """Fetch an entry again because its token's permissions have changed, or remove it if the token expired."""
         token = entry.request[2].token
@@ -478,112 +426,6 @@ class AgentCache:
     def _refetch(self, entry: CacheEntry) -> None:
         self._core.refetch(entry, self._clock.seconds())
         self._driver.drain()
-
-    # ---- the core's outputs ----
-
-    def _fetch(self, fetch: Fetch) -> None:
-        """Send the read that fills or refreshes an entry. It is a blocking query if the core has given an index."""
-        method, request, context = fetch.entry.request
-        seconds = SHORT_FETCH_SECONDS if fetch.is_short else FETCH_SECONDS  # short after a change of permissions
-        options = QueryOptions(
-            # A cached response may be behind the leader anyway, so any server may respond.
-            allow_stale=True,
-            min_query_index=fetch.min_index,
-            max_query_time=seconds * SECOND if fetch.min_index else 0,
-            filter=request.options.filter,
-            fails_unchecked=fetch.entry.is_for_proxy and fetch.entry.kind.by_token,
-        )
-        request = msgspec.structs.replace(request, options=options)
-        try:
-            if self._stored is None:
-                response = self._ask(method, request, context)
-            else:
-                response = self._stored.fetch(fetch.entry, request)  # calls the door, and updates the copy on disk
-        except TxconsulError as error:
-            self._on_fetch_failed(Failure(error), fetch)
-            return
-        if type(response) is not Deferred:
-            self._on_fetched(response, fetch)
-            return
-        self._fetches[fetch.number] = response
-        response.addBoth(self._end_fetch, fetch)
-        response.addCallbacks(self._on_fetched, self._on_fetch_failed, callbackArgs=(fetch,), errbackArgs=(fetch,))
-
-    def _end_fetch(self, result: object, fetch: Fetch) -> object:
-        self._fetches.pop(fetch.number, None)
-        return result
-
-    def _with_view(self, entry: CacheEntry, response: ReadResponse[object]) -> tuple[ReadResponse[object], int]:
-        """Return the response to cache, and its size. A collection gets a L{View}, so that clients share its JSON."""
-        if response.streamed:  # it is from a subscription of HealthStreams, which already counts its size
-            return response, 0
-        view, size = None, memory_size(response.value) if response.view is None else response.view.size
-        if isinstance(response.value, Sized):
-            # Each rendering that is later added to the view increases the size of the entry.
-            view = View(response.value, partial(self._on_growth, ref(entry)), self._budget)
-        return msgspec.structs.replace(response, view=view), size
-
-    def _on_fetched(self, result: object, fetch: Fetch) -> None:
-        """Pass a fetched response to the core, which caches it and decides which waiting requests get it."""
-        response, size = self._with_view(fetch.entry, as_response(result))
-        entry, now = fetch.entry, self._clock.seconds()
-        # Changed permissions or a restore of a snapshot can change a response without changing its index.
-        previous = entry.value
-        is_changed = isinstance(previous, ReadResponse) and _is_amended(previous, response)
-        self._core.on_fetched(entry, fetch.number, response.index, response, size, now, is_changed)
-        self._driver.drain()
-
-    def _on_growth(self, entry_ref: ref[CacheEntry], view: View, added: int) -> None:
-        """
-        Add the bytes of a view's new rendering, such as JSON, to the size of an entry if that still has the view. The
-        reference to the entry is weak, because a reference cycle would never be freed after C{gc.freeze}.
-        """
-        entry = entry_ref()
-        if entry is not None and isinstance(entry.value, ReadResponse) and entry.value.view is view:
-            self._core.on_growth(entry, entry.value, added)
-
-    def _on_fetch_failed(self, failure: Failure, fetch: Fetch) -> None:
-        """Pass a fetch's error to the core. Unless a server has refused the request, also call C{on_unavailable}."""
-        error, entry = failure.value, fetch.entry
-        if entry.fetch != fetch.number:
-            return  # this fetch was cancelled or replaced
-        if not isinstance(error, TxconsulError):
-            self._log.failure("a fetch failed: {method}", failure, method=entry.request[0])
-            error = TxconsulError()
-        elif keeps_route(error, entry):
-            error = TokenUnchecked()
-        if isinstance(error, TokenUnchecked):
-            self._core.hold(entry, self._clock.seconds() + UNCHECKED_SECONDS)
-        if not is_refusal(error, entry):
-            self.on_unavailable(getattr(entry.request[1], "datacenter", ""))
-        last = entry.value
-        if isinstance(last, ReadResponse) and last.streamed and not entry.failures:  # only at the first failure
-            # The subscription that counted the size of this response has ended, so the entry counts it from now on.
-            assert last.view is not None
-            last.view.on_growth = partial(self._on_growth, ref(entry))
-            self._core.on_growth(entry, last, memory_size(last.value) + last.view.size)
-        self._core.on_fetch_failed(entry, fetch.number, error, is_refusal(error, entry), self._clock.seconds())
-        self._driver.drain()
-
-    def _cancel_fetch(self, output: CancelFetch) -> None:
-        cancel(self._fetches.pop(output.number, None))
-
-    def _deliver(self, output: Deliver) -> None:
-        """Give a response to the requests that wait for it, and cancel their timeouts."""
-        response = _cached_response(output.response)
-        for waiter in output.waiters:
-            done, timer = waiter.client
-            cancel(timer)
-            if not done.called:  # it has fired if the request has timed out or was cancelled meanwhile
-                done.callback(response)
-
-    def _deliver_error(self, output: DeliverError) -> None:
-        """Fail the requests that wait for an entry, and cancel their timeouts."""
-        for waiter in output.waiters:
-            done, timer = waiter.client
-            cancel(timer)
-            if not done.called:  # it has fired if the request has timed out or was cancelled meanwhile
-                done.errback(output.error)
 
     def _notify_watchers(self, changed: Changed) -> None:
         for watcher in changed.watchers:
@@ -615,25 +457,6 @@ class _Watcher:
             self.stop_uncached()
 
 
-def _call_denying_unchecked(door: WatchableCaller, method: str, request: Any, context: Context) -> Any:
-    """Call a method, and turn L{TokenUnchecked} into a refusal. The servers may have another C{down_policy}."""
-
-    def deny(failure: Failure) -> Failure:
-        if str(failure.value).endswith(TokenUnchecked.text):
-            raise PermissionDenied(f"{PermissionDenied.text}: {TokenUnchecked.text}, so acl.down_policy applies")
-        return failure
-
-    response = door.call(method, request, context)
-    return response.addErrback(deny) if type(response) is Deferred else response
-
-
-def _is_amended(before: ReadResponse[object], response: ReadResponse[object]) -> bool:
-    """Return whether a response has the previous index, but differs in its value or in whether ACLs hid rows."""
-    if before.index != response.index:
-        return False
-    return before.hidden != response.hidden or (before.value is not response.value and before.value != response.value)
-
-
 def _is_for_native(request: object) -> bool:
     """Return whether a mesh-native service needs a read: of an upstream's instances or routes, or of its settings."""
     match request:
@@ -642,9 +465,3 @@ def _is_for_native(request: object) -> bool:
         case ConfigEntryQuery():
             return request.kind in ENTRY_KINDS and bool(request.name)
     return type(request) is DiscoveryChainRequest
-
-
-def _cached_response(cached: CachedResponse) -> ReadResponse[object]:
-    """The response for a client: the cached one, with its hit status and age."""
-    response: ReadResponse[object] = cached.value
-    return msgspec.structs.replace(response, cached=CacheStatus(cached.hit, cached.age), from_leader=False)

@@ -8,7 +8,7 @@ from twisted.internet.interfaces import IReactorTime
 
 from txconsul.api.methods.operator import status
 from txconsul.api.rpc.methods import CALLED
-from txconsul.door.server_context import RaftAccess
+from txconsul.door.server_parts import RaftAccess
 from txconsul.leader.secure.admission import Identify, address_problem
 from txconsul.metrics.jobs import NoJob
 from txconsul.records.catalog.requests import DCSpecificRequest

@@ -14,7 +14,7 @@ from functools import partial
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 
-from txconsul.door.server_context import SecureAccess
+from txconsul.door.secure_parts import SecureAccess
 from txconsul.errors import TxconsulError
 from txconsul.records.catalog.services import SERVERS_SERVICE
 from txconsul.records.secure.cluster import AgentRecord
@@ -26,7 +26,7 @@ MISSED_SECONDS = 72 * 3600.0
 
 
 class UnseenAgents:
-    """See L{txconsul.door.server_context.UnseenAccess}. Only a leader knows them."""
+    """See L{txconsul.door.server_parts.UnseenAccess}. Only a leader knows them."""
 
     def __init__(self, store: Store, now_utc: Callable[[], float], writer: Callable[[], SecureAccess | None]) -> None:
         """

@@ -66,7 +66,7 @@ CLOCK_CHECK_SECONDS = 30.0
 
 
 class CertificateAuthority(Service):
-    """Signs certificates and rotates roots on the leader; see L{txconsul.door.server_context.MeshAuthority}."""
+    """Signs certificates and rotates roots on the leader; see L{txconsul.door.server_parts.MeshAuthority}."""
 
     name = "certificate authority"
     #: Whether this is the primary datacenter, which has its own root certificates.

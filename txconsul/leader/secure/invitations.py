@@ -64,7 +64,7 @@ def is_open(state: SecureState, invitation: StoredInvitation, now: float) -> boo
 class Invitations:
     """
     Creates, lists and deletes invitations at the leader. It implements
-    L{txconsul.door.server_context.InvitationAccess}.
+    L{txconsul.door.secure_parts.InvitationAccess}.
     """
 
     _log = Logger("txconsul.leader")

@@ -28,16 +28,16 @@ from txconsul.state.history.authors import LEADER, ChangeAuthor
 from txconsul.state.secure import Row, SecureState, secure_state
 
 if TYPE_CHECKING:
-    from txconsul.door.server_context import (
+    from txconsul.door.secure_parts import (
         DatacenterAccess,
         InvitationAccess,
         RemovalAccess,
         ReplacementAccess,
         RotationAccess,
-        ServerContext,
         StoredGossipKeys,
         TakeoverAccess,
     )
+    from txconsul.door.server_context import ServerContext
 
 #: The seconds for which a replacement of all secrets leaves the former token for DNS between datacenters. The servers
 #: use it for half of that time, in which the other datacenters get the new one.

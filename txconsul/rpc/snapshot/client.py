@@ -37,7 +37,7 @@ _READ_BYTES = 1 << 16
 
 class RemoteArchive(msgspec.Struct, frozen=True):
     """
-    The archive of a snapshot while it is being received; an L{txconsul.door.server_context.SnapshotDownload}.
+    The archive of a snapshot while it is being received; an L{txconsul.door.server_parts.SnapshotDownload}.
 
     @ivar index: the index of the state.
     @ivar pieces: see L{txconsul.rpc.pieces}. Close it if not all of it is needed.

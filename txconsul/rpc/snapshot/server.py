@@ -50,7 +50,7 @@ _log = Logger()
 
 
 class _Saved(typing.Protocol):
-    """The result of C{Snapshot.Save}; see L{txconsul.door.server_context.SnapshotDownload}."""
+    """The result of C{Snapshot.Save}; see L{txconsul.door.server_parts.SnapshotDownload}."""
 
     index: int
     pieces: Iterator[Piece]

@@ -22,7 +22,7 @@ from txconsul.records.codec import json
 from txconsul.records.operator.snapshot_requests import Notices, SnapshotRequest
 
 if TYPE_CHECKING:
-    from txconsul.door.server_context import SnapshotDownload
+    from txconsul.door.server_parts import SnapshotDownload
 
 
 def _serve_save(api: API, call: RouteCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:

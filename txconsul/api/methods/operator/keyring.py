@@ -29,7 +29,8 @@ from txconsul.records.secure.gossip import ChangeKeysRequest
 from txconsul.serf.keyring_queries import KeyResults
 
 if TYPE_CHECKING:
-    from txconsul.door.server_context import ServerContext, StoredGossipKeys
+    from txconsul.door.secure_parts import StoredGossipKeys
+    from txconsul.door.server_context import ServerContext
 
 _CHANGES = ("install", "use", "remove")
 

@@ -17,7 +17,8 @@ from txconsul.errors import InvalidRequest
 from txconsul.records.operator.snapshot_requests import Notices, SnapshotRequest
 
 if TYPE_CHECKING:
-    from txconsul.door.server_context import ServerContext, SnapshotDownload
+    from txconsul.door.server_context import ServerContext
+    from txconsul.door.server_parts import SnapshotDownload
 
 
 @server("Snapshot.Save", SnapshotRequest, Rule.READ, for_outages=True)

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from txconsul.errors import BadRequest, Conflict, NotFound, TooManyRequests
 
 if TYPE_CHECKING:
-    from txconsul.door.server_context import SecureAccess
+    from txconsul.door.secure_parts import SecureAccess
 
 
 class NotSecured(BadRequest):

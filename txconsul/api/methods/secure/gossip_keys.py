@@ -23,7 +23,8 @@ from txconsul.records.secure.gossip import (
 )
 
 if TYPE_CHECKING:
-    from txconsul.door.server_context import ServerContext, StoredGossipKeys
+    from txconsul.door.secure_parts import StoredGossipKeys
+    from txconsul.door.server_context import ServerContext
 
 
 def _stored_keys(server: ServerContext) -> StoredGossipKeys:
