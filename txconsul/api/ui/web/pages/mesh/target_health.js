@@ -9,6 +9,7 @@ import { failingByChecks, isProxy, keyOf, withSidecars } from "../../instances.j
 import { IsLastKnown } from "../../parts.js";
 import { isUsable, readAll } from "./health_requests.js";
 import { useMeshGateways } from "./mesh_gateways.js";
+import { useRelayedCalls } from "./relayed_calls.js";
 
 const TARGETS_MAX = 40; // whose health is asked for
 
@@ -105,7 +106,7 @@ export function useTargetHealth(dc, targets, instances) {
     .slice(0, TARGETS_MAX)
     .sort((a, b) => (b.dc === dc) - (a.dc === dc));
   const resultOf = usePolled(asked, healthOf, instances?.data?.map((instance) => instance.status).join());
-  const throughGateways = useMeshGateways(dc, asked);
+  const onWholeWay = useRelayedCalls(dc, asked, useMeshGateways(dc, asked));
   const imports = useImports(
     dc,
     asked.map(({ peer }) => ({ PeerName: peer })),
@@ -113,7 +114,7 @@ export function useTargetHealth(dc, targets, instances) {
   const isLastKnown = useContext(IsLastKnown);
   return (id) => {
     if (!asked.includes(targets[id])) return { unknown: `Only the first ${TARGETS_MAX} are asked for.` };
-    const { data, error } = throughGateways(targets[id], resultOf(targets[id]));
+    const { data, error } = onWholeWay(targets[id], resultOf(targets[id]));
     const unknown = error?.message || (data && doubtAbout(targets[id].peer, imports));
     return { ...data, unknown, isOld: isLastKnown || Boolean(data && unknown) };
   };
