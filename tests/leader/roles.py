@@ -11,9 +11,9 @@ from txconsul.records.command import Command
 from txconsul.records.kv.keys import DirEntry, KVSRequest
 from txconsul.records.mesh.ca import CARoot
 from txconsul.records.operator.autopilot import SystemMetadataEntry, SystemMetadataRequest
+from txconsul.records.operator.metadata_keys import ORIGIN_KEY, PRIMARY_KEY
 from txconsul.serf.messages import MemberStatus
-from txconsul.state.descent import PRIMARY_KEY, primary_identity_key
-from txconsul.state.origin import ORIGIN_KEY
+from txconsul.state.descent import primary_identity_key
 
 
 def member(id, datacenter, primary, status=MemberStatus.ALIVE):

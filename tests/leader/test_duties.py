@@ -19,7 +19,7 @@ from txconsul.records.codec.config_entry import entry_from
 from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry
 from txconsul.records.kv.keys import DirEntry, KVSRequest
 from txconsul.records.kv.sessions import Session, SessionRequest, SessionSpecificRequest
-from txconsul.state.catalog.virtual_ips import IPV6_SWITCH
+from txconsul.records.operator.metadata_keys import IPV6_VIRTUAL_IPS_KEY
 from txconsul.state.store import Store
 
 
@@ -235,4 +235,4 @@ class IPv6SwitchTests(SynchronousTestCase):
         for build, is_on in (("1.21.4:abc", False), ("1.21.4:txconsul-0.17.0", True)):
             server = replace(server_member("s1", build=build), addr=bytes(15) + b"\x01")
             keys = [write.request.entry.key for write in features(Store(), "dc1", [server])]
-            self.assertEqual(IPV6_SWITCH in keys, is_on, build)
+            self.assertEqual(IPV6_VIRTUAL_IPS_KEY in keys, is_on, build)

@@ -10,7 +10,7 @@ from txconsul.errors import InvalidRequest
 from txconsul.leader import takeover
 from txconsul.leader.takeover import IDLE_CHECK_SECONDS, Takeover, stored_role
 from txconsul.records.acl.builtin_policies import ANONYMOUS_SECRET
-from txconsul.state.origin import ORIGIN_KEY
+from txconsul.records.operator.metadata_keys import ORIGIN_KEY
 
 
 class StoredRoleTests(SynchronousTestCase):

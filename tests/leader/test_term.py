@@ -24,8 +24,8 @@ from txconsul.records.command import Command
 from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry
 from txconsul.records.config_entry.requests import ConfigEntryRequest
 from txconsul.records.kv.sessions import Session, SessionRequest, SessionSpecificRequest
+from txconsul.records.operator.metadata_keys import SPARED_KEY
 from txconsul.records.query import ITSELF, QueryOptions
-from txconsul.state.origin import SPARED_KEY
 from txconsul.state.store import Store
 from txconsul.testing import MemoryCluster
 

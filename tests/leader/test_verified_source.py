@@ -17,9 +17,10 @@ from txconsul.leader.replication_sources import CHECK_SECONDS, PROMOTION_SECONDS
 from txconsul.leader.replicator import Replicator
 from txconsul.records.acl.objects import ACLToken, ACLTokenBatchSetRequest
 from txconsul.records.command import Command
+from txconsul.records.operator.metadata_keys import IDENTITY_KEYS, PRIMARY_KEY
 from txconsul.records.operator.replication_sources import PendingDeletions
 from txconsul.serf.messages import MemberStatus
-from txconsul.state.descent import IDENTITY_KEYS, PRIMARY_KEY, promoted_without, promotion_id, stored_descent
+from txconsul.state.descent import promoted_without, promotion_id, stored_descent
 
 REFUSED = {"servers": "Permission denied"}
 

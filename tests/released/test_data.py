@@ -26,9 +26,9 @@ from txconsul.agent.stored.files import decode_file, decode_value
 from txconsul.agent.stored.item_records import ContactNote
 from txconsul.agent.tokens.former_tokens import TokenHolders
 from txconsul.features.calls.destination import StoredCalls
-from txconsul.features.calls.storage import KEYS
 from txconsul.leader.secure.restored_tokens import REGAINED
 from txconsul.records.mesh.closing_mark import closing_mark
+from txconsul.records.operator.metadata_keys import CALLS_KEYS
 
 
 class PlainTestCase(ProcessTestCase):
@@ -243,7 +243,7 @@ class SecuredAdditionsTests(ProcessTestCase):
     def check_calls(self, release: Path) -> None:
         """The record of calls can be read. A running server would drop its rows after 100 days."""
         unpack(release / "secured.tar.gz", self.data)
-        entry = system_metadata(self.data / "before-deletion.snap")[KEYS + "till"]
+        entry = system_metadata(self.data / "before-deletion.snap")[CALLS_KEYS + "till"]
         rows = msgspec.json.decode(entry, type=StoredCalls).rows
         self.assertEqual([row[:-1] for row in rows], [("web", "", "dc1", True, 3)])
 

@@ -42,6 +42,7 @@ from txconsul.metrics.jobs import Job
 from txconsul.metrics.metrics import Gauge
 from txconsul.records.command import Command
 from txconsul.records.operator.autopilot import metadata_request
+from txconsul.records.operator.metadata_keys import IDENTITY_KEYS, PRIMARY_KEY, SUCCESS_KEYS
 from txconsul.records.operator.replication_sources import PendingDeletions, SourceConfirmation
 from txconsul.remedies.datacenters import (
     accept_new_primary,
@@ -54,8 +55,6 @@ from txconsul.serf.members import Member
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.server_members import ServerParts, server_of
 from txconsul.state.descent import (
-    IDENTITY_KEYS,
-    PRIMARY_KEY,
     ends_with_promotion_of,
     extends,
     keys_identity_key,
@@ -68,8 +67,6 @@ from txconsul.state.secure import secure_state
 from txconsul.system.scheduling.alarm import Alarm
 from txconsul.system.scheduling.flat_lock import FlatLock
 
-#: The prefix of the keys in the system metadata that have the times of the last successes.
-SUCCESS_KEYS = "txconsul-replicated/"
 #: While a replication works, the time of its last success is stored after so many seconds.
 STORE_SUCCESS_SECONDS = 600
 #: Seconds between two looks at the servers in gossip.

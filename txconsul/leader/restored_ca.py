@@ -17,6 +17,7 @@ from txconsul.raft.runner.restored_index import saved_at
 from txconsul.records.codec.gomsgpack import from_wire
 from txconsul.records.command import Command
 from txconsul.records.mesh.ca import CAConfiguration, CARoot
+from txconsul.records.operator.metadata_keys import WAIT_KEYS
 from txconsul.records.operator.snapshot import SnapshotMeta
 from txconsul.state.schema.tables import Tables
 from txconsul.state.snapshot_editing import FoundRecord, Span, find_records, index_record, wire_record
@@ -30,8 +31,10 @@ KEPT_LOCKOUT = (
     " snapshot."
 )
 
-#: The prefixes of the CA's entries in the index table, and in the system metadata.
-CA_INDEXES, CA_WAITS = "connect-ca-", "txconsul/waits/mesh-roots"
+#: The prefix of the CA's entries in the index table.
+CA_INDEXES = "connect-ca-"
+#: That of its entries in the system metadata.
+CA_WAITS = WAIT_KEYS + "mesh-roots"
 _OWN_TYPES = (Command.CONNECT_CA, Command.CONNECT_CA_PROVIDER_STATE, Command.CONNECT_CA_CONFIG)
 #: The types of the records that can belong to the CA.
 CA_TYPES = frozenset({*_OWN_TYPES, Command.SYSTEM_METADATA, Command.INDEX})

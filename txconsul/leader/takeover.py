@@ -30,10 +30,11 @@ from txconsul.metrics.jobs import Job
 from txconsul.records.acl.builtin_policies import ANONYMOUS_SECRET
 from txconsul.records.command import Command
 from txconsul.records.operator.autopilot import metadata_request
+from txconsul.records.operator.metadata_keys import PRIMARY_KEY, REPLACED_KEY
 from txconsul.records.raft.log import Server
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.server_members import ServerParts, by_id
-from txconsul.state.descent import PRIMARY_KEY, REPLACED_KEY, primary_identity_key, stored_descent
+from txconsul.state.descent import primary_identity_key, stored_descent
 from txconsul.state.origin import ASSIGNED, stored_origin
 from txconsul.state.store import Store
 from txconsul.system.scheduling.alarm import Alarm

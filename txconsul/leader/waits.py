@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
 
 from txconsul.records.operator.autopilot import SystemMetadataRequest, metadata_request
+from txconsul.records.operator.metadata_keys import WAIT_KEYS
 from txconsul.state.store import Store
 
 #: The count is stored again when it has grown by so many seconds.
@@ -33,7 +34,7 @@ class ObservedWaits:
         @param seconds: reads the monotonic clock, and C{now} the time of day.
         """
         self._store = store
-        self._key = f"txconsul/waits/{kind}"
+        self._key = WAIT_KEYS + kind
         self._seconds = seconds
         self._now = now
         self.resume()

@@ -49,6 +49,7 @@ from txconsul.records.mesh.federation import FederationState, FederationStateReq
 from txconsul.records.mesh.intentions import IntentionRequest
 from txconsul.records.mesh.virtual_ip import AssignServiceManualVIPsResponse, ServiceVirtualIP
 from txconsul.records.operator.autopilot import AutopilotSetConfigRequest, SystemMetadataEntry, SystemMetadataRequest
+from txconsul.records.operator.metadata_keys import INTENTION_FORMAT_KEY
 from txconsul.records.peering import (
     Peering,
     PeeringDeleteRequest,
@@ -61,7 +62,7 @@ from txconsul.records.peering import (
 )
 from txconsul.records.txn import TxnRequest
 from txconsul.state.db.table import with_indexes
-from txconsul.state.mesh.intentions import FORMAT, FORMAT_OF_ENTRIES
+from txconsul.state.mesh.intentions import FORMAT_OF_ENTRIES
 from txconsul.state.store import Store
 from txconsul.state.txn import transact
 
@@ -227,7 +228,7 @@ def _apply_intention(store: Store, index: int, request: IntentionRequest) -> Non
     for name in ("connect-intentions", "config-entries"):
         tables.indexes.put(name, index)
     # Record the migration in the system metadata, the servers' internal table of keys and values.
-    entry = SystemMetadataEntry(key=FORMAT, value=FORMAT_OF_ENTRIES)
+    entry = SystemMetadataEntry(key=INTENTION_FORMAT_KEY, value=FORMAT_OF_ENTRIES)
     _apply_system_metadata(store, index, SystemMetadataRequest(op="upsert", entry=entry))
 
 

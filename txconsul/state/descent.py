@@ -14,17 +14,13 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from txconsul.records.operator.metadata_keys import IDENTITY_KEYS, PRIMARY_KEY
+from txconsul.records.operator.metadata_keys import REPLACED_KEY as REPLACED_KEY
 from txconsul.state.origin import ASSIGNED, stored_origin
 
 if TYPE_CHECKING:
     from txconsul.state.store import Store
 
-#: The key of the present primary's name in the system metadata. A datacenter that was always the primary lacks it.
-PRIMARY_KEY = "txconsul-primary-datacenter"
-#: The key in the system metadata for the name of the primary that this datacenter has replaced.
-REPLACED_KEY = "txconsul-replaced-primary"
-#: The prefix of the keys of identities.
-IDENTITY_KEYS = "txconsul-source/"
 
 Descent = tuple[str, ...]
 

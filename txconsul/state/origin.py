@@ -9,13 +9,12 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from txconsul.records.operator.metadata_keys import ORIGIN_KEY
+
 if TYPE_CHECKING:
     from txconsul.state.store import Store
 
-ORIGIN_KEY = "txconsul-origin"
 ASSIGNED = "assigned-"
-#: The first leader also writes this key, if it takes scheduled snapshots. It lists the archives of earlier clusters.
-SPARED_KEY = "txconsul-spared-archives"
 
 
 def stored_origin(store: Store) -> str:

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from txconsul.errors import InvalidRequest, invalid_as
 from txconsul.language.go.quote import quote
-from txconsul.records.operator.autopilot import WITHDRAWALS_KEY
+from txconsul.records.operator.metadata_keys import WITHDRAWALS_KEY
 from txconsul.records.peering import (
     DELETING,
     PENDING,

@@ -6,7 +6,8 @@ from txconsul.records.catalog.nodes import DeregisterRequest, RegisterRequest
 from txconsul.records.catalog.services import ConnectProxyConfig, NodeService
 from txconsul.records.command import Command
 from txconsul.records.operator.autopilot import SystemMetadataEntry, SystemMetadataRequest
-from txconsul.state.catalog.virtual_ips import IPV6_SWITCH, TAG
+from txconsul.records.operator.metadata_keys import IPV6_VIRTUAL_IPS_KEY
+from txconsul.state.catalog.virtual_ips import TAG
 
 
 @slow
@@ -89,7 +90,7 @@ class RemainingProxyTests(MemoryClusterTestCase):
     def test_otherForm(self):
         """A proxy that shows the IPv6 form of its address is not written again."""
         self.start(seconds=5)
-        entry = SystemMetadataEntry(key=IPV6_SWITCH, value="true")
+        entry = SystemMetadataEntry(key=IPV6_VIRTUAL_IPS_KEY, value="true")
         self.write(Command.SYSTEM_METADATA, SystemMetadataRequest(op="upsert", entry=entry))
         self.register("shop")
         index = self.server.consensus.applied_index

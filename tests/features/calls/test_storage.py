@@ -12,10 +12,10 @@ from tests.features.calls.leading import CallLeader
 from tests.features.calls.observing import uri
 from txconsul.errors import NoLeader
 from txconsul.features.calls import storage
-from txconsul.features.calls.storage import KEYS, NEW_CALLERS_KEYS
 from txconsul.records.command import Command
 from txconsul.records.mesh.calls import CallReport, SeenCall
 from txconsul.records.operator.autopilot import metadata_request
+from txconsul.records.operator.metadata_keys import CALLS_KEYS, NEW_CALLERS_KEYS
 
 CALLERS = ["a", "b", "c", "d"]
 
@@ -45,10 +45,12 @@ class LargeRecordTests(SynchronousTestCase):
         return page["Destinations"][0].get("Since"), [one["Source"] for one in page["Calls"]]
 
     def old_view(self):
-        return msgspec.json.decode(self.leader.store.tables.metadata.rows[KEYS + "db"].value, type=EntryOfRelease17)
+        return msgspec.json.decode(
+            self.leader.store.tables.metadata.rows[CALLS_KEYS + "db"].value, type=EntryOfRelease17
+        )
 
     def write_as_old_leader(self, entry):
-        request = metadata_request("upsert", KEYS + "db", msgspec.json.encode(entry).decode())
+        request = metadata_request("upsert", CALLS_KEYS + "db", msgspec.json.encode(entry).decode())
         self.leader.served.term().propose(Command.SYSTEM_METADATA, request)
 
     def test_newCaller(self):
@@ -116,7 +118,7 @@ class JobTests(SynchronousTestCase):
             leader.end(name)
             leader.wait(2)
         leader.wait(60)
-        return sum(one.key.startswith(KEYS + "job") for one in leader.writes())
+        return sum(one.key.startswith(CALLS_KEYS + "job") for one in leader.writes())
 
     def test_nothingReports(self):
         """Where nothing has ever reported, nothing is written, also after a rehearsal."""

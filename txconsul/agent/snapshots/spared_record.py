@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from txconsul.state.origin import SPARED_KEY
+from txconsul.records.operator.metadata_keys import SPARED_KEY
 
 
 class SparedRecord(msgspec.Struct, frozen=True, omit_defaults=True):

@@ -23,7 +23,7 @@ from txconsul.language.go.time import pack_time
 from txconsul.records.catalog.metadata_validation import check_service_metadata
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.command import Command
-from txconsul.records.operator.autopilot import WITHDRAWALS_KEY
+from txconsul.records.operator.metadata_keys import WITHDRAWALS_KEY
 from txconsul.records.peer_stream import ExchangeSecretRequest
 from txconsul.records.peering import (
     DELETING,

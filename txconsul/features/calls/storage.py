@@ -23,12 +23,9 @@ from txconsul.features.calls.destination import CallerKey, DestinationRecord, St
 from txconsul.features.calls.mesh_history import MeshHistory
 from txconsul.records.command import Command
 from txconsul.records.operator.autopilot import SystemMetadataEntry, metadata_request
+from txconsul.records.operator.metadata_keys import CALLS_KEPT_KEY, CALLS_KEYS, MESH_HISTORY_KEY, NEW_CALLERS_KEYS
 from txconsul.system.scheduling.flat_lock import FlatLock
 
-#: The prefixes of the keys of a destination's two entries.
-KEYS, NEW_CALLERS_KEYS = "txconsul-calls/", "txconsul-new-calls/"
-#: The key of the time until which a leader has kept all records, and that of the L{MeshHistory}.
-KEPT_KEY, HISTORY_KEY = "txconsul-calls-kept", "txconsul-calls-mesh"
 #: A record with more rows has a second entry, which has at most so many.
 NEW_CALLERS_MAX = 100
 #: The first release that reads second entries, and keeps the history.
@@ -57,15 +54,15 @@ class CallStorage:
 
     def names(self) -> set[str]:
         """Return the destinations that have an entry."""
-        return {key.partition("/")[2] for key in self._entries if key.startswith((KEYS, NEW_CALLERS_KEYS))}
+        return {key.partition("/")[2] for key in self._entries if key.startswith((CALLS_KEYS, NEW_CALLERS_KEYS))}
 
     def has(self, name: str) -> bool:
         """Return whether a destination has an entry."""
-        return KEYS + name in self._entries or NEW_CALLERS_KEYS + name in self._entries
+        return CALLS_KEYS + name in self._entries or NEW_CALLERS_KEYS + name in self._entries
 
     def load(self, name: str, record: DestinationRecord, took_over: float) -> None:
         """Fill an empty record. Its state is that of the entry that was written last."""
-        whole, whole_index = self._read(KEYS + name)
+        whole, whole_index = self._read(CALLS_KEYS + name)
         new, new_index = self._read(NEW_CALLERS_KEYS + name)
         record.load_state(new if 0 < whole_index < new_index else whole)
         record.load_rows(new.rows + whole.rows, took_over)
@@ -75,7 +72,7 @@ class CallStorage:
 
     def merge(self, name: str, record: DestinationRecord, took_over: float) -> None:
         """Add the rows of a restored snapshot to a record."""
-        for prefix in NEW_CALLERS_KEYS, KEYS:
+        for prefix in NEW_CALLERS_KEYS, CALLS_KEYS:
             record.load_rows(self._read(prefix + name)[0].rows, took_over)
 
     def _read(self, key: str) -> tuple[StoredCalls, int]:
@@ -119,7 +116,7 @@ class CallStorage:
             stored = record.to_store(is_whole=True)
             stored.since = record.since if record.is_complete and not may_divide else 0
             record.is_divided = may_divide
-            await _write(term, KEYS + name, stored)
+            await _write(term, CALLS_KEYS + name, stored)
             await self._delete(term, NEW_CALLERS_KEYS + name)
         except BaseException:
             record.is_urgent = True
@@ -128,7 +125,7 @@ class CallStorage:
 
     async def delete(self, term: Term, name: str) -> None:
         """Delete the entries of a destination."""
-        for prefix in NEW_CALLERS_KEYS, KEYS:
+        for prefix in NEW_CALLERS_KEYS, CALLS_KEYS:
             await self._delete(term, prefix + name)
 
     async def _delete(self, term: Term, key: str) -> None:
@@ -139,24 +136,24 @@ class CallStorage:
 
     def kept_until(self) -> int:
         """Return the time up to which a leader has counted what all instances have missed; 0 if none has."""
-        entry = self._entries.get(KEPT_KEY)
+        entry = self._entries.get(CALLS_KEPT_KEY)
         return int(entry.value) if entry and entry.value.isdecimal() else 0
 
     async def write_kept_until(self, term: Term, now: float) -> None:
         """Store that time."""
-        await _write(term, KEPT_KEY, int(now))
+        await _write(term, CALLS_KEPT_KEY, int(now))
 
     def history(self) -> MeshHistory | None:
         """Return the stored history; None if it is missing or damaged."""
         with suppress(KeyError, msgspec.DecodeError):
-            return msgspec.json.decode(self._entries[HISTORY_KEY].value, type=MeshHistory)
+            return msgspec.json.decode(self._entries[MESH_HISTORY_KEY].value, type=MeshHistory)
         return None
 
     async def write_history(self, term: Term, history: MeshHistory, now: float) -> None:
         """Store the history."""
         history.stored_at = int(now)
         try:
-            await _write(term, HISTORY_KEY, history)
+            await _write(term, MESH_HISTORY_KEY, history)
         except BaseException:
             history.stored_at = 0
             raise

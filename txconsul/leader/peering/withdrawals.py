@@ -31,7 +31,8 @@ from txconsul.records.base import Record
 from txconsul.records.codec.gomsgpack import BadMessage
 from txconsul.records.codec.peer_stream import SERVICES, decode, encode
 from txconsul.records.command import Command
-from txconsul.records.operator.autopilot import WITHDRAWALS_KEY, metadata_request
+from txconsul.records.operator.autopilot import metadata_request
+from txconsul.records.operator.metadata_keys import WITHDRAWALS_KEY
 from txconsul.records.peer_stream import UPSERT, ReplicationMessage, ReplicationResponse, TypedMessage
 from txconsul.records.peering import Peering, Withdrawal
 from txconsul.state.db.watches import metadata, table

@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import Annotated
 
 from txconsul.records.base import OMIT_JSON, OMIT_WIRE, Duration, DurationText, Record, Uint
+from txconsul.records.operator.metadata_keys import SECRET_KEYS
 from txconsul.records.query import WriteRequest
 
 
@@ -66,16 +67,6 @@ class AutopilotSetConfigRequest(WriteRequest, frozen=True):
 
     cas: bool = False
     config: AutopilotConfig = AutopilotConfig()
-
-
-#: The prefix of the system metadata of a secured cluster. Its values have private keys and tokens.
-SECURE_KEYS = "txconsul/secure/"
-#: The entry with the key that encrypts the states of logins with OIDC.
-OIDC_KEY = "txconsul/oidc/key"
-#: The entry with the deleted peerings whose peers are still called, and their secrets.
-WITHDRAWALS_KEY = "txconsul/peering-withdrawals"
-#: The prefixes of entries whose values are not shown.
-SECRET_KEYS = (SECURE_KEYS, OIDC_KEY, WITHDRAWALS_KEY)
 
 
 class SystemMetadataEntry(Record, frozen=True):

@@ -26,6 +26,7 @@ from txconsul.records.config_entry.base import ConfigEntry, as_kind
 from txconsul.records.config_entry.intentions import ServiceIntentionsConfigEntry, SourceIntention
 from txconsul.records.config_entry.requests import ConfigEntryRequest
 from txconsul.records.mesh.intentions import ANY, DEFAULT_NAMESPACE, Intention, IntentionMutation, precedence_order
+from txconsul.records.operator.metadata_keys import INTENTION_FORMAT_KEY
 from txconsul.records.raft.log import NO_TIME
 from txconsul.records.ui import IntentionDecision
 from txconsul.state.db.uuid_keys import digits, uuid_key
@@ -36,8 +37,8 @@ if TYPE_CHECKING:
     from txconsul.state.schema.tables import Tables
 
 KIND = ServiceIntentionsConfigEntry.KIND
-#: The key and value in the system metadata which mean that intentions are config entries.
-FORMAT, FORMAT_OF_ENTRIES = "intention-format", "config-entry"
+#: The value in the system metadata which means that intentions are config entries.
+FORMAT_OF_ENTRIES = "config-entry"
 
 #: The key in C{Intention.meta} for the program that manages the intention.
 _EXTERNAL_SOURCE = "external-source"
@@ -54,7 +55,7 @@ class Intentions:
     @property
     def in_entries(self) -> bool:
         """Whether intentions are config entries. Before that they cannot be changed one at a time."""
-        fact = self._tables.metadata.rows.get(FORMAT)
+        fact = self._tables.metadata.rows.get(INTENTION_FORMAT_KEY)
         return fact is not None and fact.value == FORMAT_OF_ENTRIES
 
     # ---- reading ----

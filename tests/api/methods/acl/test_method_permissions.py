@@ -41,10 +41,11 @@ from txconsul.records.mesh.intentions import (
     IntentionQueryMatch,
 )
 from txconsul.records.operator.autopilot import SystemMetadataEntry, SystemMetadataRequest
+from txconsul.records.operator.metadata_keys import INTENTION_FORMAT_KEY
 from txconsul.records.peering import Peering, PeeringTerminateByIDRequest, PeeringWriteRequest
 from txconsul.records.query import ITSELF, Context
 from txconsul.records.txn import TxnCheckOp, TxnKVOp, TxnNodeOp, TxnOp, TxnServiceOp, TxnSessionOp
-from txconsul.state.mesh.intentions import FORMAT, FORMAT_OF_ENTRIES
+from txconsul.state.mesh.intentions import FORMAT_OF_ENTRIES
 
 #: By a permission: the methods that need it for any request. The agent's name is C{a}.
 ALWAYS = {
@@ -91,7 +92,7 @@ NAMED = {
         Health.ReportStatus Health.ShareChecks Operator.ReportProblems Operator.ReportPresence Intention.ReportCalls""",
     ("event:write:x", "name"): "Internal.EventFire",
 }
-INTENTIONS_IN_ENTRIES = SystemMetadataEntry(key=FORMAT, value=FORMAT_OF_ENTRIES)
+INTENTIONS_IN_ENTRIES = SystemMetadataEntry(key=INTENTION_FORMAT_KEY, value=FORMAT_OF_ENTRIES)
 SERVICE = NodeService(id="id", service="s", port=1)
 CHECK = HealthCheck(node="n", check_id="c", name="c", status="critical")
 PROXY = replace(SERVICE, kind="connect-proxy", proxy=ConnectProxyConfig(destination_service_name="s"))

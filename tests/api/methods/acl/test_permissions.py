@@ -95,6 +95,7 @@ from txconsul.records.mesh.intentions import (
 from txconsul.records.mesh.subscriptions import MeshSubscribeRequest, MeshSubscription
 from txconsul.records.operator.autopilot import SystemMetadataEntry, SystemMetadataRequest
 from txconsul.records.operator.keyring import KeyringRequest
+from txconsul.records.operator.metadata_keys import INTENTION_FORMAT_KEY
 from txconsul.records.peering import (
     Peering,
     PeeringEstablishRequest,
@@ -109,7 +110,7 @@ from txconsul.records.peering import (
 from txconsul.records.query import Context, QueryOptions
 from txconsul.records.txn import TxnCheckOp, TxnKVOp, TxnOp, TxnReadRequest, TxnRequest, TxnSessionOp
 from txconsul.serf.coordinate import ORIGIN
-from txconsul.state.mesh.intentions import FORMAT, FORMAT_OF_ENTRIES
+from txconsul.state.mesh.intentions import FORMAT_OF_ENTRIES
 
 SERVICE = NodeService(id="hush-1", service="hush", port=80)
 PROXY = NodeService(
@@ -359,7 +360,7 @@ class RightsTests(SynchronousTestCase):
         """Fill the state."""
         self.served = served = Guarded()
         served.keep_events()
-        entries = SystemMetadataEntry(key=FORMAT, value=FORMAT_OF_ENTRIES)
+        entries = SystemMetadataEntry(key=INTENTION_FORMAT_KEY, value=FORMAT_OF_ENTRIES)
         served.write(Command.SYSTEM_METADATA, SystemMetadataRequest(op="upsert", entry=entries))
         for part in (SERVICE, PROXY):
             served.write(

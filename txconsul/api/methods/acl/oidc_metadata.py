@@ -16,13 +16,12 @@ from txconsul.language.duration import SECOND
 from txconsul.records.acl.objects import ACLAuthMethod
 from txconsul.records.acl.oidc import PendingLogin
 from txconsul.records.command import Command
-from txconsul.records.operator.autopilot import OIDC_KEY, metadata_request
+from txconsul.records.operator.autopilot import metadata_request
+from txconsul.records.operator.metadata_keys import OIDC_KEY, USED_STATE_KEYS
 
 if TYPE_CHECKING:
     from txconsul.door.server_context import ServerContext
 
-#: The prefix of used states. The value of each is the time at which it expires.
-USED_STATES = "txconsul/oidc/used/"
 #: Seconds for which a used state is kept after it has expired. The clock of the next leader may be behind.
 KEEP_SECONDS = 3600
 #: The most entries that one login deletes.
@@ -51,7 +50,7 @@ async def key_of(server: ServerContext, method: ACLAuthMethod) -> bytes:
 
 def refuse_if_used(server: ServerContext, login: PendingLogin) -> None:
     """@raise PermissionDenied: the state of this login has given a token already."""
-    if USED_STATES + login.id in server.store.tables.metadata.rows:
+    if USED_STATE_KEYS + login.id in server.store.tables.metadata.rows:
         raise PermissionDenied("Permission denied: the state of this login was already used")
 
 
@@ -66,6 +65,8 @@ async def mark_as_used(server: ServerContext, login: PendingLogin) -> None:
             raise LeadershipLost()
         refuse_if_used(server, login)
         rows, before = server.store.tables.metadata.rows, server.leader.wall() // SECOND - KEEP_SECONDS
-        expired_keys = [key for key, entry in rows.items() if key.startswith(USED_STATES) and int(entry.value) < before]
+        expired_keys = [
+            key for key, entry in rows.items() if key.startswith(USED_STATE_KEYS) and int(entry.value) < before
+        ]
         DeferredList([_write(server, "delete", key) for key in expired_keys[:_DELETIONS_MAX]], consumeErrors=True)
-        await _write(server, "upsert", USED_STATES + login.id, str(login.expires))
+        await _write(server, "upsert", USED_STATE_KEYS + login.id, str(login.expires))

@@ -25,27 +25,26 @@ from txconsul.records.operator.feature_gates import (
     FeatureGateSetRequest,
     FeatureGateSetResponse,
 )
+from txconsul.records.operator.metadata_keys import FEATURE_GATE_KEYS
 from txconsul.state.db.watches import metadata, table
 
 if TYPE_CHECKING:
     from txconsul.door.server_context import ServerContext
     from txconsul.state.store import Store
 
-#: The prefix of the entries. Their values are a source and a state, such as C{operator-enabled}.
-_KEY = "txconsul-feature-gates"
 _log = Logger("txconsul.leader")
 
 
 def stored_gates(store: Store) -> dict[str, SystemMetadataEntry]:
     """The entries of the gates that were set, by name."""
     rows = store.tables.metadata.rows
-    return {name: entry for name in GATES if (entry := rows.get(f"{_KEY}/{name}")) is not None}
+    return {name: entry for name in GATES if (entry := rows.get(f"{FEATURE_GATE_KEYS}/{name}")) is not None}
 
 
 def gate_write(name: str, enabled: bool, source: str) -> SystemMetadataRequest:
     """The command that sets a gate."""
     value = f"{source}-{'enabled' if enabled else 'disabled'}"
-    return metadata_request("upsert", f"{_KEY}/{name}", value)
+    return metadata_request("upsert", f"{FEATURE_GATE_KEYS}/{name}", value)
 
 
 def log_lack_of_effect(name: str, enabled: bool) -> None:
@@ -90,7 +89,7 @@ def unimplemented_gates(store: Store) -> tuple[str, ...]:
 @read(
     "Operator.FeatureGateGet",
     FeatureGateQueryRequest,
-    lambda request: (metadata(_KEY), table("autopilot-config")),
+    lambda request: (metadata(FEATURE_GATE_KEYS), table("autopilot-config")),
     reply=Rows("Features", FeatureGate),
 )
 def get_gates(store: Store, request: FeatureGateQueryRequest, authorizer: Authorizer) -> tuple[int, list[FeatureGate]]:

@@ -26,7 +26,8 @@ from txconsul.records.kv.keys import DirEntry
 from txconsul.records.mesh.federation import FederationStateRequest
 from txconsul.records.mesh.intentions import Intention
 from txconsul.records.mesh.virtual_ip import FreeVirtualIP, ServiceVirtualIP
-from txconsul.records.operator.autopilot import SECRET_KEYS, SystemMetadataEntry
+from txconsul.records.operator.autopilot import SystemMetadataEntry
+from txconsul.records.operator.metadata_keys import SECRET_KEYS
 from txconsul.state.snapshot import HISTORY_FIELD, STORED
 
 #: The record of each type. Other types are shown without one.
