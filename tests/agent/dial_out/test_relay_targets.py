@@ -17,7 +17,7 @@ from tests.agent.dial_out.hellos import client_hello, is_at_most_hello
 from tests.closed_sites import ClosedSitesTestCase
 from tests.net.protocols import Side, Sides
 from tests.net.tls.chains import STRANGER, identity
-from txconsul.agent.dial_out import instances
+from txconsul.agent.dial_out import instances, relays
 from txconsul.agent.dial_out.targets import Target
 from txconsul.connect.ca.spiffe import ServerID
 from txconsul.errors import TxconsulError
@@ -73,8 +73,10 @@ class MockPort(WrappingFactory):
 
 
 class TargetsTestCase(ClosedSitesTestCase):
+    sites = 1
+
     def setUp(self):
-        self.start_sites()
+        self.start_sites(self.sites)
         self.shop = self.cluster["dc2-server1"]
         self.ports = {}
 
@@ -290,3 +292,26 @@ class CheckedInstanceTests(TargetsTestCase):
         self.assertIn("unknown authority", self.call(self.target))
         self.listen(7000, self.tls(self.leaf("db")))
         self.assert_reached(self.target)
+
+
+@slow
+class FloodTests(TargetsTestCase):
+    """Each server relays eight connections at most."""
+
+    sites = 2
+
+    def setUp(self):
+        self.patch(relays, "MESH_RELAYS_MAX", 8)
+        super().setUp()
+
+    def test_throughOffice(self):
+        """A site whose calls to another never begin is refused at its share, and the office still reaches that one."""
+        self.listen(7000, self.tls(self.leaf("db")))
+        target, results = self.register(7000, **NATIVE), []
+        for _ in range(6):
+            connecting = self.cluster["dc3-server1"].agent._cluster.dial_out.connect(target, Side())
+            Deferred.fromCoroutine(connecting).addBoth(results.append)
+        self.cluster.advance(1)
+        refusals = [result.getErrorMessage() for result in results if result is not None]
+        self.assertEqual(refusals, ["the server relays 4 connections for dc3, which is its share"] * 2)
+        self.assert_reached(target)

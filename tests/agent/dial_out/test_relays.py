@@ -5,7 +5,7 @@ from twisted.internet.protocol import Factory, Protocol
 from twisted.internet.testing import StringTransport
 
 from tests.agent.configuring import ConfigurationTestCase
-from txconsul.agent.dial_out import relay_metrics, relays
+from txconsul.agent.dial_out import relay_counts, relays
 from txconsul.agent.dial_out.relays import Relays
 from txconsul.agent.dial_out.targets import OPEN_SECONDS, NoWay, Target
 from txconsul.agent.listeners.limited_network import RELAYS, LimitedNetwork
@@ -119,13 +119,10 @@ class ForwardedRequestTests(RelaysTestCase):
         self.assertEqual(len(self.forwarded), 3)
 
     def test_refusedInTime(self):
-        """A request that gets no place is refused before its caller gives up, and nothing of it stays."""
+        """A request that gets no place is refused before its caller gives up, and frees its relay."""
         self.cluster.advance(OPEN_SECONDS - 1)
         self.failureResultOf(self.requests.pop(), NoWay)
-        for request in self.requests:
-            request.addErrback(lambda reason: None).cancel()
-        self.cluster.advance(0.1)
-        self.assertEqual(self.relays._forwarded, {})
+        self.assertEqual(self.network.share(RELAYS).count, 4)
 
 
 class RelayFileTests(RelaysTestCase):
@@ -185,7 +182,7 @@ class RelayMetricTests(RelaysTestCase):
 
     def test_boundedLabels(self):
         """Sites beyond the limit share one series."""
-        self.patch(relay_metrics, "DATACENTERS_MAX", 1)
+        self.patch(relay_counts, "DATACENTERS_MAX", 1)
         for name in ("dc2", "dc4", "dc5", "dc2"):
             self.call(name)
         self.assertEqual([self.values(name)["connections"] for name in ("dc2", "dc4", "(other)")], [2, 0, 2])

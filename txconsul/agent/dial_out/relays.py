@@ -5,27 +5,29 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Coroutine
 from functools import partial
 from typing import Any
+from weakref import WeakValueDictionary
 
 from msgspec.structs import replace
 from twisted.application.service import Service
-from twisted.internet.defer import Deferred, DeferredSemaphore, TimeoutError
+from twisted.internet.defer import Deferred, TimeoutError
 from twisted.internet.interfaces import IProtocol
 
 from txconsul.agent.dial_out.hello_relay import HelloRelay
 from txconsul.agent.dial_out.instances import OwnInstances
-from txconsul.agent.dial_out.relay_metrics import MESH, SERVER, RelayMetrics
+from txconsul.agent.dial_out.relay_counts import MESH, SERVER, RelayCounts
 from txconsul.agent.dial_out.relay_shares import RelayShares
 from txconsul.agent.dial_out.targets import OPEN_SECONDS, NoWay, Target
 from txconsul.agent.listeners.limited_network import LimitedNetwork
 from txconsul.metrics.jobs import NoJob
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.relay import Relay, RelayEnd
+from txconsul.system.scheduling.flat_lock import FlatSemaphore
 from txconsul.system.scheduling.time_slices import FairQueue
 
 #: The most connections that a server relays to instances, and between the servers of closed datacenters.
 MESH_RELAYS_MAX, SERVER_RELAYS_MAX = 2000, 10_000
 #: The most unanswered requests that a server has passed on from one datacenter to another; further ones wait. It is
-#: half of what a control connection takes, so that requests which never finish leave room for those of others.
+#: far less than a control connection takes, so that requests which never finish leave room for those of others.
 FORWARDED_MAX = 256
 
 
@@ -52,10 +54,10 @@ class Relays(Service):
         self._instances = instances
         self._connect = connect
         self._is_closed = is_closed
-        self._mesh = RelayShares(MESH_RELAYS_MAX, network, RelayMetrics(metrics, MESH))
-        self._servers = RelayShares(SERVER_RELAYS_MAX, network, RelayMetrics(metrics, SERVER))
+        self._mesh = RelayShares(MESH_RELAYS_MAX, network, RelayCounts(network, metrics, MESH))
+        self._servers = RelayShares(SERVER_RELAYS_MAX, network, RelayCounts(network, metrics, SERVER))
         self._turns = FairQueue(network.clock)
-        self._forwarded: dict[tuple[str, str], DeferredSemaphore] = {}
+        self._forwarded: WeakValueDictionary[tuple[str, str], FlatSemaphore] = WeakValueDictionary()
 
     def stopService(self) -> object:
         self._mesh.abort_all()
@@ -104,8 +106,7 @@ class Relays(Service):
 
     async def _forward(self, origin: str, target: Target, relay: Relay) -> None:
         """Ask a server of another datacenter for the target."""
-        way = origin, target.datacenter
-        places = self._forwarded.setdefault(way, DeferredSemaphore(FORWARDED_MAX))
+        places = self._forwarded.setdefault((origin, target.datacenter), FlatSemaphore(FORWARDED_MAX, self._clock))
         try:
             await places.acquire().addTimeout(OPEN_SECONDS / 2, self._clock)
         except TimeoutError:
@@ -114,13 +115,7 @@ class Relays(Service):
             is_named = target.service_id and origin != self._datacenter
             await self._connect(replace(target, origin=origin if is_named else ""), relay.far)
         finally:
-            self._clock.callLater(0, self._release, way)
-
-    def _release(self, way: tuple[str, str]) -> None:
-        places = self._forwarded[way]
-        places.release()
-        if places.tokens == places.limit:
-            del self._forwarded[way]
+            places.release()
 
 
 def _fire_unless_cancelled(turn: Deferred[None]) -> None:
