@@ -82,7 +82,7 @@ class LockoutTests(FaultyLockoutTestCase):
 class MistakeTests(FaultyLockoutTestCase):
     def test_noConfirmation(self):
         """The simulation reports a command that takes the drop in the primary datacenter for the end."""
-        self.patch(ca_rotation._Lockout, "_add", lambda lockout, present, progress: None)
+        self.patch(ca_rotation._Round, "add", lambda present, progress: None)
         with self.assertRaisesRegex(self.failureException, "status 0, but an old root is trusted"):
             for seed in range(5):
                 self.simulate(seed)

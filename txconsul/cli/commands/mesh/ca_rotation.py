@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from time import monotonic
 from typing import Any
@@ -96,6 +96,12 @@ class _Round:
             if more := progress[f"Num{key}"] - len(progress[key] or ()):
                 lines.append(f"{name}: and {more} more")
 
+    def add_after_drop(self, progress: Mapping[str, Any]) -> None:
+        """Like L{add}, but a datacenter is also late while it has old roots."""
+        if progress["OldRoots"]:
+            self.late.append(f"{progress['Datacenter']}: still trusts old roots")
+        self.add(progress)
+
 
 class _Lockout:
     """Waits for the renewals in all datacenters, drops the old roots in each, and waits for the confirmation."""
@@ -109,10 +115,6 @@ class _Lockout:
         self._call = call
         self._client = client
         self._primary = self._first_progress("")["PrimaryDatacenter"]
-        #: The ID of the root that must not be the active one.
-        self._replaced = ""
-        #: The request for the drop, once the primary datacenter has accepted it.
-        self._drop: dict[str, Any] | None = None
 
     def active_root(self) -> str:
         """Return the ID of the primary datacenter's active root."""
@@ -125,8 +127,8 @@ class _Lockout:
         @param replaced: the ID of a root that must be among them.
         @raise Failed: nothing was dropped.
         """
-        call, self._replaced = self._call, replaced
-        renewed = self._wait("Renewing certificates", call.flags["timeout"] / SECOND)
+        call = self._call
+        renewed = self._wait("Renewing certificates", call.flags["timeout"] / SECOND, lambda: self._renewals(replaced))
         if not renewed.root_id or (renewed.late and not call.flags["force"]):
             advice = f"{_AGAIN} when these are ready" + (", or add -force:" if renewed.root_id else ":")
             raise Failed(_listed(f"Nothing was dropped. {advice}", renewed.late))
@@ -134,10 +136,9 @@ class _Lockout:
         if error := self._drop_in_primary(drop):
             call.print_error(f"It is not known whether {self._primary} has dropped the old roots: {error}\n{_AGAIN}.")
             return 2
-        self._drop = drop
-        confirmed = (
-            self._wait("Dropping the old roots", CONFIRM_SECONDS) if renewed.old_roots or renewed.late else renewed
-        )
+        confirmed = renewed
+        if renewed.old_roots or renewed.late:
+            confirmed = self._wait("Dropping the old roots", CONFIRM_SECONDS, lambda: self._spread_drop(drop))
         if not renewed.old_roots:
             call.print("No old root was left. If the present one must go too, run txconsul connect ca replace-key.")
         if not (remaining := [*confirmed.late, *confirmed.unconfirmed]):
@@ -147,6 +148,31 @@ class _Lockout:
             _listed(f"Old certificates may still work at the following. {_AGAIN} when they are back:", remaining)
         )
         return 2
+
+    # ---- the renewals ----
+
+    def _renewals(self, replaced: str) -> _Round:
+        """
+        Ask the primary datacenter how far its agents have renewed their certificates, and then all that it names.
+
+        @raise Failed: waiting will not help.
+        """
+        try:
+            primary = self._progress(self._primary)
+        except ApiError as error:
+            if _is_refusal(error):
+                raise Failed(f"Nothing was dropped: {error}") from None
+            return _Round(late=[f"{self._primary}: {error}"])
+        _require_upgraded(primary["OlderServers"])
+        if primary["ActiveRootID"] == replaced:  # a former leader has responded, or a restore has followed
+            return _Round(late=[f"{self._primary}: still has the replaced key"])
+        if primary["Obstacle"]:
+            raise Failed(f"Nothing was dropped: {primary['Obstacle']}")
+        present = _Round(root_id=primary["ActiveRootID"])
+        present.add(primary)
+        for _, progress in self._secondaries(primary, present):
+            present.add(progress)
+        return present
 
     # ---- the drop ----
 
@@ -170,12 +196,29 @@ class _Lockout:
             else:
                 return ""
 
+    def _spread_drop(self, drop: Mapping[str, Any]) -> _Round:
+        """Ask all datacenters whether the old roots are gone, and send the drop to each secondary that has some."""
+        try:
+            primary = self._progress(self._primary)
+        except ApiError as error:
+            return _Round(late=[f"{self._primary}: {error}"])
+        present = _Round(root_id=drop["RootID"])
+        present.add_after_drop(primary)
+        for name, progress in self._secondaries(primary, present):
+            present.add_after_drop(progress)
+            if progress["OldRoots"]:
+                try:
+                    self._client.call("PUT", _DISTRUST, {"dc": name}, body=drop).read()
+                except ApiError as error:
+                    present.late.append(f"{name}: {error}")
+        return present
+
     # ---- the progress ----
 
-    def _wait(self, title: str, seconds: float) -> _Round:
+    def _wait(self, title: str, seconds: float, poll: Callable[[], _Round]) -> _Round:
         """Poll until nobody is late or the time is up, and show the progress. Return the last round."""
         deadline, shown, shown_at = monotonic() + seconds, "", -PRINT_SECONDS
-        while (present := self._poll()).late and (now := monotonic()) < deadline:
+        while (present := poll()).late and (now := monotonic()) < deadline:
             text = f"{title}. Ready agents: {', '.join(present.counts) or 'unknown'}"
             text = _listed(text, [*present.late[:3], *(["..."] if present.late[3:] else ())])
             if text != shown and now >= shown_at + PRINT_SECONDS:
@@ -184,39 +227,17 @@ class _Lockout:
             sleep(POLL_SECONDS)
         return present
 
-    def _poll(self) -> _Round:
-        """Ask the primary datacenter, and then all that it names. @raise Failed: waiting will not help."""
-        present = _Round()
-        try:
-            primary = self._progress(self._primary)
-        except ApiError as error:
-            if _is_refusal(error) and self._drop is None:
-                raise Failed(f"Nothing was dropped: {error}") from None
-            return _Round(late=[f"{self._primary}: {error}"])
-        if self._drop is None:
-            _require_upgraded(primary["OlderServers"])
-            if primary["ActiveRootID"] == self._replaced:  # a former leader has responded, or a restore has followed
-                return _Round(late=[f"{self._primary}: still has the replaced key"])
-            if primary["Obstacle"]:
-                raise Failed(f"Nothing was dropped: {primary['Obstacle']}")
-        present.root_id = primary["ActiveRootID"] if self._drop is None else self._drop["RootID"]
-        self._add(present, primary)
+    def _secondaries(self, primary: Mapping[str, Any], present: _Round) -> Iterator[tuple[str, Mapping[str, Any]]]:
+        """Yield the name and the progress of each other datacenter of the mesh. Add those that fail to the late."""
         for name in primary["OtherDatacenters"] or ():
             try:
                 progress = self._progress(name)
-                if progress["TrustDomain"] in ("", primary["TrustDomain"]):  # otherwise it has another mesh
-                    self._add(present, progress)
-                    if self._drop is not None and progress["OldRoots"]:
-                        self._client.call("PUT", _DISTRUST, {"dc": name}, body=self._drop).read()
             except ApiError as error:
                 if "Connect must be enabled" not in str(error):
                     present.late.append(f"{name}: {error}")
-        return present
-
-    def _add(self, present: _Round, progress: Mapping[str, Any]) -> None:
-        if self._drop is not None and progress["OldRoots"]:
-            present.late.append(f"{progress['Datacenter']}: still trusts old roots")
-        present.add(progress)
+                continue
+            if progress["TrustDomain"] in ("", primary["TrustDomain"]):  # otherwise it has another mesh
+                yield name, progress
 
     def _progress(self, datacenter: str) -> Mapping[str, Any]:
         return self._client.call("GET", _ROTATION, {"dc": datacenter} if datacenter else {}).fields()
