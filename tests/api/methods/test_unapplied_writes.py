@@ -166,8 +166,8 @@ class LockDelayTests(EndpointTestCase):
 
     def test_moved_check_of_chain(self):
         """
-        If an unapplied command moves the check of a session that the holder's check follows, a lock is refused behind
-        the removal of that check's new service, but not of another service.
+        The holder's check follows a second session, which has a check of its own. An unapplied command moves that check
+        to another service. A lock is then refused behind the removal of that service, but not behind that of a third.
         """
         self.hold(1)
         self.served.write(Command.REGISTER, self.follow())

@@ -8,6 +8,10 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.connect.ca.leaf_renewal import Leaf, RequestLeaf
 
+OLD_KEY, NEW_KEY = "a", "b"
+#: For a certificate that is valid from 100 to 1100: after 60 % of its lifetime.
+EARLIEST_USUAL_RENEWAL = 700
+
 
 class LeafTests(SynchronousTestCase):
     """L{Leaf}."""
@@ -98,19 +102,19 @@ class LeafTests(SynchronousTestCase):
         self.assertTrue(self.leaf.good(11))
 
     def sign_during_change(self, signer: str) -> float:
-        """Report the key C{b} during a request at 100. Return when the new certificate is renewed."""
+        """Report the new key during a request at 100. Return when the new certificate is renewed."""
         self.leaf.want(100)
-        self.leaf.root("b", 100)
+        self.leaf.root(NEW_KEY, 100)
         self.leaf.signed(signer, 100, 1100, 100)
         return self.leaf.next_deadline() or 0
 
     def test_oldKeyDuringChange(self) -> None:
         """A certificate that the old key has signed during a change is renewed within half a minute."""
-        self.assertTrue(100 <= self.sign_during_change("a") <= 130)
+        self.assertTrue(100 <= self.sign_during_change(OLD_KEY) <= 130)
 
     def test_newKeyDuringChange(self) -> None:
         """A certificate that the new key has signed during a change is renewed at the usual time."""
-        self.assertGreaterEqual(self.sign_during_change("b"), 700)
+        self.assertGreaterEqual(self.sign_during_change(NEW_KEY), EARLIEST_USUAL_RENEWAL)
 
     def test_failures(self) -> None:
         """

@@ -170,12 +170,14 @@ def settings_for(provider: str, config: Mapping[str, object] | None, primary: bo
 
 def exceeds_limits(config: Mapping[str, object] | None) -> bool:
     """Return whether settings can be read, but have lifetimes or a key that L{AuthoritySettings.check} refuses."""
-    settings = None
     try:
         settings = AuthoritySettings.read(config)
+    except BadCASettings:
+        return False
+    try:
         settings.check()
     except BadCASettings:
-        return settings is not None
+        return True
     return False
 
 

@@ -212,7 +212,7 @@ class ReplacedServersTests(GroupTestCase):
 
     @slow
     def test_restart(self) -> None:
-        """Each server starts, whichever snapshots are from the time of the first servers."""
+        """After all first servers are replaced, each server restarts from its own data."""
         histories = {
             "no snapshot": lambda group: group.run(5),
             "log continues a snapshot": lambda group: group.run(5, snapshot_after=2),

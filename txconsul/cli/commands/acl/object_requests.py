@@ -57,7 +57,7 @@ def change_if_unchanged(
         if error.status != 409:
             raise
         raise Failed(
-            f"{error_prefix}: somebody else has changed it just now, so nothing was written."
+            f"{error_prefix}: another request has changed it just now, so nothing was written."
             " Read it, and run the command again"
         ) from None
 

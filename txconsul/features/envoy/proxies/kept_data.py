@@ -24,7 +24,7 @@ class KeptData:
         self._needs: set[Need] = set()
 
     def add(self, need: Need) -> None:
-        """Store something in the data directory, if the proxy is registered at this client agent."""
+        """Keep a certificate or a response on disk for this proxy, if it is registered at this client agent."""
         if isinstance(need, str):
             self._sources.leaves.keep_for(self._proxy_id, need)
         else:

@@ -87,7 +87,7 @@ def _unfinished(name: str, progress: str, *, is_working: bool) -> str:
     if is_working:
         return f"{name} was not done within -timeout: {progress}. Its servers go on by themselves. {RUN_AGAIN}"
     return (
-        f"{name}: {progress}. The old secrets may work there, and whoever has its snapshot can take its place."
+        f"{name}: {progress}. The old secrets may work there, and an attacker with its snapshot can take its place."
         f" Bring it back, or forget it. {RUN_AGAIN}"
     )
 
