@@ -15,6 +15,7 @@ class ServerLink(NamedTuple):
     @ivar error: why the last attempt failed or the last connection ended; empty while it is connected.
     @ivar copy_host: the address from which a second process has recently dialed with that server's name; or empty.
     @ivar is_copy: whether that server refuses this one, because another process has this one's name there.
+    @ivar own_copy_host: the address from which a second process dials that server with this one's name; or empty.
     """
 
     datacenter: str
@@ -25,6 +26,7 @@ class ServerLink(NamedTuple):
     error: str = ""
     copy_host: str = ""
     is_copy: bool = False
+    own_copy_host: str = ""
 
 
 class LinkStatus(NamedTuple):

@@ -1,0 +1,94 @@
+"""Which process gets the name of a server that dials out."""
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from txconsul.agent.dial_out import names
+from txconsul.agent.dial_out.messages import Hello, LogEntry, Question
+from txconsul.agent.dial_out.names import ServerNames, Verdict
+from txconsul.agent.dial_out.targets import Target
+
+SHOP = Target("dc2", "shop")
+ENTRY = LogEntry(7, 2, "0badcafe")
+
+
+class ServerNamesTests(SynchronousTestCase):
+    """The run C{first} is connected, and has reported an entry."""
+
+    def setUp(self):
+        self.names = ServerNames()
+        self.judge("first")
+        self.names.on_heartbeat(SHOP, ENTRY)
+
+    def judge(self, run, has_entry=None, *, disk="disk", was_refused=False, node="shop"):
+        return self.names.judge(Hello("dc2", node, run, disk, was_refused), has_entry)
+
+    def test_sameRun(self):
+        """A process that dials again replaces its own connection."""
+        self.assertIs(self.judge("first"), Verdict.ACCEPT)
+
+    def test_whileConnected(self):
+        """A second process waits, and counts as a copy only when the first has been heard again."""
+        self.assertEqual([self.judge("second"), self.judge("second")], [Verdict.WAIT] * 2)
+        self.names.on_heartbeat(SHOP, ENTRY)
+        self.assertIs(self.judge("second"), Verdict.COPY)
+
+    def test_afterClose(self):
+        """After a process has closed its connection, the next one may have an older disk."""
+        self.names.on_ended(SHOP, is_silent=False)
+        self.assertIs(self.judge("second"), Verdict.ACCEPT)
+
+    def test_afterSilence(self):
+        """After a process has gone silent, the next one must have its last entry."""
+        self.names.on_ended(SHOP, is_silent=True)
+        verdicts = [self.judge("second", has_entry) for has_entry in (None, False, True)]
+        self.assertEqual(verdicts, [Question(ENTRY), Verdict.COPY, Verdict.ACCEPT])
+
+    def test_entrySurvivesNewConnection(self):
+        """The last entry still counts if the process has dialed again, and has reported none since."""
+        self.judge("first")
+        self.names.on_heartbeat(SHOP, None)
+        self.names.on_ended(SHOP, is_silent=True)
+        self.assertEqual(self.judge("second"), Question(ENTRY))
+
+    def test_newInstallation(self):
+        """A server with another data directory is no copy."""
+        self.names.on_ended(SHOP, is_silent=True)
+        self.assertIs(self.judge("second", disk="new"), Verdict.ACCEPT)
+
+    def test_return(self):
+        """A process that was only cut off gets its name back, and keeps it."""
+        for run in ("second", "third"):
+            self.names.on_ended(SHOP, is_silent=True)
+            self.judge(run, True)
+        verdicts = [self.judge(run) for run in ("first", "second", "third")]
+        self.assertEqual(verdicts, [Verdict.RETURN, Verdict.WAIT, Verdict.WAIT])
+
+    def test_copyDuringRestart(self):
+        """A known copy does not get in while the true server restarts."""
+        self.names.on_ended(SHOP, is_silent=False)
+        self.assertEqual(self.judge("second", was_refused=True), Question(ENTRY))
+
+    def test_copyAfterOwnRestart(self):
+        """A known copy does not get in at an open server that has restarted."""
+        self.names = ServerNames()
+        self.assertIs(self.judge("second", was_refused=True), Verdict.COPY)
+
+    def test_release(self):
+        """A released name goes to a known copy, and the former holder cannot take it back."""
+        self.names.on_ended(SHOP, is_silent=True)
+        self.names.release(SHOP)
+        self.assertEqual([self.judge("second", was_refused=True), self.judge("first")], [Verdict.ACCEPT, Verdict.WAIT])
+
+    def test_releaseWhileConnected(self):
+        """The name of a connected server is not released."""
+        self.names.release(SHOP)
+        self.assertIs(self.judge("second"), Verdict.WAIT)
+
+    def test_bound(self):
+        """A full table forgets the oldest name that is not connected."""
+        self.patch(names, "NAMES_MAX", 2)
+        self.judge("other", node="other")
+        self.names.on_heartbeat(Target("dc2", "other"), ENTRY)
+        self.names.on_ended(Target("dc2", "other"), is_silent=True)
+        self.judge("third", node="third")
+        self.assertEqual([self.judge("second"), self.judge("second", node="other")], [Verdict.WAIT, Verdict.ACCEPT])

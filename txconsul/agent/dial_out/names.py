@@ -1,0 +1,125 @@
+"""
+Decides which process may use the name of a server that dials out. No I/O.
+
+A copy of a server's disk has its name and its certificate, but writes that reach the copy are lost to the site.
+
+Source: docs/internals/dial-out.md.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from enum import Enum, auto
+
+from txconsul.agent.dial_out.messages import Hello, LogEntry, Question
+from txconsul.agent.dial_out.targets import Target
+
+#: The most names that are remembered, and the most other runs for each.
+NAMES_MAX = 4096
+RUNS_MAX = 8
+
+
+class Verdict(Enum):
+    """What happens to a process that has said hello."""
+
+    #: It gets the name. A connection that has the name is aborted.
+    ACCEPT = auto()
+    #: It gets the name back, and the process that had it meanwhile is a copy.
+    RETURN = auto()
+    #: Another process is connected, but may have ended without a word.
+    WAIT = auto()
+    #: Another process has the name.
+    COPY = auto()
+
+
+@dataclass
+class _Holder:
+    """
+    The process that was last accepted with a name.
+
+    @ivar entry: the newest entry that it has reported as applied.
+    @ivar earlier_runs: those that had the name before it, the latest last.
+    @ivar rivals: the runs that have said hello while it was connected, and whether it has sent a heartbeat since.
+    """
+
+    run: str
+    disk: str
+    entry: LogEntry | None
+    earlier_runs: list[str]
+    rivals: dict[str, bool] = field(default_factory=dict)
+    is_connected: bool = True
+    went_silent: bool = False
+
+
+class ServerNames:
+    """What one open server knows about the names of the servers that dial it."""
+
+    def __init__(self) -> None:
+        #: None for a name that an operator has released. The name that was accepted last is last.
+        self._holders: dict[Target, _Holder | None] = {}
+
+    def judge(self, hello: Hello, has_entry: bool | None = None) -> Verdict | Question:
+        """
+        Decide about a process, or return the question that it must answer first. An accepted one becomes the holder.
+
+        @param has_entry: its answer to that question.
+        """
+        name = Target(hello.datacenter, hello.node)
+        holder = self._holders.get(name)
+        if holder is not None:
+            verdict = _judge(holder, hello, has_entry)
+        else:  # a restart of this server must not let a known copy in
+            verdict = Verdict.COPY if hello.was_refused and name not in self._holders else Verdict.ACCEPT
+        if verdict in (Verdict.ACCEPT, Verdict.RETURN):
+            self._remember(name, _successor(holder, hello))
+        return verdict
+
+    def on_heartbeat(self, name: Target, entry: LogEntry | None) -> None:
+        """The holder of a name has sent a heartbeat."""
+        if (holder := self._holders.get(name)) is not None:
+            holder.entry = entry or holder.entry
+            holder.rivals = dict.fromkeys(holder.rivals, True)
+
+    def on_ended(self, name: Target, *, is_silent: bool) -> None:
+        """The connection of a name's holder has ended."""
+        if (holder := self._holders.get(name)) is not None:
+            holder.is_connected = False
+            holder.went_silent = is_silent
+
+    def release(self, name: Target) -> None:
+        """Give a name to the next process that dials with it, unless its holder is connected."""
+        holder = self._holders.get(name)
+        if holder is None or not holder.is_connected:
+            self._remember(name, None)
+
+    def _remember(self, name: Target, holder: _Holder | None) -> None:
+        self._holders.pop(name, None)
+        if len(self._holders) >= NAMES_MAX:
+            unused = (other for other, one in self._holders.items() if one is None or not one.is_connected)
+            del self._holders[next(unused, next(iter(self._holders)))]
+        self._holders[name] = holder
+
+
+def _judge(holder: _Holder, hello: Hello, has_entry: bool | None) -> Verdict | Question:
+    if hello.run == holder.run:
+        return Verdict.ACCEPT
+    if hello.run in holder.earlier_runs:  # it has not ended, so its successor was no restart
+        return Verdict.RETURN
+    if holder.is_connected:
+        both_run = holder.rivals.setdefault(hello.run, False)
+        if len(holder.rivals) > RUNS_MAX:
+            del holder.rivals[next(iter(holder.rivals))]
+        return Verdict.COPY if both_run or hello.was_refused else Verdict.WAIT
+    if hello.disk != holder.disk or holder.entry is None or not (holder.went_silent or hello.was_refused):
+        return Verdict.ACCEPT
+    if has_entry is None:
+        return Question(holder.entry)
+    return Verdict.ACCEPT if has_entry else Verdict.COPY
+
+
+def _successor(holder: _Holder | None, hello: Hello) -> _Holder:
+    if holder is None:
+        return _Holder(hello.run, hello.disk, None, [])
+    runs = [*holder.earlier_runs, holder.run]
+    earlier = runs[: runs.index(hello.run)] if hello.run in runs else runs[-RUNS_MAX:]
+    return _Holder(hello.run, hello.disk, holder.entry if hello.run == holder.run else None, earlier)
