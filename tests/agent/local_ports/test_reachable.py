@@ -11,12 +11,14 @@ from tests.net.protocols import Side, Sides
 from txconsul.agent.dial_out import local_ports
 from txconsul.agent.dial_out.local_ports import UNUSED_SECONDS, LocalPorts
 from txconsul.agent.dial_out.reachable import INSTANCES_PER_TURN, REPEAT_SECONDS, ReachableInstances
+from txconsul.agent.dial_out.relay_counts import RelayCounts
 from txconsul.agent.dial_out.targets import NoWay, Target
 from txconsul.agent.listeners.limited_network import LOCAL_PORTS, LimitedNetwork
 from txconsul.agent.local.local_state import LocalState
 from txconsul.basics.event_source import EventSource
 from txconsul.door.read_responses import ReadResponse
 from txconsul.metrics.entrances import Entrance
+from txconsul.metrics.metrics import Metrics
 from txconsul.records.catalog.nodes import CheckServiceNode, Node
 from txconsul.records.catalog.requests import ServiceSpecificRequest
 from txconsul.records.catalog.services import NodeService, ServiceAddress
@@ -53,7 +55,9 @@ class ReachableTestCase(ConfigurationTestCase):
         self.relayed.is_relayed = lambda name: succeed(name in self.closed)
         cluster.wire.host("server", "10.0.0.2").listen("tcp:8300", self.far)
         self.local, self.entrance = LocalState(0.0, False, Random(1)), Entrance("local-ports", cluster.clock.seconds)
-        self.ports = LocalPorts(configuration, self.network, self.local, self.connect, self.entrance)
+        self.metrics = Metrics()
+        counts = RelayCounts(self.network, self.metrics)
+        self.ports = LocalPorts(configuration, self.network, self.local, self.connect, self.entrance, counts)
         self.reachable = ReachableInstances("dc1", self.relayed, self.ports, cluster.clock)
         self.ports.startService()
         self.reachable.startService()
@@ -166,6 +170,15 @@ class LimitTests(ReachableTestCase):
 
 
 class ConnectionTests(ReachableTestCase):
+    def test_metrics(self):
+        """A connection and its bytes count for the instance's datacenter, and it is open until its end."""
+        caller, labels = self.call(self.read(many("a", 1))["a0"]), {"datacenter": "dc2", "kind": "mesh"}
+        gauge = self.metrics.level("dial_out.relay.open", **labels)
+        self.assertEqual((self.metrics.counter("dial_out.relay.tx_bytes", **labels).count, gauge.value), (5, 1))
+        caller.transport.loseConnection()
+        self.cluster.advance(1)
+        self.assertEqual(gauge.value, 0)
+
     def test_relayed(self):
         """A connection is passed to the servers with the name of its instance, and counts in the ports' own share."""
         caller = self.call(self.read(many("a", 2))["a1"])

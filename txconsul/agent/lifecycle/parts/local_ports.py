@@ -8,6 +8,7 @@ from twisted.internet.defer import Deferred, maybeDeferred
 
 from txconsul.agent.dial_out.local_ports import LocalPorts
 from txconsul.agent.dial_out.reachable import ReachableInstances
+from txconsul.agent.dial_out.relay_counts import RelayCounts
 from txconsul.agent.dial_out.relayed_datacenters import RelayedDatacenters
 from txconsul.agent.timed_calls import within
 from txconsul.api.methods.operator import status
@@ -29,7 +30,8 @@ _PROBE_SECONDS = 10.0
 def add_local_ports(basic: BasicParts, dial_out: DialOut) -> LocalPorts:
     """Add the local ports to an agent."""
     entrance = basic.metrics.entrances[LOCAL_PORTS]
-    ports = LocalPorts(basic.configuration, basic.network, basic.local, dial_out.connect, entrance)
+    counts = RelayCounts(basic.network, basic.metrics)
+    ports = LocalPorts(basic.configuration, basic.network, basic.local, dial_out.connect, entrance, counts)
     ports.setServiceParent(basic.parent)
     return ports
 
