@@ -114,18 +114,20 @@ class _Connection(SSL.Connection):
     attempt: _Attempt
 
 
-def _on_step(connection: _Connection, where: int, result: int) -> None:
+def _on_step(connection: SSL.Connection, where: int, result: int) -> None:
     """Note the result of a check, and abort it before it sends more than its hello. OpenSSL calls this."""
-    attempt, transport = connection.attempt, connection.get_app_data()
+    assert isinstance(connection, _Connection)
+    attempt = connection.attempt
+    transport = connection.get_app_data()
     if transport is None or transport.disconnecting:
         return
     state = connection.get_state_string()
     if where & SSL.SSL_CB_ALERT:
         attempt.problem = untrusted_reason(connection) or attempt.problem
-    elif state == _ASKED:
+    elif state == _ASKED and (certificate := connection.get_peer_certificate()) is not None:
         attempt.uris = []
         with suppress(ValueError, InvalidRequest):  # a certificate that only OpenSSL can read
-            attempt.uris = uris_of(connection.get_peer_certificate().to_cryptography())
+            attempt.uris = uris_of(certificate.to_cryptography())
     elif state in _NOT_ASKED:
         attempt.problem = "it asks for no certificate"
     else:
