@@ -51,6 +51,10 @@ DECIDING = (
     "client/mesh/admission.py",
     "client/mesh/rules.py",
     "client/web/guarded_app.py",
+    # Where the link of a datacenter that only dials out may lead.
+    "agent/dial_out/hello_relay.py",
+    "agent/dial_out/instances.py",
+    "agent/dial_out/mesh_check.py",
     # Who may report and read observed calls.
     "api/methods/mesh/calls.py",
     "features/calls/catalog.py",
