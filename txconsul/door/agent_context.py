@@ -54,7 +54,7 @@ class MemberPool(typing.Protocol):
 
 
 class RotationSurveying(typing.Protocol):
-    """The renewals after a change of the mesh's roots; C{txconsul.agent.ca_rotation.rotation_survey} implements it."""
+    """The renewals after a change of the mesh's roots; C{txconsul.agent.lockout.rotation_survey} implements it."""
 
     async def progress(self, token: str, authorizer: Authorizer) -> CARotationProgress:
         """At the leader: ask all agents, and return the answers so far. @param token: to ask the other servers."""

@@ -34,7 +34,7 @@ DECIDING = (
     "connect/ca/spiffe.py",
     "api/methods/mesh/ca.py",
     # The dropping of old roots, which locks out their certificates.
-    "agent/ca_rotation",
+    "agent/lockout",
     "agent/cache/leaves/leaf_certificates.py",
     "client/mesh/credentials.py",
     "client/mesh/dialing.py",

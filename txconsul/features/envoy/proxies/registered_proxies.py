@@ -19,9 +19,9 @@ from twisted.internet.defer import CancelledError, Deferred
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from txconsul.agent.ca_rotation.local_renewals import ConnectedEnvoy
 from txconsul.agent.local.catalog_diff import registration_token
 from txconsul.agent.local.local_state import LocalState
+from txconsul.agent.lockout.local_renewals import ConnectedEnvoy
 from txconsul.agent.tokens.agent_tokens import AgentTokens
 from txconsul.agent.tokens.proxy_tokens import ProxyTokens
 from txconsul.basics.steps import Steps

@@ -6,8 +6,8 @@ from unittest.mock import Mock
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.agent.ca_rotation.local_renewals import DELIVERY_SECONDS, PROBLEMS_MAX, LocalRenewals
-from txconsul.agent.ca_rotation.renewal_queries import ANSWER_SECONDS, RenewalAnswer, RenewalQueries
+from txconsul.agent.lockout.local_renewals import DELIVERY_SECONDS, PROBLEMS_MAX, LocalRenewals
+from txconsul.agent.lockout.renewal_queries import ANSWER_SECONDS, RenewalAnswer, RenewalQueries
 from txconsul.records.catalog.services import ConnectProxyConfig, NodeService
 from txconsul.records.health import HealthCheck
 

@@ -6,9 +6,9 @@ import typing
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import islice
 
-from txconsul.agent.ca_rotation.renewal_queries import RenewalAnswer
 from txconsul.agent.cache.leaves.leaf_certificates import LeafCertificates
 from txconsul.agent.local.local_state import LocalState
+from txconsul.agent.lockout.renewal_queries import RenewalAnswer
 from txconsul.agent.mesh.subscription_streams import SubscriptionStreams
 
 #: Seconds in which new roots or a new certificate get from the agent to the proxies that are connected.

@@ -8,9 +8,9 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.api.methods.acl.permitted import permitted
 from tests.api.methods.serving import Served
-from txconsul.agent.ca_rotation import rotation_survey
-from txconsul.agent.ca_rotation.renewal_queries import RenewalAnswer
-from txconsul.agent.ca_rotation.rotation_survey import RotationSurvey
+from txconsul.agent.lockout import rotation_survey
+from txconsul.agent.lockout.renewal_queries import RenewalAnswer
+from txconsul.agent.lockout.rotation_survey import RotationSurvey
 from txconsul.agent.pools.tags import BUILD
 from txconsul.records.catalog.nodes import RegisterRequest
 from txconsul.records.codec.json import from_json

@@ -8,9 +8,9 @@ from itertools import batched
 
 from twisted.internet.defer import Deferred, gatherResults
 
-from txconsul.agent.ca_rotation.local_renewals import LocalRenewals
-from txconsul.agent.ca_rotation.renewal_queries import RenewalAnswer, RenewalQueries
 from txconsul.agent.cache.leaves.trusted_keys import roots_digest
+from txconsul.agent.lockout.local_renewals import LocalRenewals
+from txconsul.agent.lockout.renewal_queries import RenewalAnswer, RenewalQueries
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.server.datacenter_members import servers_in
 from txconsul.api.methods.mesh import ca_rotation

@@ -1,1 +1,0 @@
-"""Tests of C{txconsul.agent.ca_rotation}."""
