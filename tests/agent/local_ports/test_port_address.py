@@ -27,6 +27,17 @@ class PortAddressTests(ConfigurationTestCase):
         found = self.address("0.0.0.0", "-bind=10.1.2.3", "-advertise=8.8.8.8")
         self.assertEqual(found, PortAddress("0.0.0.0", "10.1.2.3"))
 
+    def test_bothFamilies(self):
+        """With the API on all interfaces of IPv6, callers get the agent's address."""
+        self.assertEqual(self.address("::"), PortAddress("::", "10.1.2.3"))
+
+    def test_admitted(self):
+        """Restricted ports admit only the agent's own machine and its containers. Other ports admit all hosts."""
+        hosts, address = ["10.1.2.3", "127.0.0.1", "172.17.0.2", "10.1.2.4"], PortAddress("0.0.0.0", "10.1.2.3")
+        for is_restricted, admitted in ((True, hosts[:3]), (False, hosts)):
+            admits = address._replace(is_restricted=is_restricted).admits
+            self.assertEqual([host for host in hosts if admits(host, lambda: {"172.17.0.2"})], admitted)
+
     def test_otherFamily(self):
         """Callers get no IPv6 address for ports that listen with IPv4."""
         self.assertEqual(self.address("0.0.0.0", "-bind=2001:4860::8888"), PortAddress("127.0.0.1", "127.0.0.1"))

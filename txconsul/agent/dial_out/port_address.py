@@ -6,7 +6,7 @@ A local port asks for no token and leads into another network. So only hosts tha
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Container, Iterable
 from typing import NamedTuple
 
 from txconsul.configuration.agent_configuration import AgentConfiguration
@@ -29,6 +29,10 @@ class PortAddress(NamedTuple):
     interface: str
     host: str
     is_restricted: bool = False
+
+    def admits(self, caller: str, containers: Callable[[], Container[str]]) -> bool:
+        """Return whether a host may connect. @param containers: returns the agent's L{container_addresses}."""
+        return not self.is_restricted or caller == self.host or is_loopback(caller) or caller in containers()
 
 
 def port_address(configuration: AgentConfiguration, has_containers: bool) -> PortAddress:

@@ -44,8 +44,6 @@ REPORT_SECONDS = 660.0
 #: The most seconds for which L{ReachableInstances.is_relayed} blocks.
 _ASK_SECONDS = 300.0
 
-type InstancesResponse = ReadResponse[Sequence[CheckServiceNode]]
-
 
 class ReachableInstances(Service):
     """Gives instances the addresses at which this agent's callers reach them."""
@@ -76,8 +74,8 @@ class ReachableInstances(Service):
     # ---- for callers ----
 
     async def read(
-        self, request: ServiceSpecificRequest, send: Callable[[int], Deferred[InstancesResponse]], index: int
-    ) -> InstancesResponse:
+        self, request: ServiceSpecificRequest, send: Callable[[int], Deferred[ReadResponse]], index: int
+    ) -> ReadResponse[Sequence[CheckServiceNode]]:
         """
         Run a blocking query for the instances of a service. It also returns when their addresses may have changed.
 
@@ -88,7 +86,8 @@ class ReachableInstances(Service):
             return await send(index)
         self._relayed.ask()
         response = await self._unless_changed(send(index)) if index else None
-        response = response or await send(0)
+        if response is None:
+            response = await send(0)
         if not await self._relayed.is_relayed(datacenter):
             return response
         return response.with_value(await self._with_ports(datacenter, request.service_name, response.value or ()))
@@ -116,7 +115,7 @@ class ReachableInstances(Service):
 
     # ---- changes ----
 
-    async def _unless_changed[T](self, query: Deferred[T]) -> T | None:
+    async def _unless_changed(self, query: Deferred[Any]) -> ReadResponse | None:
         """Return the result of a query; None if the addresses may have changed first."""
         self._blocked[query] = None
         try:

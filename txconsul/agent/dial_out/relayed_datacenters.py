@@ -7,10 +7,10 @@ datacenter stays relayed until it has responded as an open one, since servers fo
 
 from __future__ import annotations
 
+import typing
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from math import inf
-from typing import Protocol
 
 import msgspec
 from twisted.application.service import Service
@@ -44,7 +44,7 @@ _log = Logger("txconsul.agent")
 type Names = frozenset[str]
 
 
-class Announcements(Protocol):
+class Announcements(typing.Protocol):
     """What the servers say now; see L{txconsul.agent.dial_out.connections.DialOut}."""
 
     on_change: EventSource[[], object]
