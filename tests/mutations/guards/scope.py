@@ -55,6 +55,10 @@ DECIDING = (
     "agent/dial_out/hello_relay.py",
     "agent/dial_out/instances.py",
     "agent/dial_out/mesh_check.py",
+    # Who may connect to local ports, and which addresses callers get.
+    "agent/dial_out/port_address.py",
+    "agent/dial_out/reachable.py",
+    "agent/dial_out/relayed_datacenters.py",
     # Who may report and read observed calls.
     "api/methods/mesh/calls.py",
     "features/calls/catalog.py",
