@@ -156,6 +156,14 @@ class OtherTargetTests(TargetsTestCase):
             self.assertIn(why, self.call(target), target)
         self.assertEqual(mock.received() + socket.received(), [])
 
+    def test_oddAddresses(self):
+        """An address that is neither an IP address nor a host name gets a refusal, as does an empty one."""
+        service = {"Service": "db", "Port": 22, **NATIVE}
+        self.do("dc2", "PUT", "catalog/register", {"Node": "empty", "SkipNodeUpdate": True, "Service": service})
+        self.assertIn("has no TCP port", self.call(Target("dc2", "empty", "db")))
+        for address in ("a b", "x" * 300, "a:port=22", "fe80::1%eth0", "\x00", "ä..b"):
+            self.assertIn("does not respond", self.call(self.register(22, Address=address, **NATIVE)), address)
+
     def test_otherPrograms(self):
         """Another program whose address is registered as an instance of any kind gets only the check's hello."""
         self.do("dc1", "PUT", "config", {"Kind": "terminating-gateway", "Name": "out", "Services": [{"Name": "db"}]})

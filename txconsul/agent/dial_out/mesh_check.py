@@ -118,9 +118,6 @@ def _on_step(connection: SSL.Connection, where: int, result: int) -> None:
     """Note the result of a check, and abort it before it sends more than its hello. OpenSSL calls this."""
     assert isinstance(connection, _Connection)
     attempt = connection.attempt
-    transport = connection.get_app_data()
-    if transport is None or transport.disconnecting:
-        return
     state = connection.get_state_string()
     if where & SSL.SSL_CB_ALERT:
         attempt.problem = untrusted_reason(connection) or attempt.problem
@@ -132,4 +129,4 @@ def _on_step(connection: SSL.Connection, where: int, result: int) -> None:
         attempt.problem = "it asks for no certificate"
     else:
         return
-    transport.abortConnection()
+    connection.get_app_data().abortConnection()
