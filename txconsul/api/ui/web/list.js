@@ -2,6 +2,7 @@
 import { html, useEffect, useRef, useState } from "./vendor/preact-htm.js";
 import { matchCount } from "./parts.js";
 import { place, setQuery, useRoute } from "./router.js";
+import { Select } from "./select.js";
 
 const STEP = 100; // rows that are added whenever the end of the list comes into view
 
@@ -18,10 +19,10 @@ function withChosen(options, chosen) {
 export function Choice({ name, label, options, chosen, choose = (value) => setQuery({ [name]: value }) }) {
   const [[usual]] = options;
   return html`<label><span>${label}</span>
-    <select value=${chosen || usual} class=${chosen ? "chosen" : ""}
-      onChange=${({ target }) => choose(target.value === usual ? "" : target.value)}>
+    <${Select} isField value=${chosen || usual} class=${chosen ? "chosen" : ""}
+      onChoose=${(value) => choose(value === usual ? "" : value)}>
       ${withChosen(options, chosen).map(([value, text]) => html`<option key=${value} value=${value}>${text}</option>`)}
-    </select></label>`;
+    <//></label>`;
 }
 
 // The properties to which ?searchproperty limits the search; none if it is not limited.

@@ -10,21 +10,25 @@ await loadStyles("palette");
 
 const PAUSE_MS = 300;
 
-// {items, texts}, {error}, {} while it is read, or null if it is not needed. earlier: the lists of the kinds before it.
+// {items, texts} or {error}; null if it is not needed. While it is read, it has isPending, and what the former search
+// has found. earlier: the lists of the kinds before it.
 function useList(kind, dc, search, earlier) {
   const paths = kind.paths?.(dc, search, earlier) || [];
+  const key = paths.join(" ");
   const [list, setList] = useState({});
+  const pending = useMemo(() => ({ ...list, isPending: true }), [list]);
   useEffect(() => {
     let current = true;
-    const read = () => paths.length && readFirstAllowed(kind, paths).then((found) => current && setList(found));
+    const read = () => key && readFirstAllowed(kind, paths).then((found) => current && setList({ ...found, key }));
     const timer = setTimeout(read, kind.isCostly ? PAUSE_MS : 0);
     return () => {
       clearTimeout(timer);
       current = false;
     };
-  }, [paths.join(" ")]);
+  }, [key]);
   if (kind.items) return indexed(kind, kind.items(dc));
-  return paths.length ? list : null;
+  if (!key) return null;
+  return list.key === key ? list : pending;
 }
 
 function groupOf(kind, list, dc, search) {
@@ -34,15 +38,21 @@ function groupOf(kind, list, dc, search) {
     const name = `Show all ${count.toLocaleString("en")} ${kind.title.toLowerCase()}`;
     options.push({ name, isMore: true, to: `${kind.all(dc)}?filter=${encodeURIComponent(search)}` });
   }
-  return { title: kind.title, options, count, score: Math.floor(best[0]?.score) };
+  return { kind, options, count, score: Math.floor(best[0]?.score) };
 }
 
 // The kind with the best match comes first. Without a search, there are the pages.
 function groupsOf(lists, dc, search) {
-  if (!search) return [{ title: KINDS[0].title, options: lists[0].items, count: lists[0].items.length }];
+  if (!search) return [{ kind: KINDS[0], options: lists[0].items, count: lists[0].items.length, score: 0 }];
   return KINDS.flatMap((kind, i) => (lists[i]?.items ? [groupOf(kind, lists[i], dc, search)] : []))
     .filter((group) => group.count)
     .sort((a, b) => a.score - b.score);
+}
+
+// Whether no pending list can change the first option. Only an earlier kind can come before a whole name.
+function isFirstFinal(lists, [first]) {
+  const rivals = first.score === 0 ? lists.slice(0, KINDS.indexOf(first.kind) + 1) : lists;
+  return !rivals.some((list) => list?.isPending);
 }
 
 // How many were found, and what has not been searched.
@@ -51,8 +61,8 @@ function summaryOf(lists, groups, search) {
   const count = groups.reduce((sum, group) => sum + group.count, 0);
   const gaps = KINDS.map(({ title, unsearched }, i) => {
     if (!lists[i]) return unsearched;
-    if (lists[i].error) return `${title} cannot be searched: ${lists[i].error.message.replace(/\.$/, "")}.`;
-    return lists[i].items ? "" : `${title} are being read.`;
+    if (lists[i].isPending) return `${title} are being read.`;
+    return lists[i].error && `${title} cannot be searched: ${lists[i].error.message.replace(/\.$/, "")}.`;
   });
   return [`${plural(count, "result")}.`, ...gaps].filter(Boolean).join(" ");
 }
@@ -74,7 +84,7 @@ export function Palette({ dc, typed, onClose }) {
   const dialog = useRef();
   const [text, setText] = useState(typed.text);
   const [chosen, setChosen] = useState(null); // by its address, since results that arrive later move it
-  const [isEntered, setEntered] = useState(typed.isEntered); // before there was a result
+  const [isEntered, setEntered] = useState(typed.isEntered); // it then opens the first option, once that is final
   const search = text.trim();
   const lists = [];
   for (const kind of KINDS) lists.push(useList(kind, dc, search, lists));
@@ -95,17 +105,17 @@ export function Palette({ dc, typed, onClose }) {
     onClose(); // the event comes a frame later, when the palette may have been opened again
     go(option.to);
   };
-  const isComplete = lists.every((list) => !list || list.items || list.error);
-  useEffect(() => {
-    if (isEntered && isComplete && active) choose(active);
-  }, [isEntered, isComplete, active?.to]);
+  const entered = isEntered && active && isFirstFinal(lists, groups) && options[0];
+  useLayoutEffect(() => {
+    if (entered) choose(entered);
+  }, [entered?.to]);
   const onKeyDown = (event) => {
     const step = { ArrowDown: 1, ArrowUp: -1 }[event.key];
     if (event.isComposing || (!step && event.key !== "Enter")) return;
     event.preventDefault();
-    if (!active) setEntered(!step);
-    else if (step) setChosen(options.at((options.indexOf(active) + step) % options.length).to);
-    else choose(active);
+    if (!step && active?.to === chosen) return choose(active);
+    setEntered(!step);
+    if (step && active) setChosen(options.at((options.indexOf(active) + step) % options.length).to);
   };
   const onInput = (event) => {
     setText(event.target.value);
@@ -114,8 +124,8 @@ export function Palette({ dc, typed, onClose }) {
   };
   const row = (option) => html`<${Option} key=${option.to} id=${idOf(option)} option=${option} search=${search}
     isActive=${option === active} onPoint=${() => setChosen(option.to)} onChoose=${() => choose(option)} />`;
-  const section = (group) => html`<div role="group" aria-label=${group.title} key=${group.title}>
-    <div class="title" aria-hidden="true">${group.title}</div>${group.options.map(row)}</div>`;
+  const section = ({ kind: { title }, options }) => html`<div role="group" aria-label=${title} key=${title}>
+    <div class="title" aria-hidden="true">${title}</div>${options.map(row)}</div>`;
 
   return html`<dialog ref=${dialog} class="palette" aria-label="Search" onClose=${(event) => event.target.isConnected && onClose()}
     onClick=${(event) => event.target === dialog.current && dialog.current.close()}>

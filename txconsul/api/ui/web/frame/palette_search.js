@@ -29,14 +29,22 @@ function keyPaths(dc, search) {
 
 const servicePaths = (dc) => [url`/v1/internal/ui/services?dc=${dc}`];
 
+const escaped = (word) => word.replace(/[!-/:-@[-^`{-~]/g, (sign) => `\\x${sign.charCodeAt(0).toString(16)}`);
+const matching = (field, pattern) => `${field} matches \`(?i)${pattern}\``;
+
 // All instances would be too many to read, so the servers select them. Most IDs repeat the name of their service, so a
-// part of such a name finds only an ID that equals it, and the whole name finds only the service.
+// part of such a name finds only an ID that equals it, and the whole name alone finds only the service.
+// Further words may be in the ID or in the name of the node.
 function instancePaths(dc, search, [, services]) {
-  const [word] = search.toLowerCase().split(/\s+/);
-  if (search.length < LETTERS_MIN || !services.texts || services.texts.includes(word)) return [];
-  const text = word.replace(/[!-/:-@[-^`{-~]/g, (sign) => `\\x${sign.charCodeAt(0).toString(16)}`);
-  const pattern = services.texts.some((name) => name.includes(word)) ? `^${text}$` : text;
-  return [url`/v1/internal/ui/nodes?dc=${dc}&filter=${`Services.ID matches \`(?i)${pattern}\``}`];
+  const [word, ...more] = search.toLowerCase().split(/\s+/);
+  const isService = services.texts?.includes(word);
+  if (word.length < LETTERS_MIN || !services.texts || (isService && !more.length)) return [];
+  const isPartOfService = !isService && services.texts.some((name) => name.includes(word));
+  const conditions = [
+    matching("Services.ID", isPartOfService ? `^${escaped(word)}$` : escaped(word)),
+    ...more.map(escaped).map((other) => `(${matching("Services.ID", other)} or ${matching("Node", other)})`),
+  ];
+  return [url`/v1/internal/ui/nodes?dc=${dc}&filter=${conditions.join(" and ")}`];
 }
 
 // paths: of the API; the first that may be read counts. textOf: what is searched. describe: {name, note, icon, to}.
@@ -69,7 +77,7 @@ export const KINDS = [
     paths: instancePaths,
     isCostly: true,
     itemsOf: (nodes) => nodes.flatMap((node) => (node.Services || []).map((service) => ({ node, service }))),
-    textOf: ({ service }) => service.ID,
+    textOf: ({ node, service }) => `${service.ID}\n${node.Node}`,
     describe: (dc, { node, service }) => ({
       name: service.ID,
       note: `on ${node.Node}`,
@@ -126,11 +134,14 @@ export async function readFirstAllowed(kind, paths) {
 }
 
 // Lower is better: the whole name, its beginning, the beginning of a part, anywhere. Then shorter ones.
-function scoreOf(text, word) {
+// The name is the first line of a text. "web 2" is the whole name web-2.
+function scoreOf(text, words) {
+  const [word] = words;
+  const [name] = text.split("\n", 1);
+  if (words.length > 1 && name.replace(/[-_./]/g, " ") === words.join(" ")) return 0;
   const at = text.indexOf(word);
-  const isWhole = at === 0 && (text.length === word.length || text[word.length] === "\n");
-  const place = isWhole ? 0 : at === 0 ? 1 : "/-_. \n".includes(text[at - 1]) ? 2 : 3;
-  return place + 1 - 1 / text.length;
+  const place = name === word ? 0 : at === 0 ? 1 : "/-_. \n".includes(text[at - 1]) ? 2 : 3;
+  return place + 1 - 1 / name.length;
 }
 
 // The best items that contain each word, in one pass: {best: [{item, score}], count}.
@@ -140,7 +151,7 @@ export function bestOf({ items, texts }, words) {
   texts.forEach((text, position) => {
     if (!words.every((word) => text.includes(word))) return;
     count++;
-    const score = scoreOf(text, words[0]);
+    const score = scoreOf(text, words);
     if (best.length === SHOWN_MAX && score >= best[SHOWN_MAX - 1].score) return;
     best.push({ item: items[position], score });
     best.sort((a, b) => a.score - b.score).splice(SHOWN_MAX);

@@ -16,6 +16,7 @@ import { Account } from "./login.js";
 import { PaletteButton } from "./palette_button.js";
 import { plural } from "../parts.js";
 import { address, go, keyAddress, useRoute } from "../router.js";
+import { Select } from "../select.js";
 
 // [section, path, text]; a path is that of Consul's UI, where it has the page. The icon has the name of the path.
 export const MENU = [
@@ -42,9 +43,9 @@ const SLOWLY = { every: 15, inSidebar: true }; // the overview shares these requ
 function Datacenters({ dc, at }) {
   const names = useLive("/v1/catalog/datacenters", { inSidebar: true }).data || [];
   const all = names.includes(dc) ? names : [...names, dc];
-  return html`<select aria-label="Datacenter" value=${dc}
-    onChange=${(event) => go(address(event.target.value, ...at.split("/")))}>
-    ${all.map((name) => html`<option value=${name}>${name}</option>`)}</select>`;
+  return html`<${Select} aria-label="Datacenter" value=${dc}
+    onChoose=${(name) => go(address(name, ...at.split("/")))}>
+    ${all.map((name) => html`<option value=${name}>${name}</option>`)}<//>`;
 }
 
 // The marks, by the paths of MENU.

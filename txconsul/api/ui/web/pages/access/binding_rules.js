@@ -3,6 +3,7 @@ import { html } from "../../vendor/preact-htm.js";
 import { url } from "../../data/api.js";
 import { Heading } from "../../parts.js";
 import { address, useRoute } from "../../router.js";
+import { Select } from "../../select.js";
 import { Managed } from "../../sets/managed.js";
 import { HistoryLink } from "../history/links.js";
 import { Delete, Form, TextField, useEditor } from "./editor.js";
@@ -45,8 +46,8 @@ function RuleForm({ dc, live }) {
     <${TextField} editor=${editor} field="Description" autofocus=${!editor.id} />
     <${TextField} editor=${editor} field="Selector" hint=${'such as value.team == "shop"'} placeholder="Every login" />
     <div class="pair"><label class="field">Gives
-      <select value=${fields.BindType} onChange=${(event) => set({ BindType: event.target.value, BindVars: null })}>
-        ${Object.entries(TYPES).map(([type, text]) => html`<option value=${type}>${text}</option>`)}</select></label>
+      <${Select} isField value=${fields.BindType} onChoose=${(BindType) => set({ BindType, BindVars: null })}>
+        ${Object.entries(TYPES).map(([type, text]) => html`<option value=${type}>${text}</option>`)}<//></label>
       <${TextField} editor=${editor} field="BindName" label="Name" required
         hint=${isTemplate ? "such as builtin/service" : "may have variables, such as ${value.name}"} /></div>
     ${

@@ -3,6 +3,7 @@ import { html } from "../../vendor/preact-htm.js";
 import { url } from "../../data/api.js";
 import { useLive } from "../../data/live.js";
 import { address } from "../../router.js";
+import { Select } from "../../select.js";
 import { NamesInput } from "./editor.js";
 import { grantsOf } from "./fields.js";
 import { sortedByName } from "./lists.js";
@@ -28,19 +29,18 @@ export function Links({ editor: { dc, fields, set }, field }) {
   const { data, error } = useLive(url`/v1/acl/${kind}?dc=${dc}`);
   const links = fields[field] || [];
   const others = sortedByName(data || []).filter((other) => !links.some(({ ID }) => ID === other.ID));
-  const add = (event) => {
-    const { ID, Name } = others.find(({ ID }) => ID === event.target.value);
-    event.target.value = "";
-    set({ [field]: [...links, { ID, Name }] });
+  const add = (id) => {
+    const added = others.filter(({ ID }) => ID === id).map(({ ID, Name }) => ({ ID, Name }));
+    set({ [field]: [...links, ...added] });
   };
   const chosen = (link) => html`<span class="link" key=${link.ID}>
     <a href=${address(dc, "acls", kind, link.ID)}>${link.Name}</a>
     <button type="button" aria-label=${`Remove ${link.Name}`}
       onClick=${() => set({ [field]: links.filter(({ ID }) => ID !== link.ID) })}>×</button></span>`;
   return html`<div class="field">${field}<div class="links">${links.map(chosen)}
-    <select aria-label=${`Add to ${field}`} value="" onChange=${add}>
+    <${Select} aria-label=${`Add to ${field}`} value="" onChoose=${add}>
       <option value="">${error ? `The ${kind} cannot be read` : "Add…"}</option>
-      ${others.map(({ ID, Name }) => html`<option value=${ID}>${Name}</option>`)}</select></div></div>`;
+      ${others.map(({ ID, Name }) => html`<option value=${ID}>${Name}</option>`)}<//></div></div>`;
 }
 
 // A list with a row of inputs for each entry. noun: one entry. blank: a new one. inputs: (entry, change) => markup.
@@ -79,11 +79,11 @@ export const useTemplates = () => useLive("/v1/acl/templated-policies").data || 
 
 function TemplateInputs({ policy, change, templates }) {
   const { TemplateName: chosen, TemplateVariables: variables } = policy;
-  const choose = ({ target: { value } }) =>
+  const choose = (value) =>
     change({ TemplateName: value, TemplateID: "", TemplateVariables: templates[value]?.Schema ? variables : null });
-  return html`<select aria-label="Template" title=${templates[chosen]?.Description} value=${chosen} onChange=${choose}>
+  return html`<${Select} isField aria-label="Template" title=${templates[chosen]?.Description} value=${chosen} onChoose=${choose}>
       ${[...new Set([...Object.keys(templates), chosen])].sort().map((name) => html`<option value=${name}>${name}</option>`)}
-    </select>
+    <//>
     ${
       (templates[chosen]?.Schema || variables?.name) &&
       html`<${Input} label="Name in the template" value=${variables?.name} required

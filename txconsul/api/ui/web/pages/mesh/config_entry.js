@@ -15,6 +15,7 @@ import { rehearseEntry } from "./rehearsal.js";
 import { Empty, Heading, Loaded } from "../../parts.js";
 import { Missing, useAnyWrite, usePermissions } from "../../data/permission_checks.js";
 import { address, go, setQuery, useRoute } from "../../router.js";
+import { Select } from "../../select.js";
 import { Managed, warningForSet } from "../../sets/managed.js";
 import { entryWithMarkOf } from "../../sets/marks.js";
 import { HistoryLink } from "../history/links.js";
@@ -222,8 +223,8 @@ function New({ dc, trail }) {
   const kind = kinds.includes(query.kind) ? query.kind : kinds[0];
   return html`<${Heading} title="New config entry" trail=${trail} />
     <div class="entry-template"><label class="field">Template
-      <select value=${kind} onChange=${(event) => setQuery({ kind: event.target.value })}>
-        ${kinds.map((name) => html`<option value=${name}>${name}</option>`)}</select></label>
+      <${Select} isField value=${kind} onChoose=${(chosen) => setQuery({ kind: chosen })}>
+        ${kinds.map((name) => html`<option value=${name}>${name}</option>`)}<//></label>
       <p class="soft">${KINDS.get(kind).about}</p></div>
     <${Form} key=${kind} dc=${dc} kind=${kind} stored=${null} />`;
 }

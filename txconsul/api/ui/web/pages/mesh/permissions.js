@@ -1,5 +1,6 @@
 // The permissions of an intention that looks at HTTP requests. The first that fits a request decides.
 import { html, useState } from "../../vendor/preact-htm.js";
+import { Select } from "../../select.js";
 import { COMPARISONS, Conditions, PATHS, comparisonOf } from "./conditions.js";
 
 const without = (object, names) => Object.fromEntries(Object.entries(object).filter(([name]) => !names.includes(name)));
@@ -39,8 +40,8 @@ function Header({ header, onChange, onRemove }) {
   return html`<div class="permission-fields">
     <input aria-label="Header name" placeholder="Header" required value=${header.Name}
       onInput=${valueOf((Name) => onChange({ ...header, Name }))} />
-    <select aria-label="Header condition" value=${header.Invert ? `${field} not` : field}
-      onChange=${valueOf(compare)}>${options}</select>
+    <${Select} isField aria-label="Header condition" value=${header.Invert ? `${field} not` : field}
+      onChoose=${compare}>${options}<//>
     ${field !== "Present" && text}${hasCase(field) && anyCase}
     <button type="button" class="quiet" aria-label="Remove this header" onClick=${onRemove}>×</button></div>`;
 }
@@ -66,8 +67,8 @@ function Permission({ permission, number, onChange, onRemove, onMoveUp }) {
         <option value="allow">Allow</option><option value="deny">Deny</option></select>
       <${Conditions} http=${http} jwt=${permission.JWT} /></div>
     <div class="permission-fields">
-      <select aria-label="Path" value=${kind} onChange=${valueOf(setKind)}><option value="">Any path</option>
-        ${PATHS.map(([field, words]) => html`<option value=${field}>Path ${words}</option>`)}</select>
+      <${Select} isField aria-label="Path" value=${kind} onChoose=${setKind}><option value="">Any path</option>
+        ${PATHS.map(([field, words]) => html`<option value=${field}>Path ${words}</option>`)}<//>
       ${kind && path}
       <${Methods} methods=${http.Methods || []} onChange=${(Methods) => set({ Methods })} /></div>
     ${headers.map(
