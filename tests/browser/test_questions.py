@@ -130,8 +130,12 @@ class ManagedTests(QuestionTestCase):
         self.assertIn("must be able to read txconsul/sets/", self.question("kv/shop/colour/edit", "Delete"))
 
     def test_ownRecord(self):
-        """The dialog names the set if the token may read its record, although it may not list the records."""
+        """A token that may not list the records gets a warning, or the set's name if it may read that record."""
         self.show(self.new_cluster(server={"acl": {"enable_key_list_policy": True}}, client=VIEWER))
+        self.become_team()
+        self.open("dc1/kv/shop/colour/edit")
+        self.fill("Value", "red")
+        self.assertIn("Files may manage it", self.asks("Save…"))
         self.become_team(f'key_prefix "{RECORDS}shop/" {{ policy = "read" }}')
         self.open("dc1/kv/shop/colour/edit")
         self.sees(MANAGED)

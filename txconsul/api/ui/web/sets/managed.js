@@ -27,19 +27,19 @@ const hasAnyOf =
 
 const namesOf = (records) => records.map(({ set }) => set);
 
-// These functions resolve to {sets, isPartial}: the names, and whether there are records that the token may not read.
+// These functions resolve to {sets, lacks}: the names, and the access to further records; see readRecords.
 async function setsOfKeys(dc, keys) {
-  const { records, isPartial } = await readKeyRecords(dc, keys[0]);
-  return { sets: namesOf(records.filter(hasAnyOf(keys))), isPartial };
+  const { records, lacks } = await readKeyRecords(dc, keys[0]);
+  return { sets: namesOf(records.filter(hasAnyOf(keys))), lacks };
 }
 
 async function setsOfFolder(dc, folder) {
-  const { records: all, isPartial } = await readKeyRecords(dc, folder);
+  const { records: all, lacks } = await readKeyRecords(dc, folder);
   const records = all.filter(({ digests }) => digests.size);
   const around = records.filter(({ keyPrefix }) => folder.startsWith(keyPrefix) && folder !== keyPrefix);
   const keys = around.length ? await readEvenIfStale(url`/v1/kv/${folder}?dc=${dc}&keys`) : [];
   const within = records.filter(({ keyPrefix }) => keyPrefix.startsWith(folder));
-  return { sets: namesOf([...within, ...around.filter(hasAnyOf(keys))]), isPartial };
+  return { sets: namesOf([...within, ...around.filter(hasAnyOf(keys))]), lacks };
 }
 
 async function setsOf(dc, kind, object) {
@@ -63,9 +63,9 @@ const findSets = (dc, kind, object) => setsOf(dc, kind, object).catch(() => NONE
 
 const inWords = (sets) => `the ${sets.length > 1 ? "sets" : "set"} ${sets.join(", ")}`;
 
-function warningOf(kind, { sets, isPartial }) {
+function warningOf(kind, { sets, lacks }) {
   if (!sets.length)
-    return isPartial ? `Files may manage it. To see that, your token must be able to read ${RECORDS}.` : "";
+    return lacks ? `Files may manage it. To see that, your token must be able to ${lacks} ${RECORDS}.` : "";
   return kind === "folder"
     ? `Keys in it are managed by ${inWords(sets)}. The next run of txconsul apply will stop until the files agree.`
     : `Managed by ${inWords(sets)}. The next run of txconsul apply will stop until the file agrees.`;

@@ -41,10 +41,10 @@ async function decode({ Key, Value }) {
   return { set: Key.split("/")[2], keyPrefix: String(KeyPrefix), digests };
 }
 
-// {entries, isPartial}: the keys at a path, and whether there are more that the token may not read.
+// {entries, lacks}: the keys at a path, and the access that the token lacks for further ones, if any.
 async function readEntries(path) {
   const response = await send(`${path}&stale`).catch((error) => (error.status === 404 ? error : Promise.reject(error)));
-  return { entries: response.ok ? await response.json() : [], isPartial: isFiltered(response.headers) };
+  return { entries: response.ok ? await response.json() : [], lacks: isFiltered(response.headers) && "read" };
 }
 
 // Where a token may not list all records, it may still read those of some sets.
@@ -54,15 +54,16 @@ async function readAllOrSome(dc, folder, likelySets) {
   } catch (error) {
     if (error.status !== 403) throw error;
     const reads = likelySets.map((set) => readEntries(url`/v1/kv/${`${RECORDS}${set}/${folder}`}?dc=${dc}`));
-    return { entries: (await Promise.allSettled(reads)).flatMap(({ value }) => value?.entries || []) };
+    const entries = (await Promise.allSettled(reads)).flatMap(({ value }) => value?.entries || []);
+    return { entries, lacks: "list" };
   }
 }
 
-// {records, isPartial}: the records of one folder of all sets, as {set, keyPrefix, digests}, and whether the token is
-// known to miss some. Those that are damaged are left out.
+// {records, lacks}: the records of one folder of all sets, as {set, keyPrefix, digests}, and "read" or "list" if the
+// token may miss some for lack of that access. Those that are damaged are left out.
 export async function readRecords(dc, folder, likelySets = []) {
-  const { entries, isPartial } = await readAllOrSome(dc, folder, likelySets);
+  const { entries, lacks } = await readAllOrSome(dc, folder, likelySets);
   const wanted = entries.filter(({ Key }) => Key.split("/").slice(3).join("/") === folder);
   const records = (await Promise.allSettled(wanted.map(decode))).map((result) => result.value).filter(Boolean);
-  return { records, isPartial };
+  return { records, lacks };
 }
