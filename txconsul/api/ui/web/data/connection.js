@@ -10,6 +10,7 @@ const PROBE_SECONDS = 3;
 const SLOW_AGENT_MS = 1000;
 const CONFIRM_MS = 1000; // an outage ends after two good probes, this far apart
 const RECENT_MS = 15000; // a good probe that is older does not tell when an outage began
+const STEP_DOWN_MS = 5000; // a leader may go on for this long after it has lost its majority
 
 // The causes with which not even a stale read is possible.
 export const OUT_OF_REACH = ["agent", "servers", "datacenter"];
@@ -90,8 +91,9 @@ async function findCause(dc) {
   return { cause: "leader", title: `The leader of ${dc} does not respond`, detail: "" };
 }
 
-// The beginning stays the same while the cause changes.
+// The beginning stays the same while the cause changes, unless the servers have had a leader since.
 function beginningOf(found, ongoing, started) {
+  if (found.began - ongoing?.since > STEP_DOWN_MS) return { since: found.began, sinceIsKnown: true };
   if (ongoing?.sinceIsKnown) return ongoing;
   if (!ongoing && started - last.goodProbe < RECENT_MS) return { since: last.goodProbe, sinceIsKnown: true };
   const noticed = ongoing?.since ?? started;
@@ -103,13 +105,13 @@ function report(found, dc, started) {
   const ongoing = started - lastReport < RECENT_MS ? outage.value : null;
   lastReport = Date.now();
   if (!found) {
-    if (++goodInARow < 2 && ongoing) return;
     last.goodProbe = Date.now();
-    outage.set(null);
+    if (++goodInARow >= 2 || !ongoing) outage.set(null);
     return;
   }
+  // After a good probe it is another outage, although the banner has stayed.
+  const { since, sinceIsKnown = false } = beginningOf(found, goodInARow ? null : ongoing, started);
   goodInARow = 0;
-  const { since, sinceIsKnown = false } = beginningOf(found, ongoing, started);
   const next = { cause: found.cause, dc, title: found.title, detail: found.detail, since, sinceIsKnown };
   if (JSON.stringify(next) !== JSON.stringify(outage.value)) outage.set(next);
 }

@@ -1,8 +1,8 @@
 // One node: checks, services, lock sessions, round-trip times, metadata.
-import { html } from "../../vendor/preact-htm.js";
+import { html, useMemo } from "../../vendor/preact-htm.js";
 import { url } from "../../data/api.js";
 import { ServiceHealth, Since, Status } from "../../health.js";
-import { agentState, ownChecks, proportions, statusOfNode, useInstancesOfNode } from "../../instances.js";
+import { agentState, ownChecks, proportions, useInstancesOfNode } from "../../instances.js";
 import { useUnseen } from "../../data/diagnosis.js";
 import { useLive } from "../../data/live.js";
 import { useGoneAgents, useVersions } from "../../data/members.js";
@@ -13,6 +13,7 @@ import { AgentChanges, useAgentChanges } from "./agent_changes.js";
 import { Actions, Commands, actionsOfNode } from "./catalog_actions.js";
 import { InstanceList, causesOf, useCheckTimes } from "./catalog_rows.js";
 import { Checks, Notices } from "./checks.js";
+import { nodeByGossip, statusOfNode } from "./node_status.js";
 import { RoundTrips } from "./round_trips.js";
 import { Sessions } from "./sessions.js";
 
@@ -46,21 +47,19 @@ const TABS = [
   ["metadata", "Metadata", Metadata],
 ];
 
-function agentOf(node, stale, unseen, isGone) {
-  if (isGone(node)) return AGENTS.failed;
-  if (unseen.has(node.Node)) return "not seen since a start or a restore";
+function agentOf(node, stale, unseen) {
   const state = agentState(ownChecks(node));
+  if (state !== "failed" && unseen.has(node.Node)) return "not seen since a start or a restore";
   return stale && state === "alive" ? "was alive" : AGENTS[state];
 }
 
 function Summary({ dc, peer, node, result: { stale }, instances: { data: instances = [] }, timeOf }) {
   const versionOf = useVersions(dc);
   const unseen = useUnseen();
-  const isGone = useGoneAgents(dc, stale);
-  const agent = agentOf(node, stale, unseen, isGone);
+  const agent = agentOf(node, stale, unseen);
   const since = timeOf(causesOf(ownChecks(node))[0]);
   const facts = [
-    ["Status", html`<${Status} status=${statusOfNode(node, unseen, isGone)} /> <${Since} of=${since} />`],
+    ["Status", html`<${Status} status=${statusOfNode(node, unseen)} /> <${Since} of=${since} />`],
     ["Instances", instances.length ? html`<${ServiceHealth} service=${proportions(instances)} />` : ""],
     ["Address", node.Address],
     peer ? ["Imported from", html`<a href=${address(dc, "peers", peer)}>${peer}</a>`] : ["Agent", agent],
@@ -80,8 +79,14 @@ function Details({ dc, peer, result, instances, tab }) {
     <${Content} ...${page} />`;
 }
 
-export function Node({ dc, peer, name, tab }) {
+function useNode(dc, peer, name) {
   const result = useLive(url`/v1/internal/ui/node/${name}?dc=${dc}` + (peer ? url`&peer=${peer}` : ""));
+  const isGone = useGoneAgents(dc, result.stale);
+  return useMemo(() => ({ ...result, data: result.data && nodeByGossip(result.data, isGone) }), [result, isGone]);
+}
+
+export function Node({ dc, peer, name, tab }) {
+  const result = useNode(dc, peer, name);
   const own = !peer && result.data;
   const instances = useInstancesOfNode(own ? dc : null, result.data || NO_NODE);
   const changes = useAgentChanges(dc, own?.Node, own?.Services || [], own?.Checks || []);

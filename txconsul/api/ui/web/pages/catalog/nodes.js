@@ -3,7 +3,7 @@ import { html, useMemo } from "../../vendor/preact-htm.js";
 import { url } from "../../data/api.js";
 import { ROWS_MAX, Status, attention, isFailing, rank, statusOfCheck, useFailing, worst } from "../../health.js";
 import { ImportsNote, OfPeer, useImports } from "../../imports.js";
-import { agentState, instancesOfNode, isProxy, maintenanceOf, ownChecks, statusOfNode } from "../../instances.js";
+import { agentState, instancesOfNode, isProxy, maintenanceOf, ownChecks } from "../../instances.js";
 import { byText } from "../../list.js";
 import { useUnseen } from "../../data/diagnosis.js";
 import { useLive } from "../../data/live.js";
@@ -21,6 +21,7 @@ import {
   valueChoices,
 } from "./catalog_rows.js";
 import { useFlapping } from "./check_changes.js";
+import { nodeByGossip, statusOfNode } from "./node_status.js";
 
 const minorVersions = (node) => node.version.match(/^\D*\d+\.\d+/) || [];
 // A bookmark of Consul's UI has only the numbers.
@@ -63,8 +64,8 @@ function failingOfServices(node) {
 }
 
 // status: that of the node itself. causes: its own, or else those of its services; ofServices: the worst of these.
-function withHealth(node, unseen, isGone) {
-  const status = statusOfNode(node, unseen, isGone);
+function withHealth(node, unseen) {
+  const status = statusOfNode(node, unseen);
   const ofServices = failingOfServices(node).sort((a, b) => rank(statusOfCheck(a)) - rank(statusOfCheck(b)));
   const isExplained = status === "maintenance" || status === "failed";
   const causes = isExplained ? [] : ofServices;
@@ -107,7 +108,11 @@ export function Nodes({ dc }) {
   const isGone = useGoneAgents(dc, result.stale);
   const imports = useImports(dc, result.data || []);
   const nodes = useMemo(
-    () => (result.data || []).map((node) => ({ ...withHealth(node, unseen, isGone), version: versionOf(node) })),
+    () =>
+      (result.data || []).map((node) => ({
+        ...withHealth(nodeByGossip(node, isGone), unseen),
+        version: versionOf(node),
+      })),
     [result.data, versionOf, unseen, isGone],
   );
   const versions = valueChoices("version", "Version", nodes, minorVersions, query);
