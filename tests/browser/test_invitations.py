@@ -83,6 +83,19 @@ class InvitationTests(WindowTestCase):
         self.datacenter_from_secondary()
         self.used_invitation()
 
+    def test_history(self):
+        """The row of an invitation names it, and deletes it."""
+        id = self.api("PUT", "invitation", {"Role": "client", "Uses": 2, "Description": "rack 7"})["ID"]
+        self.log_in(self.token)
+        self.open("dc1/history?kind=invitation")
+        self.sees(f"rack 7 ({id[:8]})")
+        self.click_at(".object-change")
+        self.sees("It still admits 2 client agents")
+        self.click("Delete it")
+        self.click("Delete the invitation")
+        self.sees("It no longer exists.")
+        self.assertEqual(self.api("GET", "invitations"), [])
+
     def advice_for_datacenters(self):
         """The page of datacenters advises an invitation."""
         self.open("dc1/datacenters")

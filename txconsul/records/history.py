@@ -103,6 +103,7 @@ class ShownChange(TypedDict):
     @ivar SnapshotIndex: of the snapshot that a restore has loaded.
     @ivar Sources: of the intentions that have changed; missing if they are not known.
     @ivar MoreSources: how many further ones have changed.
+    @ivar SourceAction: what has happened to them, or C{update} if that differs. C{Action} is that of their entry.
     @ivar Before: and C{After}: the object, if contents were requested.
     @ivar Partial: whether they have only the sources that have changed.
     @ivar Omitted: why both are None: C{denied}, C{expired} or C{too-large}.
@@ -119,6 +120,7 @@ class ShownChange(TypedDict):
     SnapshotIndex: NotRequired[int]
     Sources: NotRequired[list[str]]
     MoreSources: NotRequired[int]
+    SourceAction: NotRequired[str]
     Before: NotRequired[Content | None]
     After: NotRequired[Content | None]
     Partial: NotRequired[bool]

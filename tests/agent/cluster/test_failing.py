@@ -69,7 +69,7 @@ class FailingTests(MemoryClusterTestCase):
         failing = self.failing()
         self.assertEqual((failing["UnavailableServices"], failing["PausedServices"]), (2, 1))
         self.assertEqual(
-            columns(failing["Services"], "Name", "ServiceID"), [("down", "down"), ("busy", "busy"), ("all", "")]
+            columns(failing["Services"], "Name", "ServiceID"), [("down", "down"), ("busy", "busy"), ("all", "all")]
         )
 
     def test_longOutput(self) -> None:
@@ -148,11 +148,11 @@ class FailingTests(MemoryClusterTestCase):
             ],
         )
         self.assertEqual(
-            columns(found["Services"][2:], "Node", "Check", "Reason"),
+            columns(found["Services"][2:], "Node", "ServiceID", "Check", "Reason"),
             [
-                ("a", "web-proxy responds", ""),
-                ("dead", "serfHealth", "New disks"),
-                ("paused", "_node_maintenance", "New disks"),
+                ("a", "web", "web-proxy responds", ""),
+                ("dead", "mail", "serfHealth", "New disks"),
+                ("paused", "batch", "_node_maintenance", "New disks"),
             ],
         )
         self.assertEqual(

@@ -32,6 +32,21 @@ class SourceTests(HistoryTestCase):
         """A search by source leaves out the changes of other sources."""
         self.assertEqual(self.sources(WEB), [["cron", "web"]])
 
+    def test_sourceAction(self):
+        """A row says what has happened to its intentions. One of 0.17.0 gets that from its content."""
+        for actions in ({"cron": "allow"}, {"cron": "allow", "api": "deny"}, {"cron": "allow", "web": "deny"}):
+            self.write("config", intentions("db", **actions))
+        for _ in range(2):
+            found = [row["SourceAction"] for row in self.rows("kind=intention")]
+            self.assertEqual(found, ["update", "create", "delete", "update", "create"])
+            self.forget(source_action="")
+
+    def test_actionOfOwnSource(self):
+        """A token that may read only one source gets the action of that source."""
+        self.write("config", intentions("db", cron="deny"))
+        row = self.rows(WEB, self.token_with('service "web" { policy = "read" }'))[0]
+        self.assertEqual(row["SourceAction"], "delete")
+
     def test_needsKind(self):
         """A source is refused for other kinds."""
         self.assertEqual(self.ask("GET", "txconsul/history?source=web").status, 400)
@@ -45,7 +60,7 @@ class SourceTests(HistoryTestCase):
 
     def test_sourcesFromContent(self):
         """A row without sources, as of 0.16.0, gets them from its content."""
-        self.forget(sources=None)
+        self.forget(sources=None, source_action="")
         self.assertEqual(self.sources("kind=intention"), [["cron"], ["cron", "web"]])
 
     def test_unknownSources(self):

@@ -21,6 +21,13 @@ class InvitationHistoryTests(OperatedTestCase):
         (row,) = self.history(f"by={self.job['AccessorID']}").json()["Changes"]
         self.assertEqual((row["ID"], row["Name"], row["After"]["Uses"]), (self.made["ID"], "server", 3))
 
+    def test_description(self):
+        """An invitation with a description is found by that."""
+        made = self.ask(self.server, "PUT", "/v1/invitation", {"Role": "client", "Description": "rack"}).json()
+        self.assertEqual(
+            [row["ID"] for row in self.history("kind=invitation&name=rack").json()["Changes"]], [made["ID"]]
+        )
+
     def test_noSecret(self):
         """A row has neither the invitation's text nor its hash."""
         (row,) = self.history().json()["Changes"]

@@ -37,6 +37,12 @@ class ListingTests(HistoryTestCase):
         rows = json.loads(self.command(0, "history", "-format=json", "-source=web"))
         self.assertEqual([row["Action"] for row in rows], ["create"])
 
+    def test_newIntention(self):
+        """The table calls a further intention of a destination created."""
+        self.write("config", intentions("db", web="deny"))
+        self.write("config", intentions("db", web="deny", cron="allow"))
+        self.assertIn("create  cron => db", self.command(0, "history", "intention"))
+
     def test_manySources(self):
         """The table names a few sources of a change, and counts the others."""
         self.write("config", intentions("db", **{f"s{number}": "allow" for number in range(120)}))

@@ -33,7 +33,7 @@ class StoredRowTests(SynchronousTestCase):
     def test_formerIntentions(self):
         """The changed sources of a row of 0.16.0 are found in its content."""
         row = decode_row(FORMER_ROWS[0])
-        self.assertEqual((row.sources, finish(all_sources(row))), (None, ["last"]))
+        self.assertEqual((row.sources, finish(all_sources(row))), (None, {"last": "update"}))
 
     def test_formerLongName(self):
         """A long name that 0.16.0 has stored is cut."""

@@ -35,6 +35,7 @@ class HistoryEntry(APIObject):
     @ivar partial: whether they have only the intentions that have changed, as for a large entry.
     @ivar sources: of the intentions that have changed, such as C{web} or C{peer:east/web}; None if they are not known.
     @ivar more_sources: how many further ones have changed.
+    @ivar source_action: what has happened to them, or C{update} if that differs. C{action} is that of their entry.
     @ivar cause: of a gap, such as C{full}. Its C{name} says that in words.
     @ivar snapshot_index: of the snapshot that a restore has loaded.
     """
@@ -54,6 +55,7 @@ class HistoryEntry(APIObject):
     more_sources: int = 0
     cause: str = ""
     snapshot_index: int = 0
+    source_action: str = ""
 
 
 class HistoryAPI[Mode = Asynchronous](Part[Mode]):

@@ -50,8 +50,8 @@ def encoded_contents(row: RecordedChange) -> tuple[msgspec.Raw, msgspec.Raw]:
     return _decode_content(zlib.decompress(row.content))
 
 
-def all_sources(row: RecordedChange) -> Steps[list[str]]:
-    """Return the changed sources from the content of a row that does not name them all, as those of 0.16.0."""
+def all_sources(row: RecordedChange) -> Steps[dict[str, str]]:
+    """Return the action of each changed source, from the content of a row."""
     contents = []
     for text in encoded_contents(row):
         yield
@@ -118,10 +118,10 @@ def _names_only(content: Content) -> Content:
 
 
 def _name_of(kind: str, record: Any, fields: Fields) -> str:
-    """Return an object's name. That of an ACL object comes from the content, where it has no credential."""
-    if kind not in ACL_KINDS:
-        return record.role if kind == INVITATION else id_of(kind, record)
-    name: str = fields.get("Name") or fields.get("Description", "")[:NAME_CHARACTERS_MAX]
+    """Return an object's name. Unless it is a config entry, that comes from the content, where it has no credential."""
+    if kind not in ACL_KINDS and kind != INVITATION:
+        return id_of(kind, record)
+    name: str = fields.get("Name") or fields.get("Description", "")[:NAME_CHARACTERS_MAX] or fields.get("Role", "")
     return name
 
 

@@ -50,6 +50,7 @@ class RecordedChange(msgspec.Struct, frozen=True, array_like=True, gc=False):
     @ivar sources: of the intentions that have changed; None if they are not known, and for other kinds.
     @ivar more_sources: how many further ones have changed.
     @ivar is_partial: whether the content has only the sources that have changed.
+    @ivar source_action: what has happened to the intentions; C{update} if that differs, and empty if it is not known.
     """
 
     index: int
@@ -67,6 +68,7 @@ class RecordedChange(msgspec.Struct, frozen=True, array_like=True, gc=False):
     sources: tuple[str, ...] | None = None
     more_sources: int = 0
     is_partial: bool = False
+    source_action: str = ""
 
     @property
     def key(self) -> RowKey:

@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from itertools import batched
+from collections.abc import Mapping
+from itertools import batched, islice
 from typing import Any
 
 from msgspec.structs import replace
 
 from txconsul.basics.steps import Steps
 from txconsul.records.config_entry.intentions import ServiceIntentionsConfigEntry, SourceIntention
-from txconsul.records.history import Content, source_name
+from txconsul.records.history import Content, action_of, source_name
 from txconsul.state.history.plain_values import size_of
 from txconsul.state.history.rows import RecordedChange
 
@@ -48,24 +48,26 @@ def without_untouched(before: ServiceIntentionsConfigEntry, after: ServiceIntent
     return replace(before, sources=tuple(former.values())), replace(after, sources=tuple(touched))
 
 
-def changed_sources(before: Content | None, after: Content | None) -> Steps[list[str]]:
-    """Return the names of the sources that differ in two contents. The entry's own C{JWT} applies to all of them."""
+def changed_sources(before: Content | None, after: Content | None) -> Steps[dict[str, str]]:
+    """Return the action of each source that differs in two contents. The entry's own C{JWT} applies to all of them."""
     old, new = dict[str, Any](), dict[str, Any]()
     for by_name, content in ((old, before), (new, after)):
         for sources in batched(content["Sources"] if content else (), _STEP_SOURCES, strict=False):
             if by_name:
                 yield
             by_name |= {source_name(source): source for source in sources}
-    if before and after and before.get("JWT") == after.get("JWT"):
-        return [name for name, source in (old | new).items() if old.get(name) != source or name not in new]
-    return [*(old | new)]
+    has_same_jwt = before and after and before.get("JWT") == after.get("JWT")
+    names = [name for name in old | new if not has_same_jwt or old.get(name) != new.get(name)]
+    return {name: action_of(old.get(name), new.get(name)) for name in names}
 
 
-def with_sources(row: RecordedChange, names: Sequence[str]) -> RecordedChange:
-    """Return a row with as many of these sources as it keeps, and the number of the others."""
+def with_sources(row: RecordedChange, actions: Mapping[str, str]) -> RecordedChange:
+    """Return a row with as many of these sources as it keeps, the number of the others, and the action of all."""
     kept, characters = [], 0
-    for name in names[:SOURCES_MAX]:
+    for name in islice(actions, SOURCES_MAX):
         if (characters := characters + len(name)) > SOURCE_CHARACTERS_MAX:
             break
         kept.append(name)
-    return replace(row, sources=tuple(kept), more_sources=len(names) - len(kept))
+    different = {*actions.values()}
+    action = different.pop() if len(different) == 1 else row.action
+    return replace(row, sources=tuple(kept), more_sources=len(actions) - len(kept), source_action=action)

@@ -100,6 +100,7 @@ class _Counts(Struct, gc=False):
     @ivar example: its first instance.
     @ivar cause: the oldest of the worst; C{pause}: the oldest maintenance.
     @ivar service_id: of the instance that has C{cause}; the lowest if a node's check is the cause for several.
+    @ivar paused_id: likewise for C{pause}.
     """
 
     name: str
@@ -112,12 +113,14 @@ class _Counts(Struct, gc=False):
     cause: _Cause | None = None
     pause: _Cause | None = None
     service_id: str = ""
+    paused_id: str = ""
 
     def add(self, instance: NodeService, cause: _Cause, only_sidecar: bool) -> None:
         """Count an instance that is not passing."""
         if cause.status == MAINTENANCE:
             self.maintenance += 1
-            self.pause = min(self.pause or cause, cause)
+            if self.pause is None or (_age(cause), instance.id) < (_age(self.pause), self.paused_id):
+                self.pause, self.paused_id = cause, instance.id
             return
         self.sidecars += only_sidecar
         if cause.status == WARNING:
@@ -155,7 +158,7 @@ class _Counts(Struct, gc=False):
             maintenance=self.maintenance,
             sidecars=self.sidecars,
             node=cause.check.node,
-            service_id=self.service_id,
+            service_id=self.service_id if self.cause else self.paused_id,
             check=cause.check.name[:_TEXT_MAX],
             output=_shortened(cause.check.output),
             reason=self.pause.reason if self.pause else "",

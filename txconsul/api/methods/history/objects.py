@@ -97,17 +97,21 @@ def _for_source(page: PageBuilder, row: RecordedChange) -> Steps[RecordedChange 
     if not (may_read_all or may_read_source(page.authorizer, source)):
         page.is_filtered = True
         return None
-    names, are_all = [*(row.sources or ())], row.sources is not None and not row.more_sources
-    if row.content and not are_all and (source or row.sources is None):
-        names, are_all = (yield from all_sources(row)), True
-        row = with_sources(row, names)
-    is_certain = source in names
+    actions = dict.fromkeys(row.sources or (), row.source_action)
+    are_all = row.sources is not None and not row.more_sources
+    if source and are_all and source not in actions:
+        return None
+    # Rows of 0.16.0 and 0.17.0 have no source_action. One source's own action is only in the content.
+    if row.content and not (row.source_action and may_read_all and (are_all or not source)):
+        actions, are_all = (yield from all_sources(row)), True
+        row = with_sources(row, actions)
+    is_certain = source in actions
     if source and are_all and not is_certain:
         return None
     if may_read_all:
         return row
     page.is_filtered |= not is_certain
-    return replace(row, sources=(source,), more_sources=0) if is_certain else None
+    return replace(row, sources=(source,), more_sources=0, source_action=actions[source]) if is_certain else None
 
 
 def _may_read(authorizer: Authorizer, row: RecordedChange) -> bool:

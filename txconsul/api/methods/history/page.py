@@ -84,6 +84,8 @@ class PageBuilder:
             fields["Sources"] = [*row.sources]
         if row.more_sources:
             fields["MoreSources"] = row.more_sources
+        if row.source_action:
+            fields["SourceAction"] = row.source_action
         if self.request.content:
             fields["Before"], fields["After"] = before, after
             if omitted:

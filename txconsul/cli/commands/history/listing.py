@@ -118,7 +118,7 @@ def _name_datacenters(call: Call, client: APIClient) -> None:
 
 def _print_table(call: Call, rows: list[Row], shows_kinds: bool) -> None:
     cells = [["Index", "Time", "Author", "Action", "Kind", "Name"]]
-    cells += [[str(r["Index"]), short_time(r), _author(r), r["Action"], r["Kind"], _name(r)] for r in rows]
+    cells += [[str(r["Index"]), short_time(r), _author(r), _action(r), r["Kind"], _name(r)] for r in rows]
     header, *lines = table(cells if shows_kinds else [[*one[:4], one[5]] for one in cells]).split("\n")
     call.print(header)
     for row, line in zip(rows, lines, strict=True):
@@ -134,6 +134,11 @@ def _author(row: Row) -> str:
         return "" if row["Action"] == "gap" else f"({author['Type']})"
     method = author["AuthMethod"] and f", via {author['AuthMethod']}"
     return f"{author['Name']} ({author['AccessorID'][:8]}{method})"
+
+
+def _action(row: Row) -> str:
+    """Return what has happened to the objects that the row names: to intentions, and not to their entry."""
+    return str(row.get("SourceAction", row["Action"]))
 
 
 def _name(row: Row) -> str:

@@ -83,7 +83,8 @@ def _refuse_if_final(rows: list[Row]) -> None:
     if row["Author"]["Type"] == "replication":
         raise cannot_undo("replication has made it, and would make it again. Undo it at its source, with -datacenter")
     if row["Kind"] == INVITATION:
-        raise cannot_undo('it is an invitation. Use "txconsul invite delete" or "txconsul invite create"')
+        command = f"delete {row['ID']}" if row["Action"] == "create" else "create"
+        raise cannot_undo(f'it is an invitation. Use "txconsul invite {command}"')
     if omitted := str(row.get("Omitted", "")):
         raise cannot_undo(OMISSIONS.get(omitted, omitted))
     if any(one["Kind"] == "token" and one["Action"] == "delete" for one in rows):

@@ -17,6 +17,8 @@ const GATEWAY_STATUSES = [502, 504];
 const UNCERTAIN = /leadership lost|i\/o deadline reached|EOF$|stream closed|session shutdown|timed out/i;
 // Errors about the user's text. They may quote it, or end with the EOF at which a parser has stopped.
 const OF_INPUT = /^(failed to parse|invalid) /i;
+const TOO_LARGE = /^Request body\((\d+) bytes\) too large, max size: (\d+) bytes/;
+const SIZE_SETTING = /kv_max_value_size|txn_max_req_len|http_max_request_body_size/;
 
 // The number of writes so far. What is polled is read again after each.
 export const writes = new Signal(0);
@@ -68,6 +70,15 @@ export function keyPath(key) {
 
 export const withQuery = (path, query) => `${path}${path.includes("?") ? "&" : "?"}${query}`;
 
+// The agent's error, without what only a program needs.
+function inPlainWords(text) {
+  const [size, limit] = (TOO_LARGE.exec(text) || []).slice(1).map((bytes) => Number(bytes).toLocaleString("en"));
+  if (!size) return text.replaceAll("rpc error making call: ", "").trim();
+  const [setting] = SIZE_SETTING.exec(text) || [];
+  const advice = setting ? ` The agent's setting ${setting} raises it.` : "";
+  return `This is too large: it has ${size} bytes, and the limit is ${limit}.${advice}`;
+}
+
 // Some proxies respond with 404 while their agent is gone. That must not be taken for an empty list.
 async function errorOf(response, path) {
   const { status, headers } = response;
@@ -76,7 +87,7 @@ async function errorOf(response, path) {
   const isOfProxy = hasNoAgent || headers.get("Content-Type")?.startsWith("text/html");
   const error = isOfProxy
     ? new APIError(hasNoAgent ? 503 : status, `The proxy in front of the agent responded with status ${status}.`)
-    : new APIError(status, (await response.text()).replaceAll("rpc error making call: ", "").trim());
+    : new APIError(status, inPlainWords(await response.text()));
   error.headers = headers;
   return error;
 }

@@ -92,7 +92,7 @@ export function useHealth(dc, services) {
 
 function Why({ health }) {
   if (health.Status === "maintenance")
-    return html`<${Reason} status="maintenance" where=${health.Node} name="In maintenance" text=${health.Reason} />`;
+    return html`<${Reason} status="maintenance" where=${placeOf(health)} name="In maintenance" text=${health.Reason} />`;
   if (!health.Check) return null;
   const bySidecar = health.Sidecars === health.Critical + health.Warning;
   const others = [
@@ -108,7 +108,9 @@ function Why({ health }) {
 // service: of useHealth. children: more about it.
 export function ServiceRow({ dc, service, children }) {
   const kind = GATEWAYS[service.Kind] || (inMesh(service) && "in the mesh");
-  return html`<${Row} to=${serviceAddress(service.PeerName, dc, service.Name, "instances")} title=${service.Name}
+  const { status } = useRoute().query; // it selects the instances too
+  const to = serviceAddress(service.PeerName, dc, service.Name, "instances") + (status ? url`?status=${status}` : "");
+  return html`<${Row} to=${to} title=${service.Name}
     health=${
       service.InstanceCount || service.status !== "passing"
         ? html`<${ServiceHealth} service=${service.health} />`

@@ -4,11 +4,11 @@ import { Action } from "../../action.js";
 import { Command, Copy } from "../../copy.js";
 import { url, write } from "../../data/api.js";
 import { useLive } from "../../data/live.js";
-import { Modal, askToConfirm, messageOf } from "../../dialog.js";
+import { Modal, messageOf } from "../../dialog.js";
 import { options } from "../../options.js";
-import { plural } from "../../parts.js";
 import { loadStyles } from "../../styles.js";
 import { Until } from "../../time.js";
+import { agentsOf, deleteInvitation, isUsedUp, useInvitations } from "./invitations.js";
 
 await loadStyles("overview");
 
@@ -17,15 +17,6 @@ const ROLES = { client: "Client agent", server: "Server", datacenter: "First ser
 const LIFETIMES = { "10m": "10 minutes", "1h": "1 hour", "24h": "1 day", "168h": "7 days", "720h": "30 days" };
 
 const choices = (names) => Object.entries(names).map(([value, name]) => html`<option value=${value}>${name}</option>`);
-
-const isUsedUp = ({ Used, Uses }) => Used >= Uses;
-
-// "3 more servers"
-function agentsOf({ Role, Datacenter, Uses, Used }) {
-  if (Role === "datacenter") return `the first server of ${Datacenter}`;
-  const agent = Role === "server" ? "server" : "client agent";
-  return Used && Used < Uses ? plural(Uses - Used, `more ${agent}`) : plural(Uses, agent);
-}
 
 function flagsOf({ Role, Datacenter }) {
   const role = { client: "", server: " --server", datacenter: ` --server --dc ${Datacenter}` }[Role];
@@ -96,8 +87,6 @@ function InvitationForm({ dc, primary, role, onCreated, onClose }) {
       <button class="main" aria-disabled=${busy}>${busy ? "Please wait…" : "Create the invitation"}</button></div></form>`;
 }
 
-const useInvitations = (dc) => useLive(dc && url`/v1/invitations?dc=${dc}`, { polls: true });
-
 function Invitations({ dc, primary }) {
   const { data, error } = useInvitations(dc);
   const ofDatacenters = (useInvitations(primary).data || []).filter(({ Role }) => Role === "datacenter");
@@ -106,12 +95,9 @@ function Invitations({ dc, primary }) {
   const all = [...(data || []), ...ofDatacenters].sort((a, b) => isUsedUp(a) - isUsedUp(b));
   const isInPrimary = (invitation) => ofDatacenters.includes(invitation);
   const remove = async (invitation) => {
-    const what = `invitation for ${agentsOf(invitation)}`;
-    const text = "No agent can join with it any more. Those that have joined stay.";
     setNote("");
-    if (!(await askToConfirm(`Delete the ${what}?`, text, "Delete the invitation"))) return;
-    await write("DELETE", url`/v1/invitation/${invitation.ID}?dc=${isInPrimary(invitation) ? primary : dc}`);
-    setNote(`The ${what} is deleted.`);
+    if (await deleteInvitation(isInPrimary(invitation) ? primary : dc, invitation))
+      setNote(`The invitation for ${agentsOf(invitation)} is deleted.`);
   };
   const row = (invitation) => html`<li key=${invitation.ID}>
     <div><strong>For ${agentsOf(invitation)}</strong>${isUsedUp(invitation) && html` <span class="tag">used up</span>`}

@@ -4,16 +4,18 @@ import { url } from "../../data/api.js";
 import { markOfAll, markOfCatalog, unavailableOf } from "../../data/diagnosis.js";
 import { useLive } from "../../data/live.js";
 import { useGoneAgents } from "../../data/members.js";
-import { ServiceHealth, Since, cause, placeOf, shortened, worst } from "../../health.js";
+import { GOSSIP_CHECK, ServiceHealth, Since, cause, placeOf, shortened, worst } from "../../health.js";
 import { Status, plural } from "../../parts.js";
 import { address } from "../../router.js";
 import { Ago } from "../../time.js";
 import { Tile } from "./cluster_parts.js";
 
 const SHOWN_MAX = 6;
+const ONLY_MAINTENANCE = "?status=maintenance";
 
 const number = (count) => count.toLocaleString("en");
 const inMaintenance = (row) => row.Status === "maintenance";
+const isOfGossip = (check) => check.Name === GOSSIP_CHECK;
 const listAddress = (dc, kind) => address(dc, kind.toLowerCase());
 
 export const readsAll = (catalog) => typeof catalog.TotalNodes === "number";
@@ -24,7 +26,7 @@ export function useWithGoneAgents(dc, result, isOld) {
   const isGone = useGoneAgents(dc, isOld);
   const ofNodes = useLive(isOld && url`/v1/health/state/any?dc=${dc}&filter=${'ServiceID == ""'}`).data;
   const gone = [...Map.groupBy(ofNodes || [], (check) => check.Node)]
-    .filter(([Node, checks]) => isGone({ Node }) && worst(checks) === "passing")
+    .filter(([Node, checks]) => isGone({ Node }) && checks.some(isOfGossip) && worst(checks) === "passing")
     .map(([Name]) => ({ Name, Status: "failed" }));
   if (!result.data || !gone.length) return result;
   const { FailingNodes, Nodes } = result.data;
@@ -89,15 +91,22 @@ export function CatalogTile({ dc, kind, catalog, unknown, old, removed = 0 }) {
 
 // The check's own words, unless the cause says it all.
 const outputOf = (row) => (inMaintenance(row) || row.Check === "Serf Health Status" ? "" : shortened(row.Output || ""));
-const causeOf = (row) => [!inMaintenance(row) && placeOf(row), cause(row)].filter(Boolean).join(" · ");
+const causeOf = (row) => [placeOf(row), cause(row)].filter(Boolean).join(" · ");
 
-const Row = ({ dc, kind, row }) => html`<li><a class="row failing" href=${address(dc, kind.toLowerCase(), row.Name)}>
+function rowAddress(dc, kind, row) {
+  if (kind === "Services" && inMaintenance(row))
+    return address(dc, "services", row.Name, "instances") + ONLY_MAINTENANCE;
+  return address(dc, kind.toLowerCase(), row.Name);
+}
+
+const Row = ({ dc, kind, row }) => html`<li><a class="row failing" href=${rowAddress(dc, kind, row)}>
   <span><strong>${row.Name}</strong> <span class="soft">${causeOf(row)}</span>
     ${outputOf(row) && html`<code>${outputOf(row)}</code>`}</span>
   ${kind === "Services" ? html`<${ServiceHealth} service=${row} />` : html`<${Status} status=${row.Status} />`}
   <span><${Since} of=${row} /></span></a></li>`;
 
-function Rows({ dc, title, kind, rows, count }) {
+// query: selects these rows on the page of their kind.
+function Rows({ dc, title, kind, rows, count, query = "" }) {
   if (!count) return null;
   const shown = rows.slice(0, SHOWN_MAX);
   const more = count - shown.length;
@@ -105,7 +114,7 @@ function Rows({ dc, title, kind, rows, count }) {
     <ul class="list">${shown.map((row) => html`<${Row} key=${row.Name} dc=${dc} kind=${kind} row=${row} />`)}
       ${
         more > 0 &&
-        html`<li><a class="row soft" href=${listAddress(dc, kind)}>
+        html`<li><a class="row soft" href=${listAddress(dc, kind) + query}>
           Show ${plural(more, `${shown.length ? "more " : ""}${kind.toLowerCase().slice(0, -1)}`)}</a></li>`
       }</ul></section>`;
 }
@@ -131,6 +140,6 @@ export function FailingCatalog({ dc, failing }) {
       count=${failing[`Failing${kind}`]} />`,
   )}<${Lost} rows=${failing.Lost} count=${failing.LostServices} />${kinds.map(
     (kind) => html`<${Rows} dc=${dc} title=${`${kind} in maintenance`} kind=${kind} rows=${rows(kind, true)}
-      count=${failing[`${kind}InMaintenance`]} />`,
+      count=${failing[`${kind}InMaintenance`]} query=${ONLY_MAINTENANCE} />`,
   )}`;
 }

@@ -1,17 +1,20 @@
 // The side of the overview: servers, background jobs and certificates.
 import { html } from "../../vendor/preact-htm.js";
+import { url } from "../../data/api.js";
 import { now } from "../../data/clock.js";
 import { hasJobsOfLeader } from "../../data/diagnosis.js";
+import { useLive } from "../../data/live.js";
 import { plural } from "../../parts.js";
 import { usePermissions } from "../../data/permission_checks.js";
 import { address } from "../../router.js";
-import { Ago, Elapsed, Until } from "../../time.js";
+import { Ago, Elapsed, Until, dateAndTime, dateOf } from "../../time.js";
 import { Current, Sign, Tile, serversAddress, useIsOutdated } from "./cluster_parts.js";
 import { Condition, roleOf, signOf } from "./server_state.js";
 
 const SIGNS = { ok: "passing", retrying: "warning", failing: "critical", waiting: "unknown" };
 const ORDER = ["failing", "retrying", "ok", "waiting"];
 const PATH_MAX = 24;
+const MESH_ROOT = "root certificate of the service mesh";
 const SHOWN_MAX = 4; // rows of a group, unless more are unwell
 // By the name of a job. The others have the group "other".
 const GROUPS = {
@@ -45,9 +48,10 @@ function jobsOfLeader(summary, withLeader, group) {
   return earlier.length ? { jobs: earlier, stale: { time: withLeader.Time } } : { jobs };
 }
 
-const Row = ({ status, name, to, note, children }) => html`<li><${Sign} status=${status} />
+// more: a second line.
+const Row = ({ status, name, to, note, more, children }) => html`<li><${Sign} status=${status} />
   <span class="name">${to ? html`<a href=${to}>${name}</a>` : name}${note && html` <span class="soft">${note}</span>`}</span>
-  <span class=${`detail ${status}`}>${children}</span></li>`;
+  <span class=${`detail ${status}`}>${children}</span>${more && html`<span class="soft more">${more}</span>`}</li>`;
 
 const Group = ({
   title,
@@ -97,15 +101,27 @@ function Servers({ dc, summary }) {
   return html`<${Group} title="Servers" to=${serversAddress(dc)} empty="Not known" rows=${(summary.Servers || []).map(row)} />`;
 }
 
-function Certificates({ summary }) {
+// What tells a root from the one that it has replaced. roots: those of the mesh.
+function identityOf({ Name, Begins }, roots) {
+  const begins = /^root |authority$/.test(Name) && dateOf(Begins);
+  const root = Name === MESH_ROOT && roots.find((one) => one.Active && dateOf(one.NotBefore) - begins === 0);
+  return begins && html`valid from ${dateAndTime(begins)}${root && html`<br />ID ${root.ID}`}`;
+}
+
+function Certificates({ dc, summary }) {
   const certificates = [...(summary.Certificates || [])].sort((a, b) => new Date(a.Ends) - new Date(b.Ends));
-  const rows = certificates.map(({ Name: name, Nodes: nodes, Ends: ends, Expiring: expiring }) => {
+  const hasMesh = certificates.some(({ Name }) => Name === MESH_ROOT);
+  const roots = useLive(hasMesh && url`/v1/connect/ca/roots?dc=${dc}`, { polls: true }).data?.Roots || [];
+  const rows = certificates.map((certificate) => {
+    const { Name: name, Nodes: nodes, Ends: ends, Expiring: expiring } = certificate;
     const expired = new Date(ends) < now();
     return html`<${Row} status=${expired ? "critical" : expiring ? "warning" : "passing"} name=${capitalized(name)}
-      note=${nodes?.length === 1 && nodes[0]}>${expired ? "ended" : "ends"} <${Until} time=${ends} /><//>`;
+      note=${nodes?.length === 1 && nodes[0]} more=${identityOf(certificate, roots)}>
+      ${expired ? "ended" : "ends"} <${Until} time=${ends} /><//>`;
   });
+  const isShown = (_, i) => i < SHOWN_MAX || certificates[i].Name === MESH_ROOT;
   return html`<${Group} title="Certificates" empty=${whyUnknown(summary) || "Not configured"}
-    rows=${rows.slice(0, SHOWN_MAX)} more=${rows.slice(SHOWN_MAX)} />`;
+    rows=${rows.filter(isShown)} more=${rows.filter((row, i) => !isShown(row, i))} />`;
 }
 
 export function Cluster({ dc, summary, withLeader }) {
@@ -124,7 +140,7 @@ export function Cluster({ dc, summary, withLeader }) {
     <${Jobs} title="Peers" to=${address(dc, "peers")} ...${of("peers")}
       describe=${ofPeer}
       empty=${unknown || (mayReadPeers ? "Not configured" : "Needs peering:read")} />
-    <${Certificates} summary=${summary} />
+    <${Certificates} dc=${dc} summary=${summary} />
     <${Jobs} title="Other jobs" jobs=${jobsOf(summary, "other")} shown=${0} empty="Not known"
       describe=${(job) => ({ name: [job.Title, job.Subject].filter(Boolean).join(": "), note: job.Node })} /></div>`;
 }

@@ -8,6 +8,7 @@ import { Ago, dateAndTime, dateOf } from "../../time.js";
 import { comparable } from "../keys/key_parts.js";
 import { useParts } from "../keys/use_parts.js";
 import { Author } from "./author.js";
+import { Invitation } from "./invitation.js";
 import { changesAddress, objectChangesAddress } from "./links.js";
 import { INTENTIONS, atIndex, identityOf, readChanges } from "./requests.js";
 import { Undo } from "./undo.js";
@@ -61,7 +62,8 @@ function Differences({ change: { Kind, Before, After, Partial } }) {
 
 // source: the page's filter. A token may be able to read the change only as one of that source.
 function Details({ dc, change, source }) {
-  const { Index, Time, Kind, Author: author } = change;
+  const { Index, Time, Kind, ID, Author: author } = change;
+  const isInvitation = Kind === "invitation";
   const result = useParts("", (_, signal) =>
     readChanges({ dc, source, ...atIndex(Index), content: "true" }, signal, change),
   );
@@ -70,13 +72,18 @@ function Details({ dc, change, source }) {
     if (!whole) return html`<p class="soft below">The server that has responded does not have this change.</p>`;
     if (whole.Omitted)
       return html`<p class="soft below">${OMITTED[whole.Omitted] || "The differences are not known."}</p>`;
-    return html`<${Differences} change=${whole} /><${Undo} dc=${dc} change=${whole} />`;
+    return html`<${Differences} change=${whole} />${!isInvitation && html`<${Undo} dc=${dc} change=${whole} />`}`;
   };
   return html`<div class="key-version"><${Loaded} of=${result} what="The change">${content}<//>
+    ${isInvitation && html`<${Invitation} dc=${dc} id=${ID} />`}
     <p class="soft change-links"><span>${dateOf(Time) && dateAndTime(dateOf(Time))}</span>
-      ${Kind !== "invitation" && html`<a href=${pageOf(dc, change)}>Its page</a>`}
+      ${!isInvitation && html`<a href=${pageOf(dc, change)}>Its page</a>`}
       <a href=${objectChangesAddress(dc, change)}>All its changes</a>
-      ${author.AccessorID && html`<a href=${changesAddress(dc, { by: author.AccessorID })}>All by this token</a>`}</p></div>`;
+      ${Kind === "token" && html`<a href=${changesAddress(dc, { by: ID })}>What it has changed</a>`}
+      ${
+        author.AccessorID &&
+        html`<a href=${changesAddress(dc, { by: author.AccessorID })}>All changes by <${Author} author=${author} /></a>`
+      }</p></div>`;
 }
 
 // A gap or a restore.
@@ -95,6 +102,7 @@ function Interruption({ change: { Index, Time, Action, Kind, ID, Name, Cause, Au
 
 // A row of intentions names their sources, beginning with the one that the user looks for.
 function titleOf({ Kind, ID, Name, Sources, MoreSources = 0 }, source) {
+  if (Kind === "invitation") return `${Name} (${ID.slice(0, 8)})`;
   if (Kind !== INTENTIONS) return Name || ID;
   if (!Sources) return `sources not known → ${Name}`;
   const shown = Sources.toSorted((a, b) => (b === source) - (a === source)).slice(0, SHOWN_SOURCES);
@@ -104,10 +112,10 @@ function titleOf({ Kind, ID, Name, Sources, MoreSources = 0 }, source) {
 }
 
 export function Change({ dc, change, source, isOpen, onToggle }) {
-  const { Index, Time, Action, Kind, Author: author } = change;
+  const { Index, Time, Action, SourceAction = Action, Kind, Author: author } = change;
   if (!(Action in ACTIONS)) return html`<${Interruption} change=${change} />`;
   return html`<li><button class="row key-change object-change" aria-expanded=${isOpen} onClick=${onToggle}>
-      <span>${ACTIONS[Action]}</span><span><strong>${titleOf(change, source)}</strong> <span class="tag">${Kind}</span></span>
+      <span>${ACTIONS[SourceAction]}</span><span><strong>${titleOf(change, source)}</strong> <span class="tag">${Kind}</span></span>
       <${Author} author=${author} /><span class="soft"><${Ago} time=${Time} /> · index ${Index}</span></button>
     ${isOpen && html`<${Details} dc=${dc} change=${change} source=${source} />`}</li>`;
 }

@@ -14,7 +14,6 @@ const isOfApply = ({ Kind, Name, Action }) =>
 
 // Why no change like this one can be undone, whatever has happened since; false if it may be possible.
 function finalReason({ Kind, Action, ID, Before, After, Author }) {
-  if (Kind === "invitation") return "invitations are created and deleted with txconsul invite";
   if (Kind === "token" && Action === "delete") return "the history keeps no token's secret. Create a new token";
   if (Kind === "auth-method" && Action === "delete") return "the history keeps no Config. Create the auth method again";
   if (Kind === "auth-method" && Action === "create") return "that would also delete binding rules and tokens";
