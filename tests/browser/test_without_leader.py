@@ -48,7 +48,7 @@ class DeadNodeTests(WindowTestCase):
         dead.kill()
         for page in (f"services/web/instances/{dead.name}/web", f"nodes/{dead.name}"):
             self.open(f"dc1/{page}")
-            self.sees(f"The agent on {dead.name} does not respond", "once it runs again")
+            self.sees(f"The agent on {dead.name} does not respond", "Discovery does not know", "once it runs again")
             self.assertNotIn("would register it again", self.text())
         self.click("Nodes")
         self.sees("2 nodes, 1 in maintenance")

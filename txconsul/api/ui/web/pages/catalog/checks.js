@@ -74,12 +74,15 @@ export function Checks({ dc, peer, checks, timeOf }) {
 // What explains everything else on the page of an instance or a node: maintenance, and an agent that has failed.
 export function Notices({ node, checks }) {
   const paused = checks.filter((check) => statusOfCheck(check) === "maintenance");
+  const effect = checks.some((check) => check.awaitsLeader)
+    ? "Discovery does not know that until there is a leader."
+    : "Its instances get no requests.";
   return html`${paused.map(
     (check) => html`<div class="note maintenance"><span>
       <strong>${check.ServiceID || `Node ${node}`} is in maintenance</strong><br />${check.Notes}</span></div>`,
   )}${
     agentState(checks) === "failed" &&
     html`<div class="note critical"><span><strong>The agent on ${node} does not respond</strong><br />
-      Its instances get no requests. Its other checks show what it reported last.</span></div>`
+      ${effect} Its other checks show what it reported last.</span></div>`
   }`;
 }

@@ -5,6 +5,7 @@ import { agentState, isGossipCheck, ownChecks } from "../../instances.js";
 const LOST = {
   Status: "critical",
   Output: "Gossip has lost the agent. Only a leader can write that into the catalog.",
+  awaitsLeader: true,
 };
 
 // The checks as a leader would have written them. isGone: of useGoneAgents.
