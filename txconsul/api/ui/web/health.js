@@ -113,9 +113,9 @@ export function healthByChecks(checks) {
     if (!first) return undefined;
     const isComplete = all.length === service.ChecksCritical + service.ChecksWarning; // not with other names of sidecars
     const both = { Serving: servingByChecks(service, failing), Statuses: failing.map(statusOfCheck) };
-    if (statusOfCheck(first) === "maintenance")
-      return isComplete && { ...both, Status: "maintenance", Reason: first.Notes };
     const { Node, ServiceID, Output } = first;
+    if (statusOfCheck(first) === "maintenance")
+      return isComplete && { ...both, Status: "maintenance", Node, ServiceID, Reason: first.Notes };
     return { ...both, Status: statusOf(service), Node, ServiceID, Check: first.Name || first.CheckID, Output };
   };
 }

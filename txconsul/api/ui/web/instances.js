@@ -123,16 +123,6 @@ export function agentState(checks) {
   return gossip.Status === "critical" ? "failed" : "alive";
 }
 
-// The status of a node follows from its own checks, not from those of its services. unseen: of useUnseen.
-// isGone: of useGoneAgents.
-export function statusOfNode(node, unseen, isGone) {
-  if (isGone(node)) return "failed";
-  const checks = ownChecks(node);
-  const status = worst(checks);
-  if (status === "passing" && !node.PeerName && unseen.has(node.Node)) return "unseen";
-  return status === "critical" && agentState(checks) === "failed" ? "failed" : status;
-}
-
 export const maintenanceOf = (checks) => checks.find((check) => statusOfCheck(check) === "maintenance");
 
 // The numbers of some instances, for ServiceHealth.
