@@ -15,7 +15,6 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from txconsul.records.operator.metadata_keys import IDENTITY_KEYS, PRIMARY_KEY
-from txconsul.records.operator.metadata_keys import REPLACED_KEY as REPLACED_KEY
 from txconsul.state.origin import ASSIGNED, stored_origin
 
 if TYPE_CHECKING:

@@ -10,8 +10,9 @@ from txconsul.agent.pools.settings_comparison import SettingsComparison
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.features.doctor.reports.reporter import ReportRequest, ReportSection, Sign, servers_in
 from txconsul.records.operator.doctor import AgentReport
+from txconsul.records.operator.metadata_keys import REPLACED_KEY
 from txconsul.serf.messages import MemberStatus
-from txconsul.state.descent import REPLACED_KEY, promoted_without
+from txconsul.state.descent import promoted_without
 
 if TYPE_CHECKING:
     from txconsul.door.server_context import ServerContext
