@@ -9,6 +9,7 @@ from random import SystemRandom
 from twisted.logger import globalLogBeginner, textFileLogObserver
 
 from simulation.agents import AgentsWorld
+from simulation.closed_sites.world import ClosedSitesWorld
 from simulation.datacenters.world import DatacentersWorld
 from simulation.gossip_experiments.experiments import EXPERIMENTS
 from simulation.leaks.world import LeaksWorld
@@ -46,6 +47,7 @@ def _parser() -> argparse.ArgumentParser:
     zones = kinds.add_parser(ZonesWorld.kind, help="redundancy zones that lose servers, are lost, and return")
     years = kinds.add_parser(YearsWorld.kind, help="25 years of a secured federation with the mesh")
     links = kinds.add_parser(LinksWorld.kind, help="thin links, forgotten connections, and servers that are cut off")
+    closed_sites = kinds.add_parser(ClosedSitesWorld.kind, help="sites that only dial out, with cuts and restarts")
     ordinary = kinds.add_parser(OrdinaryWorld.kind, help="no fault at all: the manual's procedures, and slow days")
     worlds = (
         raft,
@@ -61,6 +63,7 @@ def _parser() -> argparse.ArgumentParser:
         zones,
         years,
         links,
+        closed_sites,
         ordinary,
     )
     for kind in worlds:

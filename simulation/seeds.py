@@ -13,6 +13,7 @@ from typing import get_args
 from twisted.logger import globalLogBeginner, globalLogPublisher
 
 from simulation.agents import AgentsWorld
+from simulation.closed_sites.world import ClosedSitesWorld
 from simulation.datacenters.federation import SimulatedFederation
 from simulation.datacenters.world import SEEDS_PER_FEDERATION, DatacentersWorld
 from simulation.failure_report import format_report
@@ -45,6 +46,7 @@ World = (
     | ZonesWorld
     | YearsWorld
     | LinksWorld
+    | ClosedSitesWorld
     | OrdinaryWorld
 )
 #: A report about the violated invariant, or None; and how many histories were checked.

@@ -23,6 +23,7 @@ class DeclarationTests(SynchronousTestCase):
     def test_everySimulation(self):
         """Each simulation with whole agents is a source of faults. The others have no faults of their own."""
         others = {"raft", "doctor", "zones", "years", "links", "ordinary", "restarts", "restores", "leaks"}
+        others |= {"closed-sites"}
         self.assertEqual(set(WORLDS) - set(SOURCES), others)
 
 

@@ -1,0 +1,1 @@
+"""Datacenters that only dial out, under cuts and restarts."""
