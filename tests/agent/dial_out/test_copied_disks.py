@@ -85,6 +85,17 @@ class CopiedDiskTests(LinkTestCase):
         self.assertWritesReach(self.shop)
         self.assertReported(spare)
 
+    def test_officeRestartsDuringCut(self):
+        """The server also gets its name back from an open server that has restarted, and has accepted a copy."""
+        spare = self.older_copy()
+        self.cut_off("dc2")
+        self.restart("dc1")
+        spare.start()
+        self.wait_until(lambda: spare.agent and connected(spare) and not connected(self.shop))
+        self.cluster.mend()
+        self.wait_until(lambda: connected(self.shop), 10)
+        self.assertWritesReach(self.shop)
+
     def test_replacement(self):
         """An older disk replaces a server that has lost its power, after the command that its refusal names."""
         spare = self.older_copy()

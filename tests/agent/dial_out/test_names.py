@@ -3,7 +3,7 @@
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.agent.dial_out import names
-from txconsul.agent.dial_out.messages import Hello, LogEntry, Question
+from txconsul.agent.dial_out.messages import Hello, LogEntry, Question, Standing
 from txconsul.agent.dial_out.names import ServerNames, Verdict
 from txconsul.agent.dial_out.targets import Target
 
@@ -19,8 +19,8 @@ class ServerNamesTests(SynchronousTestCase):
         self.judge("first")
         self.names.on_heartbeat(SHOP, ENTRY)
 
-    def judge(self, run, has_entry=None, *, disk="disk", was_refused=False, node="shop"):
-        return self.names.judge(Hello("dc2", node, run, disk, was_refused), has_entry)
+    def judge(self, run, has_entry=None, *, disk="disk", standing=Standing.NEW, node="shop"):
+        return self.names.judge(Hello("dc2", node, run, disk, standing), has_entry)
 
     def test_sameRun(self):
         """A process that dials again replaces its own connection."""
@@ -66,18 +66,25 @@ class ServerNamesTests(SynchronousTestCase):
     def test_copyDuringRestart(self):
         """A known copy does not get in while the true server restarts."""
         self.names.on_ended(SHOP, is_silent=False)
-        self.assertEqual(self.judge("second", was_refused=True), Question(ENTRY))
+        self.assertEqual(self.judge("second", standing=Standing.COPY), Question(ENTRY))
 
     def test_copyAfterOwnRestart(self):
         """A known copy does not get in at an open server that has restarted."""
         self.names = ServerNames()
-        self.assertIs(self.judge("second", was_refused=True), Verdict.COPY)
+        self.assertIs(self.judge("second", standing=Standing.COPY), Verdict.COPY)
+
+    def test_returnAfterOwnRestart(self):
+        """A process that an open server has accepted before its restart gets its name back, and keeps it."""
+        self.judge("first", standing=Standing.ACCEPTED)
+        verdicts = [self.judge(run, standing=Standing.ACCEPTED) for run in ("older", "first")]
+        self.assertEqual(verdicts, [Verdict.RETURN, Verdict.WAIT])
 
     def test_release(self):
         """A released name goes to a known copy, and the former holder cannot take it back."""
         self.names.on_ended(SHOP, is_silent=True)
         self.names.release(SHOP)
-        self.assertEqual([self.judge("second", was_refused=True), self.judge("first")], [Verdict.ACCEPT, Verdict.WAIT])
+        verdicts = [self.judge("second", standing=Standing.COPY), self.judge("first", standing=Standing.ACCEPTED)]
+        self.assertEqual(verdicts, [Verdict.ACCEPT, Verdict.WAIT])
 
     def test_releaseWhileConnected(self):
         """The name of a connected server is not released."""

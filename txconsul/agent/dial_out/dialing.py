@@ -12,7 +12,7 @@ from twisted.internet.task import deferLater
 
 from txconsul.agent.dial_out.control import CLOSED, Control, ControlOwner
 from txconsul.agent.dial_out.control_core import LAN_HEARTBEAT_SECONDS, WAN_HEARTBEAT_SECONDS, Ended
-from txconsul.agent.dial_out.messages import Answer, Heartbeat, Hello, Question, Ready, Refusal, Welcome
+from txconsul.agent.dial_out.messages import Answer, Heartbeat, Hello, Question, Ready, Refusal, Standing, Welcome
 from txconsul.agent.dial_out.status import ServerLink
 from txconsul.agent.dial_out.targets import OPEN_SECONDS, Target
 from txconsul.agent.dial_out.tickets import OutgoingTicket
@@ -78,9 +78,9 @@ class DialedControl(Control):
     is_server = True
 
     def __init__(
-        self, context: DialingContext, peer: Peer, was_refused: bool, on_welcome: Callable[[], object]
+        self, context: DialingContext, peer: Peer, standing: Standing, on_welcome: Callable[[], object]
     ) -> None:
-        """@param was_refused: see L{Hello}."""
+        """@param standing: see L{Hello}."""
         super().__init__(context.owner, context.clock)
         self.other = Target(peer.datacenter, peer.name)
         self.relayed: tuple[str, ...] | None = None
@@ -89,7 +89,7 @@ class DialedControl(Control):
         self.ended: Deferred[str] = Deferred(lambda _: self.abort("it is no longer needed"))
         self._context = context
         self._peer = peer
-        self._was_refused = was_refused
+        self._standing = standing
         self._report_welcome = on_welcome
         self._awaited: dict[str, Deferred[None]] = {}
         self._is_local = peer.datacenter == context.me.datacenter
@@ -99,7 +99,7 @@ class DialedControl(Control):
         me, disk = self._context.me, "" if self._own_log is None else self._own_log.disk
         self._start(
             LAN_HEARTBEAT_SECONDS if self._is_local else WAN_HEARTBEAT_SECONDS,
-            Hello(me.datacenter, me.node, self._context.run(), disk, self._was_refused),
+            Hello(me.datacenter, me.node, self._context.run(), disk, self._standing),
             {
                 Question: self._on_question,
                 Welcome: self._on_welcome,
@@ -161,13 +161,13 @@ class DialedServer:
     Dials one server again and again.
 
     @ivar control: the connection, while the server has accepted it.
-    @ivar is_copy: whether the server has refused this one as a copy, and has not accepted it since.
+    @ivar standing: the server's last decision about this agent.
     """
 
-    def __init__(self, context: DialingContext, peer: Peer, *, is_copy: bool) -> None:
+    def __init__(self, context: DialingContext, peer: Peer, standing: Standing) -> None:
         self.peer = peer
         self.control: DialedControl | None = None
-        self.is_copy = is_copy
+        self.standing = standing
         self.job = Job("dial_out", context.clock.seconds, f"{peer.name} in {peer.datacenter}")
         self._context = context
         self._since = context.clock.seconds()
@@ -190,7 +190,7 @@ class DialedServer:
             is_connected=self.control is not None,
             seconds=self._context.clock.seconds() - self._since,
             error=self._error,
-            is_copy=self.is_copy,
+            is_copy=self.standing is Standing.COPY,
             own_copy_host="" if self.control is None else self.control.copy_host,
         )
 
@@ -209,7 +209,7 @@ class DialedServer:
 
     async def _connect(self) -> str:
         """Open a connection, and return why it has failed or ended."""
-        control = DialedControl(self._context, self.peer, self.is_copy, lambda: self._on_welcome(control))
+        control = DialedControl(self._context, self.peer, self.standing, lambda: self._on_welcome(control))
         try:
             await self._context.dialer.dial(self.peer, FirstByte.CONTROL, control)
         except TxconsulError as error:
@@ -219,13 +219,13 @@ class DialedServer:
             self.control = None
             self._since = self._context.clock.seconds()
         if control.refusal is not None and control.refusal.is_copy:
-            self.is_copy = True
+            self.standing = Standing.COPY
         return why
 
     def _on_welcome(self, control: DialedControl) -> None:
         if self.control is None:
             self.control = control
-            self.is_copy = False
+            self.standing = Standing.ACCEPTED
             self._since = self._context.clock.seconds()
             self._error = ""
             self._failures = 0
@@ -249,8 +249,8 @@ class DialedServers:
         """Dial these servers from now on, and no others."""
         wanted = {Target(peer.datacenter, peer.name): peer for peer in peers}
         outdated = [name for name, server in self.servers.items() if wanted.get(name) != server.peer]
-        copies = {name for name in outdated if self.servers[name].is_copy}
+        standings = {name: self.servers[name].standing for name in outdated}
         for name in outdated:
             self.servers.pop(name).stop()
         for name in sorted(wanted.keys() - self.servers.keys()):
-            self.servers[name] = DialedServer(self._context, wanted[name], is_copy=name in copies)
+            self.servers[name] = DialedServer(self._context, wanted[name], standings.get(name, Standing.NEW))

@@ -7,6 +7,7 @@ Source: docs/internals/dial-out.md.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from enum import StrEnum, auto
 from typing import Annotated
 
 import msgspec
@@ -35,6 +36,14 @@ class LogEntry(msgspec.Struct, frozen=True):
     checksum: _Name
 
 
+class Standing(StrEnum):
+    """What a server has last decided about a run of an agent that dials it."""
+
+    NEW = auto()
+    ACCEPTED = auto()
+    COPY = auto()
+
+
 class Message(msgspec.Struct, frozen=True, omit_defaults=True, tag_field="kind", tag=str.lower):
     """The base class of all messages."""
 
@@ -45,14 +54,14 @@ class Hello(Message, frozen=True):
 
     @ivar run: differs for each start of the agent.
     @ivar disk: identifies a server's data directory. A copy of that directory has the same value.
-    @ivar was_refused: whether the receiver has refused this run as a copy.
+    @ivar standing: the receiver's last decision about this run, which it forgets when it restarts.
     """
 
     datacenter: _Name
     node: _Name
     run: _Name = ""
     disk: _Name = ""
-    was_refused: bool = False
+    standing: Standing = Standing.NEW
 
 
 class Question(Message, frozen=True):

@@ -10,8 +10,9 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 from enum import Enum, auto
+from itertools import takewhile
 
-from txconsul.agent.dial_out.messages import Hello, LogEntry, Question
+from txconsul.agent.dial_out.messages import Hello, LogEntry, Question, Standing
 from txconsul.agent.dial_out.targets import Target
 
 #: The most names that are remembered, and the most other runs for each.
@@ -40,6 +41,7 @@ class _Holder:
     @ivar entry: the newest entry that it has reported as applied.
     @ivar earlier_runs: those that had the name before it, the latest last.
     @ivar rivals: the runs that have said hello while it was connected, and whether it has sent a heartbeat since.
+    @ivar is_first: whether it is a new run, and this server knows of no earlier one.
     """
 
     run: str
@@ -47,6 +49,7 @@ class _Holder:
     entry: LogEntry | None
     earlier_runs: list[str]
     rivals: dict[str, bool] = field(default_factory=dict)
+    is_first: bool = False
     is_connected: bool = True
     went_silent: bool = False
 
@@ -66,12 +69,15 @@ class ServerNames:
         """
         name = Target(hello.datacenter, hello.node)
         holder = self._holders.get(name)
+        is_unknown = name not in self._holders
         if holder is not None:
             verdict = _judge(holder, hello, has_entry)
         else:  # a restart of this server must not let a known copy in
-            verdict = Verdict.COPY if hello.was_refused and name not in self._holders else Verdict.ACCEPT
+            verdict = Verdict.COPY if is_unknown and hello.standing is Standing.COPY else Verdict.ACCEPT
         if verdict in (Verdict.ACCEPT, Verdict.RETURN):
-            self._remember(name, _successor(holder, hello))
+            successor = _successor(holder, hello, is_returning=verdict is Verdict.RETURN)
+            successor.is_first |= is_unknown and hello.standing is Standing.NEW
+            self._remember(name, successor)
         return verdict
 
     def on_heartbeat(self, name: Target, entry: LogEntry | None) -> None:
@@ -103,23 +109,26 @@ class ServerNames:
 def _judge(holder: _Holder, hello: Hello, has_entry: bool | None) -> Verdict | Question:
     if hello.run == holder.run:
         return Verdict.ACCEPT
-    if hello.run in holder.earlier_runs:  # it has not ended, so its successor was no restart
-        return Verdict.RETURN
+    if hello.run in holder.earlier_runs or (holder.is_first and hello.standing is Standing.ACCEPTED):
+        return Verdict.RETURN  # it has not ended, so its successor was no restart
+    is_known_copy = hello.standing is Standing.COPY
     if holder.is_connected:
         both_run = holder.rivals.setdefault(hello.run, False)
         if len(holder.rivals) > RUNS_MAX:
             del holder.rivals[next(iter(holder.rivals))]
-        return Verdict.COPY if both_run or hello.was_refused else Verdict.WAIT
-    if hello.disk != holder.disk or holder.entry is None or not (holder.went_silent or hello.was_refused):
+        return Verdict.COPY if both_run or is_known_copy else Verdict.WAIT
+    if hello.disk != holder.disk or holder.entry is None or not (holder.went_silent or is_known_copy):
         return Verdict.ACCEPT
     if has_entry is None:
         return Question(holder.entry)
     return Verdict.ACCEPT if has_entry else Verdict.COPY
 
 
-def _successor(holder: _Holder | None, hello: Hello) -> _Holder:
+def _successor(holder: _Holder | None, hello: Hello, *, is_returning: bool) -> _Holder:
     if holder is None:
         return _Holder(hello.run, hello.disk, None, [])
-    runs = [*holder.earlier_runs, holder.run]
-    earlier = runs[: runs.index(hello.run)] if hello.run in runs else runs[-RUNS_MAX:]
-    return _Holder(hello.run, hello.disk, holder.entry if hello.run == holder.run else None, earlier)
+    if hello.run == holder.run:
+        return _Holder(hello.run, hello.disk, holder.entry, holder.earlier_runs, is_first=holder.is_first)
+    if is_returning:
+        return _Holder(hello.run, hello.disk, None, [*takewhile(lambda run: run != hello.run, holder.earlier_runs)])
+    return _Holder(hello.run, hello.disk, None, [*holder.earlier_runs, holder.run][-RUNS_MAX:])
