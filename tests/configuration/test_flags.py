@@ -23,9 +23,10 @@ class FlagTests(SynchronousTestCase):
     """What each flag sets."""
 
     def test_allOfConsuls(self) -> None:
-        """The agent has exactly the flags of Consul's agent and five of its own, and none of them is hidden."""
+        """The agent has exactly the flags of Consul's agent and six of its own, and none of them is hidden."""
         listed = {flag.name for flag in AGENT_FLAGS if not flag.hidden}
-        self.assertEqual(listed, {*NAMES.split(), "transport", "dc", "secure", "invitation-file", "config-expand"})
+        own = "transport", "dc", "secure", "invitation-file", "config-expand", "dial-out"
+        self.assertEqual(listed, {*NAMES.split(), *own})
         self.assertEqual(len(listed), len(AGENT_FLAGS))
 
     def test_everyFlagSetsAKeyOfItsType(self) -> None:

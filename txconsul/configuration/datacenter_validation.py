@@ -77,6 +77,10 @@ def validate_for_datacenter(configuration: AgentConfiguration, values: MergedVal
         "'primary_gateways' should only be configured in a secondary datacenter",
         "primary_gateways",
     )
+    values.warn_if(
+        configuration.dial_out and names.is_primary,
+        "dial_out is set in the primary datacenter, so no new datacenter and none that dials out can reach it",
+    )
     try:
         replications_of(configuration.kv_replication, names.own)
     except InvalidRequest as error:

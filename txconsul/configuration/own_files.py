@@ -11,6 +11,8 @@ from pathlib import Path
 SECURED_AGENT_FILE, MANAGEMENT_TOKEN_FILE = "secure/agent.json", "management.token"
 #: A secured agent's trusted roots, and the addresses of its listeners for C{txconsul env}. Neither has a secret.
 ROOTS_FILE, LISTENERS_FILE = "secure/ca.pem", "secure/env.json"
+#: A secured server's C{dial_out} and C{retry_join_wan} of its last start. Only a server that has dialed out has it.
+DIAL_OUT_FILE = "secure/dial-out.json"
 #: The addresses of the running servers because of which a first server has refused to found a cluster.
 FOUND_SERVERS_FILE = "secure/found-servers"
 #: What was in effect at earlier starts. It has no extension, so that no release reads it as configuration.

@@ -188,7 +188,7 @@ class ExchangeTests(FoundedTestCase):
         self.known = KnownDatacenter(authority=self.other.authority, servers=(ServerAddresses(name="a", rpc="a:1"),))
         self.change_cluster(datacenters=(self.known,))
         self.calls = []
-        self.exchange = DatacenterExchange(self.writer, self, lambda: self)
+        self.exchange = DatacenterExchange(self.writer, self, lambda datacenter: self, lambda datacenter: False)
 
     def listen(self, callback):
         pass

@@ -10,6 +10,7 @@ import os
 from collections.abc import Awaitable, Callable, Mapping
 from itertools import count
 
+import msgspec
 from msgspec.structs import replace
 from twisted.internet.task import deferLater
 from twisted.logger import Logger
@@ -27,7 +28,8 @@ from txconsul.agent.server.stores import Stores
 from txconsul.basics.backoff import Backoff
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.configuration.datacenter_validation import validate_with_learned_names
-from txconsul.configuration.own_files import FOUND_SERVERS_FILE, SECURED_AGENT_FILE
+from txconsul.configuration.dial_out import dial_out_to_remember
+from txconsul.configuration.own_files import DIAL_OUT_FILE, FOUND_SERVERS_FILE, SECURED_AGENT_FILE
 from txconsul.connect.ca.agents_authority import credentials_for, new_founding, new_private_key
 from txconsul.connect.ca.known_datacenters import as_secondary
 from txconsul.errors import DiskFailed, DiskFull, TxconsulError
@@ -104,7 +106,17 @@ class SecuredStart:
         except DiskFull, DiskFailed:
             if is_new:  # otherwise the renewal tries again, and reports it
                 raise
+        try:
+            await stores.files.run(self._remember_dial_out, configuration)
+        except (DiskFull, DiskFailed) as error:
+            _log.warn("Cannot store the setting dial_out, so the next start needs it again: {error}", error=error)
         return configuration
+
+    def _remember_dial_out(self, configuration: AgentConfiguration) -> None:
+        """Store C{dial_out} and C{retry_join_wan} if they have changed. This blocks."""
+        files, data = self._stores.named_files, msgspec.json.encode(dial_out_to_remember(configuration))
+        if data != (files.read(DIAL_OUT_FILE) or b"{}"):
+            files.write(DIAL_OUT_FILE, data)
 
     async def flush(self) -> None:
         """
