@@ -50,6 +50,9 @@ _TRAFFIC: Mapping[Link, Sequence[Traffic]] = {
 }
 #: The default size of gossip's largest packet.
 _PACKET_BYTES = 1400
+#: The host from which whole agents get requests.
+_USER = "user"
+_USUAL_PORTS = {"http": 8500, "server": 8300, "serf_lan": 8301, "serf_wan": 8302}
 _ECHO: Factory[Any] = Factory.forProtocol(Echo)
 _TWO_WAYS = (
     "A transport that changes the bytes on wan has two ways: its network for WAN gossip provides ISinglePortNetwork, or"
@@ -147,6 +150,18 @@ class _End(NamedTuple):
     @property
     def address(self) -> tuple[str, int]:
         return self.host, self.port
+
+
+class _WholeAgent(NamedTuple):
+    """A running agent. @ivar raise_failure: raises the error with which it has ended, if it has."""
+
+    name: str
+    host: str
+    ports: Mapping[str, int]
+    raise_failure: Callable[[], object]
+
+    def address_of(self, port: str) -> str:
+        return f"{self.host}:{self.ports[port]}"
 
 
 class TransportContract(StreamContract):
@@ -499,40 +514,70 @@ class TransportContract(StreamContract):
 
     async def test_cluster(self) -> None:
         """Whole agents start with the transport. Writes pass from a client agent to each datacenter."""
-        provider = self.make_provider()
+        agents = [self._start_server("dc1")]
+        if "wan" in self._links:
+            agents.append(self._start_server("dc2", retry_join_wan=[agents[0].address_of("serf_wan")]))
+        client = self._start_member("dc1", server=False, retry_join=[agents[0].address_of("serf_lan")])
+        await self._write(client, "dc1")
+        if "wan" in self._links:
+            await self._write(client, "dc2", "" if "rpc" in self._links else f". {_TWO_WAYS}")
+
+    async def test_closedSite(self) -> None:
+        """Writes pass in both directions between a datacenter and one that has C{dial_out} and lets nothing in."""
+        if "wan" not in self._links:
+            raise SkipTest("the transport is not for the link wan")
+        office = self._start_server("dc1")
+        shop = self._start_server("dc2", dial_out=True, retry_join_wan=[office.address_of("serf_wan")])
+        if self.reactor is None:  # only the simulated network has a firewall
+            self.wire.allowed_sources[shop.name] = {shop.name, _USER}
+        hint = ". With dial_out, only the servers of dc2 can open connections"
+        await self._write(shop, "dc1", hint)
+        await self._write(office, "dc2", hint)
+
+    # ---- whole agents ----
+
+    @cached_property
+    def _agents(self) -> list[_WholeAgent]:
+        return []
+
+    @cached_property
+    def _user(self) -> INetwork:
+        return DirectNetwork(self.reactor) if self.reactor else self.wire.host(_USER, "10.0.0.4")
+
+    def _start_server(self, datacenter: str, **more: object) -> _WholeAgent:
+        return self._start_member(datacenter, server=True, bootstrap=True, **more)
+
+    def _start_member(self, datacenter: str, *, server: bool, **more: object) -> _WholeAgent:
+        """Start an agent with the transport on all its links. @param more: further settings."""
+        provider, name = self.make_provider(), f"agent{len(self._agents)}"
         choice = " ".join([provider.name, *(f"{key}={json.dumps(value)}" for key, value in self.options.items())])
-        failure_checks, ports = [], []
-        datacenters = ("dc1", "dc2") if "wan" in self._links else ("dc1",)
-        for number, datacenter in enumerate((*datacenters, "dc1")):
-            host, is_server = LOOPBACK if self.reactor else f"10.0.0.{number + 1}", number < len(datacenters)
-            ports.append({name: next(self._ports) for name in ("http", "server", "serf_lan", "serf_wan")})
-            first = LOOPBACK if self.reactor else "10.0.0.1"
-            settings = _server_settings(self._directory, f"agent{number}", datacenter) | {
-                "server": is_server,
-                "bootstrap": is_server,
-                "primary_datacenter": "dc1",
-                "bind_addr": host,
-                "client_addr": host,
-                "data_dir": str(self._directory / f"agent{number}"),
-                "ports": ports[-1] | dict.fromkeys(("dns", "grpc", "grpc_tls"), -1),
-                "retry_join": [] if is_server else [f"{first}:{ports[0]['serf_lan']}"],
-                "retry_join_wan": [f"{first}:{ports[0]['serf_wan']}"] if datacenter == "dc2" else [],
-                "leave_on_terminate": False,
-                "transports": {link: choice for link in self._links if is_server or link != "wan"},
-            }
-            failure_checks.append(self._start_agent(settings, provider))
-        network = DirectNetwork(self.reactor) if self.reactor else self.wire.host("user", "10.0.0.4")
-        deadline = network.clock.seconds() + PATIENCE_SECONDS / 2
-        for datacenter in datacenters:
-            outcome: Any = None
-            hint = f". {_TWO_WAYS}" if datacenter == "dc2" and "rpc" not in self._links else ""
-            while getattr(outcome, "status", 0) != 200:
-                self.assertLess(network.clock.seconds(), deadline, f"no write reaches {datacenter}: {outcome}{hint}")
-                await self._sleep(0.1)
-                for raise_failure in failure_checks:
-                    raise_failure()
-                writing = request(network, f"tcp:{host}:{ports[-1]['http']}", "PUT", f"/v1/kv/a?dc={datacenter}", b"")
-                outcome = await self._result_or_failure(writing, "a write")
+        host = LOOPBACK if self.reactor else f"10.0.0.{len(self._agents) + 1}"
+        ports = {key: next(self._ports) if self.reactor else usual for key, usual in _USUAL_PORTS.items()}
+        settings = _server_settings(self._directory, name, datacenter) | {
+            "server": server,
+            "primary_datacenter": "dc1",
+            "bind_addr": host,
+            "client_addr": host,
+            "data_dir": str(self._directory / name),
+            "ports": ports | dict.fromkeys(("dns", "grpc", "grpc_tls"), -1),
+            "leave_on_terminate": False,
+            "transports": {link: choice for link in self._links if server or link != "wan"},
+        }
+        self._agents.append(_WholeAgent(name, host, ports, self._start_agent(settings | more, provider)))
+        return self._agents[-1]
+
+    async def _write(self, agent: _WholeAgent, datacenter: str, hint: str = "") -> None:
+        """Repeat a write through an agent until it succeeds, or fail."""
+        clock, address = self._user.clock, f"tcp:{agent.address_of('http')}"
+        deadline = clock.seconds() + PATIENCE_SECONDS / 2
+        outcome: Any = None
+        while getattr(outcome, "status", 0) != 200:
+            self.assertLess(clock.seconds(), deadline, f"no write reaches {datacenter}: {outcome}{hint}")
+            await self._sleep(0.1)
+            for one in self._agents:
+                one.raise_failure()
+            writing = request(self._user, address, "PUT", f"/v1/kv/a?dc={datacenter}", b"")
+            outcome = await self._result_or_failure(writing, "a write")
 
     def _start_agent(self, keys: dict[str, Any], provider: ITransportProvider) -> Callable[[], object]:
         """Start an agent until the end of the test. Return a function that raises the error with which it has ended."""
@@ -544,7 +589,7 @@ class TransportContract(StreamContract):
             return lambda: failures and failures[0].raiseException()
         cluster = MemoryCluster(0, plugins=[provider])
         cluster.clock, cluster.wire = self.clock, self.wire
-        agent = MemoryAgent(cluster, keys["node_name"], keys["bind_addr"], str(UUID(int=keys["ports"]["http"])), keys)
+        agent = MemoryAgent(cluster, keys["node_name"], keys["bind_addr"], str(UUID(int=len(self._agents) + 1)), keys)
         agent.start()
         self.addCleanup(lambda: cluster.result(agent.stop()))
         return lambda: agent.failure and agent.failure.raiseException()
