@@ -40,6 +40,17 @@ class MembersTests(SynchronousTestCase):
         )
         self.assertEqual((outcome.status, outcome.out.decode(), outcome.err), (0, expected, ""))
 
+    def test_dialsOut(self) -> None:
+        """A last column marks all servers of a datacenter in which one has C{dial_out}, unless that one has left."""
+        found = [
+            member("a.dc1", "consul"),
+            member("b.dc1", "consul", status=3, ft_do="1"),
+            member("c.dc2", "consul", dc="dc2", ft_do="1"),
+            member("d.dc2", "consul", dc="dc2"),
+        ]
+        lines = self.members("-wan", found=found, query="segment=_all&wan=1").out.decode().splitlines()
+        self.assertEqual([line.split()[-1] for line in lines], ["Link", "open", "open", "dials-out", "dials-out"])
+
     def test_detailed(self) -> None:
         """-detailed shows all tags, sorted."""
         outcome = self.members("-detailed", found=[member("c1", ap="", x="y")])

@@ -26,18 +26,25 @@ _STATUSES = ("none", "alive", "leaving", "left", "failed")
 _DEFAULT = "default"
 #: The tag C{role}, and the type that is shown for it.
 _TYPES = {"consul": "server", "node": "client"}
+#: The tag of a server with C{dial_out} in the WAN pool.
+_DIAL_OUT_TAG = "ft_do"
 _ONE_NODE = "A single node name must be specified to force leave.\n"
 _NOT_PERMITTED = "The token may not see any member. It needs the permission node:read."
 
 
 class _Member(NamedTuple):
-    """A member of the gossip pool, as the table shows it, and with its C{fields} from the API."""
+    """
+    A member of the gossip pool, as the table shows it, and with its C{fields} from the API.
+
+    @ivar dials_out: it or another server of its datacenter has the setting C{dial_out}.
+    """
 
     name: str
     address: str
     status: str
     tags: dict[str, str]
     fields: Mapping[str, object]
+    dials_out: bool = False
 
 
 @command(
@@ -62,6 +69,7 @@ def members(call: Call) -> int | None:
           $ txconsul members
           $ txconsul members -status="left|failed"
 
+      With -wan, the column Link appears if a datacenter only dials out.
       Exit status 2 means that no member matches.
     """
     as_json = call.wants_json()
@@ -77,7 +85,12 @@ def members(call: Call) -> int | None:
     detailed = call.flags["detailed"]
     header = ["Node", "Address", "Status"]
     header += ["Tags"] if detailed else ["Type", "Build", "Protocol", "DC", "Partition", "Segment"]
-    call.print(table([header, *(_table_row(member, detailed) for member in member_list)]))
+    rows = [_table_row(member, detailed) for member in member_list]
+    if not detailed and any(member.dials_out for member in member_list):  # otherwise the table is Consul's
+        header.append("Link")
+        for row, member in zip(rows, member_list, strict=True):
+            row.append("dials-out" if member.dials_out else "open")
+    call.print(table([header, *rows]))
     return None
 
 
@@ -109,6 +122,8 @@ def _fetch_members(call: Call) -> list[_Member]:
         _Member(str(row.get("Name", "")), _address(row), _status(row), _tags(row.get("Tags"), segment), row)
         for row in client.call("GET", "/v1/agent/members", params, error_prefix="Error retrieving members").objects()
     ]
+    closed = {one.tags.get("dc") for one in members if _DIAL_OUT_TAG in one.tags and one.status != "left"}
+    members = [member._replace(dials_out=member.tags.get("dc") in closed) for member in members]
     return [member for member in members if pattern is None or pattern.search(member.status)]
 
 

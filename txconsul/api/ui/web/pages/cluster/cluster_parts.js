@@ -22,6 +22,10 @@ export function Sign({ status }) {
   return html`<span class=${`sign ${shown}`} role="img" aria-label=${MEANINGS[shown] || shown}></span>`;
 }
 
+// Follows the name of a datacenter with the setting dial_out, or of one of its servers.
+export const DialsOut = () =>
+  html` <span class="tag" title="Accepts no connections from other datacenters">dials out</span>`;
+
 export const Tiles = ({ children }) => html`<div class="tiles">${children}</div>`;
 
 // One figure. to: the address of its details.

@@ -8,7 +8,7 @@ import { Heading, Loaded, plural } from "../../parts.js";
 import { address } from "../../router.js";
 import { Ago, Elapsed, briefly, dateOf } from "../../time.js";
 import { AddAgent } from "./add_agent.js";
-import { Current, Sign, Table, isDenied } from "./cluster_parts.js";
+import { Current, DialsOut, Sign, Table, isDenied } from "./cluster_parts.js";
 import { Findings } from "./findings.js";
 
 const OWN_SECONDS = 5;
@@ -50,7 +50,8 @@ function Datacenter({ link, view }) {
   const [status, words] = stateOf(link);
   const servers = `${link.AliveServers} of ${link.Servers} alive`;
   return html`<tr><th scope="row"><a href=${address(link.Name, "overview")}><strong>${link.Name}</strong></a>
-      ${link.IsPrimary && html` <span class="tag yours">primary</span>`}<div class="soft narrow">${servers}</div></th>
+      ${link.IsPrimary && html` <span class="tag yours">primary</span>`}
+      ${link.DialsOut && html`<${DialsOut} />`}<div class="soft narrow">${servers}</div></th>
     <td><${Signed} status=${status} note=${link.Error}>${words}<//></td>
     <td class="wide"><${Signed} status=${!link.AliveServers ? "critical" : link.AliveServers < link.Servers ? "warning" : "passing"}>
       ${servers}<//></td>

@@ -6,7 +6,7 @@ import { homeDatacenter as home } from "../../options.js";
 import { Empty, Heading, Loaded, Nothing, Tabs, plural } from "../../parts.js";
 import { address, useRoute } from "../../router.js";
 import { AddAgent } from "./add_agent.js";
-import { Current, Sign, Table } from "./cluster_parts.js";
+import { Current, DialsOut, Sign, Table } from "./cluster_parts.js";
 import { ForceLeave } from "./force_leave.js";
 
 const POLL_SECONDS = 5;
@@ -46,6 +46,7 @@ function describe({ Name, Addr, Port, Status, Tags }) {
     role: Tags?.role === "consul" ? "server" : "client",
     isReplica: Boolean(Tags?.read_replica),
     dc: Tags?.dc,
+    hasDialOut: Boolean(Tags?.ft_do),
     ...versionsOf(Tags?.build),
   };
 }
@@ -57,11 +58,12 @@ function countsOf(members, name) {
   return [...counts];
 }
 
-function Member({ dc, wan, member, unavailable }) {
+function Member({ dc, wan, member, unavailable, closed }) {
   const node = wan ? member.name.slice(0, member.name.lastIndexOf(".")) : member.name;
   const name = html`<strong>${member.name}</strong>`;
   return html`<tr>
     <th scope="row">${member.status === "left" ? name : html`<a href=${address(member.dc || dc, "nodes", node)}>${name}</a>`}
+      ${closed.has(member.dc) && html`<${DialsOut} />`}
       <div class="soft narrow">${member.role} · ${member.version}</div></th>
     <td><span class="signed"><${Sign} status=${member.sign} />${member.status}</span></td>
     <td class="wide">${member.isReplica ? "read replica" : member.role}</td>
@@ -81,7 +83,9 @@ function MemberTable({ members, ...properties }) {
     .filter((member) => matches(query.filter, member.name, member.at, member.version))
     .sort((a, b) => a.place - b.place || (a.role === "client") - (b.role === "client")); // they come sorted by name
   if (!found.length) return html`<${Empty} title="No member matches">Change the search or the filters.<//>`;
-  const row = (member) => html`<${Member} key=${member.name} member=${member} ...${properties} />`;
+  // The setting of one server is enough for its datacenter.
+  const closed = new Set(members.filter((one) => one.hasDialOut && one.status !== "left").map((one) => one.dc));
+  const row = (member) => html`<${Member} key=${member.name} member=${member} closed=${closed} ...${properties} />`;
   return html`<${Table} columns=${COLUMNS} kind="members">${found.slice(0, count).map(row)}<//>
     ${
       found.length > count &&

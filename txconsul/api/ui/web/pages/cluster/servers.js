@@ -8,7 +8,7 @@ import { Empty, Heading, Loaded } from "../../parts.js";
 import { address } from "../../router.js";
 import { Ago, dateOf, duration } from "../../time.js";
 import { AddAgent } from "./add_agent.js";
-import { Current, Sign, Table, Tile, Tiles } from "./cluster_parts.js";
+import { Current, DialsOut, Sign, Table, Tile, Tiles } from "./cluster_parts.js";
 import { FeatureGates } from "./feature_gates.js";
 import { Findings } from "./findings.js";
 import { ForceLeave } from "./force_leave.js";
@@ -95,6 +95,7 @@ function Server({ dc, server, leader, hasZones, setLate }) {
   const removed = dateOf(server.RemovedAt) && html`<div class="soft"><${Ago} time=${server.RemovedAt} /></div>`;
   return html`<tr>
     <th scope="row">${server.Role === "removed" ? name : html`<a href=${address(dc, "nodes", server.Name)}>${name}</a>`}
+      ${server.DialsOut && html`<${DialsOut} />`}
       <div class="soft wide">${server.Address}</div><div class="soft narrow">${[roleOf(server), server.Zone, server.Version].filter(Boolean).join(" · ")}</div></th>
     <td><span class="signed"><${Sign} status=${signOf(server)} /><span><${Condition} server=${server} leader=${leader} /></span></span></td>
     <td class="wide"><span class=${server.Role === "leader" ? "tag yours" : ""}>${roleOf(server)}</span>${removed}</td>
