@@ -18,12 +18,15 @@ class AgentWarnings:
     The doctor gets only the codes, and has its own text for each code. So paths and IDs appear only in the log.
 
     @ivar unapplied_settings: the keys of the changed settings that need a restart. The doctor gets these too.
+    @ivar former_transports: by link, the transports of an earlier start that are not given now. The doctor reports
+        them only while such a link has a problem.
     """
 
     def __init__(self, of_settings: Iterable[str] = ()) -> None:
         """Begin with the codes of the configuration's warnings, whose texts the agent logs at its start."""
         self._texts: dict[str, str] = dict.fromkeys(sorted(of_settings), "")
         self.unapplied_settings: tuple[str, ...] = ()
+        self.former_transports: dict[str, str] = {}
 
     @property
     def codes(self) -> tuple[str, ...]:

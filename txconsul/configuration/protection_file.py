@@ -20,6 +20,7 @@ class ProtectionRecord(msgspec.Struct, frozen=True, omit_defaults=True):
     @ivar voters: how many its group had. Releases up to 0.5.0 do not record this.
     @ivar founded_anew: the server has lost its Raft data, and has then founded a cluster.
     @ivar copied_from_group: C{migrate copy} has made the directory from that of one of several servers.
+    @ivar transports: by link, the name of the last transport that was given, unless that was the default.
     """
 
     secured_key: str = ""
@@ -30,6 +31,7 @@ class ProtectionRecord(msgspec.Struct, frozen=True, omit_defaults=True):
     voters: int = 0
     founded_anew: bool = False
     copied_from_group: bool = False
+    transports: dict[str, str] = {}
 
 
 def decode_record(data: bytes | None) -> ProtectionRecord | None:

@@ -94,7 +94,8 @@ class PrimaryOutageTests(FaultTestCase):
         self.cluster.wire.block(self.secondary.name, self.leader.name, "TCP", 8300)
         self.secondary.start()
         self.cluster.advance(30)
-        self.assertIn("not-replicating", self.critical(self.leader))
+        self.assertEqual([self.critical(self.leader), self.critical(self.secondary)], [["one-way-wan"]] * 2)
+        self.assertIn("not-replicating", str(self.findings(self.leader)))
         self.assertIn("failing-job", str(self.findings(self.secondary)))
 
 

@@ -116,10 +116,13 @@ class _DoctorParts:
         basic, cluster, server = self._basic, self._cluster, self._requests.server
         if server is None:
             return []
+        from txconsul.agent.server.delegate import ServerDelegate
         from txconsul.features.doctor.object_check.after_restore import RestoredObjects
         from txconsul.features.doctor.reports.leak_status import LeakStatus
+        from txconsul.features.doctor.reports.sections.dial_out import DialOutSection
         from txconsul.features.doctor.reports.sections.raft import RaftSection
         from txconsul.features.doctor.reports.sections.stored_state import StateSection
+        from txconsul.features.doctor.reports.sections.wan_directions import WANDirectionSection
 
         restored = RestoredObjects(server.context, server.ca_plugins, basic.environment.now_utc)
         restored.setServiceParent(server)
@@ -127,9 +130,13 @@ class _DoctorParts:
         if server.context.secure is not None:
             LeakStatus(server.context, basic.environment.now_utc).setServiceParent(server.duties)
         syncs, wall_ns = server.consensus.recent_syncs, basic.environment.wall_ns
+        delegate, datacenter = self._requests.delegate, basic.configuration.datacenter
+        assert isinstance(delegate, ServerDelegate)
         return [
             RaftSection(server.context, cluster.pools, syncs, self._primaries.choices, wall_ns),
             StateSection(basic.configuration, server.context, restored, wall_ns),
+            DialOutSection(basic.configuration, cluster.pools, cluster.dial_out.status),
+            WANDirectionSection(datacenter, cluster.pools, cluster.routing.forwarder, delegate.port.port, cluster.tls),
         ]
 
     def _make_client_reports(self) -> ClientReports | None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Annotated
 
-from txconsul.records.base import OMIT_JSON, TIME, Duration, Record, Time
+from txconsul.records.base import OMIT_JSON, OMIT_WIRE, TIME, Duration, Record, Time
 from txconsul.records.raft.log import NO_TIME
 
 #: The states of a datacenter. The last one means that no server could try it.
@@ -37,6 +37,7 @@ class DatacenterLink(Record, frozen=True):
     @ivar error: why a read there has failed.
     @ivar round_trip: of a consistent read; None without a response, and for the local one.
     @ivar servers: how many gossip knows, and C{alive_servers} how many of them are alive.
+    @ivar dials_out: it accepts no connections from other datacenters.
     """
 
     name: str = ""
@@ -48,6 +49,7 @@ class DatacenterLink(Record, frozen=True):
     round_trip: Duration | None = None
     servers: int = 0
     alive_servers: int = 0
+    dials_out: Annotated[bool, OMIT_JSON, OMIT_WIRE] = False
     replication: ReplicationState = ReplicationState()
 
 

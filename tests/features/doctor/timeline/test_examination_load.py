@@ -111,6 +111,7 @@ class FederationTests(TimelineTestCase):
         silent, wire = ["dc2", "dc3"], self.cluster.wire
         for name in silent:
             wire.block("server1", f"{name}-server1", "TCP", 8300)
+            wire.block(f"{name}-server1", "server1", "TCP", 8300)
         for stream in list(wire.hosts["server1"].streams):
             stream.abortConnection()
         self.cluster.advance(100)

@@ -123,4 +123,6 @@ def list_datacenters(diagnosis: Diagnosis) -> DatacenterLinks:
         alive_servers=alive,
         replication=ReplicationState(state=NOTHING_TO_COPY) if is_primary else replication,
     )
-    return replace(links, datacenters=(local, *other_datacenters(examination)))
+    closed = {name for report in examination.reports if report.dial_out for name in report.dial_out.closed}
+    listed = [replace(link, dials_out=link.name in closed) for link in (local, *other_datacenters(examination))]
+    return replace(links, datacenters=tuple(listed))

@@ -5,12 +5,16 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 
 from txconsul.features.doctor.rules.measured_links import LARGE_PACKETS, PACKET_LOSS, SLOW_LINK
+from txconsul.features.doctor.rules.wan_directions import ONE_WAY
 from txconsul.records.operator.doctor import Finding
 
 #: So many datacenters have their turn in one examination.
 DATACENTERS_PER_TURN = 2
 #: The problems of other datacenters that only calls show. Gossip shows the others.
-_FOUND_BY_CALLS = {"failed-probe", "isolated-from-wan", "not-replicating", LARGE_PACKETS, PACKET_LOSS, SLOW_LINK}
+_FOUND_BY_CALLS = {
+    *("failed-probe", "isolated-from-wan", "not-replicating"),
+    *(LARGE_PACKETS, ONE_WAY, PACKET_LOSS, SLOW_LINK),
+}
 
 
 class DatacenterTurns:

@@ -51,19 +51,20 @@ from txconsul.features.doctor.reports.start_times import StartTimes
 from txconsul.features.doctor.reports.token_check import permissions_of
 from txconsul.features.doctor.rules.agents import CLOCK_MAX
 from txconsul.features.doctor.rules.diagnosis import (
-    UNCHECKED_TOKEN,
     diagnose,
     diagnose_removed,
     diagnose_unreachable,
     diagnose_without_token,
 )
 from txconsul.features.doctor.rules.jobs import as_retrying
+from txconsul.features.doctor.rules.transports import MISSING_TRANSPORT
 from txconsul.net.shared_results import SharedResults
 from txconsul.records.base import Record
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.operator.client_problems import ReportProblemsReply, ReportProblemsRequest
 from txconsul.records.operator.datacenter_links import NOT_COPYING, ReplicationState
 from txconsul.records.operator.doctor import (
+    UNCHECKED_TOKEN,
     AgentReport,
     Diagnosis,
     DiagnosisRequest,
@@ -191,7 +192,8 @@ class Examiner:
             limited_diagnosis = await self._diagnoses.get(
                 is_own, lambda: Deferred.fromCoroutine(self._diagnose_without_token(is_own))
             )
-            if authorizer is None or limited_diagnosis.findings[0].problem != UNCHECKED_TOKEN:
+            problems = [one.problem for one in limited_diagnosis.findings if one.problem != MISSING_TRANSPORT]
+            if authorizer is None or problems[0] != UNCHECKED_TOKEN:
                 return limited_diagnosis
         authorizer.require("read", "operator")
         cache_key, self._asked_at = (token, authorizer.decision), self._clock.seconds()

@@ -107,6 +107,11 @@ def responds(datacenter: str) -> str:
     return f"responds {datacenter}"
 
 
+def control_connections(datacenter: str) -> str:
+    """Return the label for the condition "the control connections with the datacenter C{datacenter} are open"."""
+    return f"control connections {datacenter}"
+
+
 def connected(nodes: Iterable[str]) -> tuple[str, ...]:
     """
     Return the labels of all conditions that must hold for the agents C{nodes} to talk to each other: L{reachable} for

@@ -6,10 +6,12 @@ from collections.abc import Iterator, Sequence
 
 from txconsul.api.methods.operator.datacenter_links import (
     NO_RESULT,
+    best_report,
     other_datacenters,
 )
 from txconsul.basics.wording import join_names, plain_error
 from txconsul.features.doctor.rules import conditions
+from txconsul.features.doctor.rules.dial_out import uses_control_connections
 from txconsul.features.doctor.rules.wording import only_name
 from txconsul.language.go.time import unpack_time
 from txconsul.records.acl.requests import ACLReplicationStatus
@@ -64,6 +66,7 @@ def check_isolation(examination: Examination) -> Iterator[Finding]:
     if nodes:
         names = sorted({probe.subject for node in nodes for probe in tried[node]})
         title = f"No other datacenter can be reached from {join_names(nodes)}"
+        is_closed = all(uses_control_connections(best_report(examination), name) for name in names)
         yield Finding(
             problem="isolated-from-wan",
             title=title,
@@ -76,7 +79,7 @@ def check_isolation(examination: Examination) -> Iterator[Finding]:
             nodes=tuple(nodes),
             datacenters=tuple(names),
             breaks=tuple(map(conditions.responds, names)),
-            needs=tuple(map(conditions.reachable, nodes)),
+            needs=(*map(conditions.reachable, nodes), *map(conditions.control_connections, names if is_closed else ())),
         )
 
 
@@ -87,11 +90,13 @@ def check_wan_pool(examination: Examination) -> Iterator[Finding]:
     for node in sorted({report.node for report in examination.reports} - {*in_wan_pool}):
         if witnesses := [one.node for one in in_wan_pool.values() if node in one.outside_wan]:
             title = f"Server {node} is not in the WAN pool"
+            dial_out = in_wan_pool[witnesses[0]].dial_out
+            others = "all other servers" if dial_out is None else "the servers of this datacenter"
             yield Finding(
                 problem="outside-wan-pool",
                 title=title,
                 cause=f"{title}, as seen from {join_names(witnesses)}. So requests for {join_names(names)} fail there.",
-                action=f"Allow TCP and UDP between {node} and all other servers at the port for WAN gossip "
+                action=f"Allow TCP and UDP between {node} and {others} at the port for WAN gossip "
                 f"(ports.serf_wan, 8302 by default). Check that port and advertise_addr_wan in the settings of {node}. "
                 "A transport other than direct may need no UDP. The server then joins within a minute.",
                 severity=CRITICAL,

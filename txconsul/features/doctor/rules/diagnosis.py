@@ -23,6 +23,7 @@ from txconsul.features.doctor.rules.datacenters import (
     checked_secondaries,
     unchecked_secondaries,
 )
+from txconsul.features.doctor.rules.dial_out import check_dial_out, servers_without_setting, with_dial_out_advice
 from txconsul.features.doctor.rules.early_certificates import check_validity
 from txconsul.features.doctor.rules.entrances import check_entrances
 from txconsul.features.doctor.rules.external_checks import check_external_checks
@@ -47,7 +48,9 @@ from txconsul.features.doctor.rules.server_summary import failure_tolerance, sum
 from txconsul.features.doctor.rules.servers import START_MISSING_SERVERS, START_SERVERS, check_servers
 from txconsul.features.doctor.rules.shared_settings import check_shared_settings, rolling_changes
 from txconsul.features.doctor.rules.stored_objects import check_object_warnings, check_restored_objects
+from txconsul.features.doctor.rules.transports import with_missing_transports
 from txconsul.features.doctor.rules.unchecked_tokens import check_unchecked_tokens
+from txconsul.features.doctor.rules.wan_directions import check_directions
 from txconsul.features.doctor.rules.warnings import check_warnings, warning_finding
 from txconsul.features.doctor.rules.zones import check_zones
 from txconsul.language.go.time import pack_time
@@ -58,6 +61,7 @@ from txconsul.records.operator.doctor import (
     INCOMPLETE,
     LEADER,
     SERVERS,
+    UNCHECKED_TOKEN,
     AgentReport,
     Diagnosis,
     Examination,
@@ -65,9 +69,6 @@ from txconsul.records.operator.doctor import (
     Summary,
 )
 from txconsul.remedies.token_replication import replicate_tokens
-
-#: The problem of a limited diagnosis if the servers respond and have a leader.
-UNCHECKED_TOKEN = "unchecked-token"
 
 
 def diagnose(examination: Examination, datacenter: str) -> Diagnosis:
@@ -95,6 +96,8 @@ def diagnose(examination: Examination, datacenter: str) -> Diagnosis:
         *check_zones(examination, servers),
         *check_datacenter_names(examination, datacenter),
         *check_wan_pool(examination),
+        *check_dial_out(examination, datacenter),
+        *check_directions(examination, datacenter),
         *check_isolation(examination),
         *check_datacenters(examination),
         *check_primaries(examination),
@@ -117,8 +120,9 @@ def diagnose(examination: Examination, datacenter: str) -> Diagnosis:
     findings += [*check_links(examination, findings, summary.failure_tolerance)]
     findings += [*check_unchecked_tokens(examination, findings)]
     unseen = (*not_seen(examination), *undecided_links(examination))
+    causes = with_dial_out_advice(adapt_advice(group_by_cause(findings), examination.reports), examination)
     return Diagnosis(
-        findings=adapt_advice(group_by_cause(findings), examination.reports),
+        findings=with_missing_transports(causes, examination.reports),
         examination=examination,
         datacenter=datacenter,
         agent=local_report.node,
@@ -127,7 +131,7 @@ def diagnose(examination: Examination, datacenter: str) -> Diagnosis:
         not_checked=(*unseen, *not_checked(examination, summary), *unchecked_secondaries(examination, datacenter)),
         summary=summary,
         retrying=tuple(retrying(summary)),
-        notes=tuple(rolling_changes(examination)),
+        notes=(*rolling_changes(examination), *servers_without_setting(examination)),
         verdict=INCOMPLETE if unseen and not findings else verdict(findings, summary.probes),
     )
 
@@ -167,7 +171,7 @@ def diagnose_without_token(
     )
     finding = next(check_without_names(own.links), finding)
     findings = [*check_cut_off_agent(own), finding, *check_warnings([own]), *check_stored_data(own)]
-    return _limited(adapt_advice(group_by_cause(findings), [own]), datacenter, now)
+    return _limited(with_missing_transports(adapt_advice(group_by_cause(findings), [own]), [own]), datacenter, now)
 
 
 def diagnose_removed(datacenter: str, now: int) -> Diagnosis:

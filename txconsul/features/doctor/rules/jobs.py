@@ -10,6 +10,7 @@ from txconsul.api.methods.operator.datacenter_links import best_report
 from txconsul.basics.wording import join_names, plain_error
 from txconsul.errors import DatacenterUnreachable, NoLeader, NoPathToDatacenter
 from txconsul.features.doctor.rules import conditions
+from txconsul.features.doctor.rules.dial_out import link_advice, uses_control_connections
 from txconsul.features.doctor.rules.server_summary import responding_datacenters
 from txconsul.features.doctor.rules.wording import format_age, only_name
 from txconsul.language.duration import SECOND
@@ -79,14 +80,23 @@ def without_ended_outages(examination: Examination) -> Examination:
 
 def summarize_jobs(examination: Examination) -> list[JobSummary]:
     """Return the background jobs from all agents' reports, each with the name of its agent."""
-    return [_summary(job, report) for report in examination.reports for job in report.jobs or ()]
+    return [_summary(job, one, examination.primary) for one in examination.reports for job in one.jobs or ()]
 
 
-def _summary(job: JobStatus, report: AgentReport) -> JobSummary:
+def _summary(job: JobStatus, report: AgentReport, primary: str) -> JobSummary:
     kind = KINDS.get(job.name)  # a newer release may have more
     if report.is_secured and kind is not None and kind.secured_action:
         job = replace(job, action=kind.secured_action)
+    if (other := _linked_datacenter(job, primary)) and uses_control_connections(report, other):
+        job = replace(job, action=link_advice(report, [other], primary))
     return JobSummary(node=report.node, **asdict(job))
+
+
+def _linked_datacenter(job: JobStatus, primary: str) -> str:
+    """Return the datacenter to which a job keeps up the link; empty for other jobs."""
+    if (job.name, job.subject) == ("retry_join", "WAN"):
+        return primary
+    return job.subject.rpartition(" ")[2] if job.name in ("datacenter_exchange", "dial_out") else ""
 
 
 def check_jobs(examination: Examination, jobs: Sequence[JobSummary]) -> Iterator[Finding]:
@@ -117,6 +127,8 @@ def _needs(job: JobSummary, examination: Examination) -> Iterator[str]:
         yield conditions.responds(job.subject.rpartition(" ")[2])
     elif (job.name, job.subject) == ("retry_join", "WAN"):
         yield from map(conditions.responds, best_report(examination).failed_datacenters)
+    if other := _linked_datacenter(job, examination.primary):
+        yield conditions.control_connections(other)
     if job.last_error.startswith(_PAUSED_ERROR):
         yield conditions.PRIMARY
 

@@ -88,6 +88,7 @@ def summarize_servers(examination: Examination) -> list[ServerSummary]:
                 zone=zones.get(server.id, ""),
                 status=status,
                 healthy=report is not None and bool(report.leader) and not lags(report, best) and _stores(report),
+                dials_out=report is not None and report.dial_out is not None and report.dial_out.dials_out,
                 last_contact=None if report is None else report.last_contact,
                 failed_at=lost[server.node].failed_at if status == FAILED and server.node in lost else None,
             )

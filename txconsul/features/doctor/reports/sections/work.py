@@ -52,12 +52,12 @@ class WorkSection(ReportSection):
         return AgentReport(warnings=self.warnings.codes)
 
     def public(self) -> AgentReport:
-        """Return how many stored items are in use, and their age."""
-        stored = self.stored
+        """Return the transports that the agent has lost, how many stored items are in use, and their age."""
+        stored, report = self.stored, AgentReport(former_transports=self.warnings.former_transports)
         if not stored.in_use:
-            return AgentReport()
+            return report
         age, max_age = round(stored.age() * SECOND), round(stored.limits.max_age * SECOND)
-        return AgentReport(stored_items=stored.in_use, stored_age=age, stored_max_age=max_age)
+        return replace(report, stored_items=stored.in_use, stored_age=age, stored_max_age=max_age)
 
     def signs(self) -> list[Sign]:
         """Return a sign for each warning and failing job, and for refused writes."""
