@@ -50,6 +50,7 @@ nav:
       - docs/apply.md
       - docs/history.md
       - docs/datacenters.md
+      - docs/dial-out.md
   - Deploy:
       - docs/configuration.md
       - docs/containers.md
