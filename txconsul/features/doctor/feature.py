@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING
 
 from twisted.internet.defer import Deferred
 from zope.interface import implementer
@@ -34,8 +33,16 @@ from txconsul.features.doctor.timeline.collector import TimelineCollector
 from txconsul.interfaces.features import IFeature
 from txconsul.records.operator.promotion import PromotionCheck, PromotionCheckRequest
 
-if TYPE_CHECKING:
-    from txconsul.features.doctor.reports.client_reports import ClientReports
+# Only a server loads these, at its start.
+lazy from txconsul.agent.server.delegate import ServerDelegate
+lazy from txconsul.features.doctor.object_check.after_restore import RestoredObjects
+lazy from txconsul.features.doctor.reports.client_reports import ClientReports
+lazy from txconsul.features.doctor.reports.leak_status import LeakStatus
+lazy from txconsul.features.doctor.reports.sections.dial_out import DialOutSection
+lazy from txconsul.features.doctor.reports.sections.raft import RaftSection
+lazy from txconsul.features.doctor.reports.sections.stored_state import StateSection
+lazy from txconsul.features.doctor.reports.sections.wan_directions import WANDirectionSection
+lazy from txconsul.features.doctor.timeline.recorder import TimelineRecorder
 
 
 @implementer(IFeature)
@@ -112,18 +119,10 @@ class _DoctorParts:
         return Examiner(reporter, connections, members, work, pools, routing, context, wall_ns, basic.tokens)
 
     def _make_server_sections(self) -> list[ReportSection]:
-        """Return the sections that only a server has, and loads."""
+        """Return the sections that only a server has."""
         basic, cluster, server = self._basic, self._cluster, self._requests.server
         if server is None:
             return []
-        from txconsul.agent.server.delegate import ServerDelegate
-        from txconsul.features.doctor.object_check.after_restore import RestoredObjects
-        from txconsul.features.doctor.reports.leak_status import LeakStatus
-        from txconsul.features.doctor.reports.sections.dial_out import DialOutSection
-        from txconsul.features.doctor.reports.sections.raft import RaftSection
-        from txconsul.features.doctor.reports.sections.stored_state import StateSection
-        from txconsul.features.doctor.reports.sections.wan_directions import WANDirectionSection
-
         restored = RestoredObjects(server.context, server.ca_plugins, basic.environment.now_utc)
         restored.setServiceParent(server)
         server.on_restore.listen(restored.snapshot_restored)
@@ -140,12 +139,10 @@ class _DoctorParts:
         ]
 
     def _make_client_reports(self) -> ClientReports | None:
-        """Return what keeps the problems of client agents. Only a server has it, and loads its code."""
+        """Return what keeps the problems of client agents. Only a server has it."""
         cluster, server = self._cluster, self._requests.server
         if server is None:
             return None
-        from txconsul.features.doctor.reports.client_reports import ClientReports
-
         return ClientReports(server.context, cluster.pools, cluster.routing, self._basic.environment.wall_ns)
 
     def _send_problems(self, certificates: CertificateSection) -> None:
@@ -175,8 +172,6 @@ class _DoctorParts:
         basic, cluster, server = self._basic, self._cluster, self._requests.server
         recorder = None
         if server is not None:
-            from txconsul.features.doctor.timeline.recorder import TimelineRecorder  # client agents do not load it
-
             recorder = TimelineRecorder(
                 server.context, server.consensus, cluster.pools.lan, examiner.signs, examiner.examine_alone
             )
