@@ -151,6 +151,11 @@ class LimitTests(ReachableTestCase):
         self.assertRegex(*self.errors(), "lack 4 of the instances of till in dc2: .* 6 local ports, its limit is 8")
         self.assertEqual([*self.read([instance("b")], "other")], ["b"])
 
+    def test_shuffled(self):
+        """A service with too many instances gets no further ports when they come in another order."""
+        self.patch(local_ports, "PORTS_MAX", 8)
+        self.assertEqual(self.read(many("a", 9)), self.read(many("a", 9)[::-1]))
+
     def test_unused(self):
         """A port closes to make room only after it was long unused."""
         self.patch(local_ports, "PORTS_MAX", 1)

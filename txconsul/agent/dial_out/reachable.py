@@ -36,7 +36,7 @@ from txconsul.system.scheduling.time_slices import TimeSlicer
 from txconsul.system.throttled_log import ThrottledLog
 
 #: So many instances get their ports in one turn of the reactor, for all queries together.
-INSTANCES_PER_TURN = 32
+INSTANCES_PER_TURN = 16
 #: So many seconds after a change, queries are ended again. That is longer than a caller's pause between two of them.
 REPEAT_SECONDS = 6.0
 #: For so many seconds, the doctor reports instances that were left out. Blocking queries return every ten minutes.
@@ -154,8 +154,8 @@ class ReachableInstances(Service):
             return []
         results: dict[int, CheckServiceNode] = {}
         cause = why = ""
-        healthy_first = sorted(range(len(instances)), key=lambda position: _is_critical(instances[position]))
-        for positions in batched(healthy_first, INSTANCES_PER_TURN, strict=False):
+        by_priority = await self._slices.queue(self._by_priority(datacenter, instances))
+        for positions in batched(by_priority, INSTANCES_PER_TURN, strict=False):
             async with self._turns:
                 await deferLater(self._clock, 0)
                 for position in positions:
@@ -172,6 +172,19 @@ class ReachableInstances(Service):
         self._report(datacenter, service, len(instances) - len(results), cause, why)
         return [results[position] for position in sorted(results)]
 
+    def _by_priority(self, datacenter: str, instances: Sequence[CheckServiceNode]) -> Steps[list[int]]:
+        """
+        Return the positions of the healthy instances, and then those of the others. In both groups, those with a port
+        come first, so that they count for the service's share before it gets more.
+        """
+        groups: dict[tuple[bool, bool], list[int]] = {}
+        for position, instance in enumerate(instances):
+            is_critical = any(check.status == CRITICAL for check in instance.checks or ())
+            lacks_port = Target(datacenter, *instance_key(instance)) not in self._ports
+            groups.setdefault((is_critical, lacks_port), []).append(position)
+            yield
+        return [position for key in sorted(groups) for position in groups[key]]
+
     def _report(self, datacenter: str, service: str, count: int, cause: str, why: str) -> None:
         self._left_out.pop((datacenter, service), None)
         self._forget_old()
@@ -185,10 +198,6 @@ class ReachableInstances(Service):
         oldest_kept = self._clock.seconds() - REPORT_SECONDS
         while self._left_out and self._left_out[key := next(iter(self._left_out))][0] < oldest_kept:
             del self._left_out[key]
-
-
-def _is_critical(instance: CheckServiceNode) -> bool:
-    return any(check.status == CRITICAL for check in instance.checks or ())
 
 
 def _obstacle(instance: CheckServiceNode) -> str:
