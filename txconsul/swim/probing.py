@@ -64,7 +64,7 @@ class Probe(msgspec.Struct, eq=False):
         return self.nacks_expected - self.nacks if self.nacks_expected else 1
 
 
-class Relay(msgspec.Struct, frozen=True):
+class RelayedPing(msgspec.Struct, frozen=True):
     """
     An indirect ping for another member.
 
@@ -115,7 +115,7 @@ class Prober:
         self._order = ProbeOrder(0, node.random)
         self._probe: Probe | None = None
         self._phase = 0.0
-        self._relays: dict[int, Relay] = {}
+        self._relays: dict[int, RelayedPing] = {}
         self._stream_pings: dict[int, Probe] = {}
         self._address_pings: dict[int, tuple[Address, set[Address]]] = {}
         self._timed_pings: dict[int, TimedPing] = {}
@@ -325,7 +325,7 @@ class Prober:
         if len(self._relays) >= RELAYS_MAX:
             return
         node, number = self._node, self._next_sequence()
-        self._relays[number] = Relay(_source(request, sender), request.seq_no, request.source_node)
+        self._relays[number] = RelayedPing(_source(request, sender), request.seq_no, request.source_node)
         ping = write_message(self._ping(number, request.node))
         node.send((request.target, request.port or node.me.port), ping, request.node)
         if request.nack:
