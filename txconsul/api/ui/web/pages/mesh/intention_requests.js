@@ -90,13 +90,19 @@ async function mayLose(former, entry) {
   return askToConfirm(`Save it without its former ${lost.join(" and ")}?`, text, "Save");
 }
 
+// Resolves to {primary, entry, old}: the primary datacenter, its entry for these ends, and their source in it.
+// Throws a Conflict with the stored rule, unless that is the one that the user has seen.
+export async function readUnchanged(dc, ends, seen) {
+  const { primary } = await validateDeletion(dc, KIND, ends.destination); // any entry of this kind may be deleted
+  const entry = await readEntry(primary, KIND, ends.destination);
+  return { primary, entry, old: unchangedSource(entry, ends, seen) };
+}
+
 // ends: {peer, source, destination}. seen: the rule that the user has seen, or null. rule: the new one, or null to
 // delete it. former: the extras of an intention that was deleted and is created again.
 // Resolves to false if the user cancels; throws a Conflict with the stored rule.
 export async function changeIntention(dc, ends, seen, rule, former) {
-  const { primary } = await validateDeletion(dc, KIND, ends.destination); // any entry of this kind may be deleted
-  const entry = await readEntry(primary, KIND, ends.destination);
-  const old = unchangedSource(entry, ends, seen);
+  const { primary, entry, old } = await readUnchanged(dc, ends, seen);
   const fitsLegacy = !rule?.Permissions.length && !ends.peer && !former?.JWT;
   if (fitsLegacy && (entry ? hasLegacy(entry) : former?.isLegacy)) {
     await changeById(primary, old, { ...ends, destination: entry?.Name ?? ends.destination }, rule, former);
