@@ -1,6 +1,7 @@
 """The topology and the routing draw as working only what works."""
 
 from tests.browser.graphs import GraphTestCase
+from tests.browser.scripts import GO, hanging
 from tests.browser.shared_agents import VIEWER
 
 
@@ -25,7 +26,7 @@ class EdgeTests(GraphTestCase):
         return [{"Kind": "api-gateway", "Name": "edge"}]
 
     def test_outage(self):
-        """Without a server, the topology keeps the picture of what Envoy goes on doing, and marks it as old."""
+        """Without a server, the topology keeps an old picture of what Envoy goes on doing, also after another page."""
         self.show(self.new_cluster(client=VIEWER))
         self.fail_over("db", "db-backup", envoy=True)
         self.fail_over("cache", "spare", envoy=True)
@@ -39,19 +40,45 @@ class EdgeTests(GraphTestCase):
         self.assertEventually(statuses, [200, 403])
         self.topology("web", "db: fails over", "db-backup: in use", "cache: fails over", "spare: denied")
         self.shown.server.process.kill()
-        self.leads_to("db: was failing over", "db-backup: was in use", "cache: was failing over", "spare: was denied")
+        old = "db: was failing over", "db-backup: was in use", "cache: was failing over", "spare: was denied"
+        self.leads_to(*old)
+        self.click_at(".tabs a[href$=routing]")
+        self.sees("The routing cannot be shown")
+        self.click("Topology")
+        self.leads_to(*old)
+        self.browser.execute_script(GO, "dc1/routing-config/db")
+        self.sees("The routing cannot be shown")
+        self.browser.back()
+        self.leads_to(*old)
         self.draws("partial", "unknown", "partial", "denied")
         self.assertNotIn("of 1 healthy", self.text())
         self.assertEqual(statuses(), [200, 403])
 
-    def test_deadPeer(self):
-        """The instances of a peer that is not connected have their last known health, on both pages."""
+    def import_db(self):
+        """Let C{web} call the service C{db} of a new peer, and return that peer."""
         peer = self.new_cluster("east", client=None)
         peer.service("db", envoy=False)
         peer.write(Kind="exported-services", Name="default", Services=[{"Name": "db", "Consumers": [{"Peer": "dc1"}]}])
         peer.gateway("mesh-gateway", envoy=False)
         self.shown.peer_with(peer)
         self.service("web", {"DestinationName": "db", "DestinationPeer": "east"})
+        return peer
+
+    def test_healthyPeer(self):
+        """A healthy peer's edge says who decides. Its services have no status until the peering is read."""
+        self.import_db()
+        self.topology("web", "db: peer decides")
+        self.says("Only east knows whether its intentions allow the calls.")
+        self.run_first(hanging("/v1/peerings"))
+        self.topology("web", "db: loading")
+        for page in "dc1/services?filter=db", ":east/dc1/services/db/instances":
+            self.open(page)
+            self.says("not known db")
+            self.assertNotIn("healthy", self.text().replace("Unhealthy", ""))
+
+    def test_deadPeer(self):
+        """The instances of a peer that is not connected have their last known health, on both pages."""
+        peer = self.import_db()
         self.write("service-resolver", "alias", Redirect={"Service": "db", "Peer": "east"})
         self.open("dc1/services/web/topology")
         self.says("db of east 1 of 1 healthy")
@@ -124,6 +151,20 @@ class EdgeTests(GraphTestCase):
         self.open("dc1/services/edge/routing")
         self.sees("Linked services", "2 checks passing")
         self.assertNotIn("Routing", self.text())
+
+    def test_withoutCheck(self):
+        """A gateway or a sidecar without a check of its own is not checked, although its node is healthy."""
+        self.shown.gateway("api-gateway", "edge", envoy=False, Check=None)
+        self.write("api-gateway", "edge", Listeners=[{"Name": "front", "Port": 8080, "Protocol": "http"}])
+        self.open("dc1/services/edge/topology")
+        self.says("1 instance, 1 not checked", "Not checked: it has no health check.")
+        self.click("Instances")
+        self.says("not checked edge")
+        self.service("db")
+        self.api("PUT", "/v1/agent/check/deregister/service:db-sidecar-proxy")
+        self.service("web", "db")
+        self.shown.allow("web", "db")
+        self.topology("web", "db: not checked")
 
     def test_denyingPermissions(self):
         """Permissions that can allow no request deny the call, on the pages of both ends, and behind a redirect."""

@@ -12,12 +12,14 @@ await loadStyles("catalog");
 export { Status };
 
 // In lists, the worst is first. A node has "failed" if its agent does not respond to gossip, and is "unseen" if
-// the leader has not seen its agent since a start or a restore.
-const STATUSES = ["failed", "critical", "warning", "unseen", "maintenance", "passing"];
+// the leader has not seen its agent since a start or a restore. A proxy or gateway without a check is "not checked",
+// and "not known" until its checks are read.
+const STATUSES = ["failed", "critical", "warning", "unseen", "maintenance", "not checked", "not known", "passing"];
 const CELLS_MAX = 12; // up to so many instances, each has a cell of its own in the bar
 
 export const rank = (status) => STATUSES.indexOf(status);
 export const isFailing = (status) => rank(status) < rank("maintenance");
+export const hasReason = (status) => rank(status) <= rank("maintenance"); // in a check that is not passing
 
 const MAINTENANCE = /^_(node_maintenance$|service_maintenance:)/;
 export const statusOfCheck = (check) =>
@@ -167,7 +169,7 @@ function Bar({ service }) {
 // service: a row of useFailing. Without numbers, only its status is shown.
 export function ServiceHealth({ service }) {
   const { Status: status, Instances: all } = service;
-  if (!all || status === "passing") return html`<${Status} status=${status} />`;
+  if (!all || !hasReason(status)) return html`<${Status} status=${status} />`;
   const count = countsOf(service)[status];
   const share = count < all ? `${count.toLocaleString("en")} of ` : "all ";
   const words = status === "maintenance" ? "in maintenance" : status;
@@ -179,11 +181,14 @@ export function ServiceHealth({ service }) {
 // The note of a list's heading. all: how many there are, in words. result: of useLive.
 export function attention(statuses, all, { filtered, stale }) {
   const failing = statuses.filter(isFailing).length;
-  const paused = statuses.filter((status) => status === "maintenance").length;
-  const maintenance = paused ? `, ${paused.toLocaleString("en")} in maintenance` : "";
+  const counted = (status, words) => {
+    const count = statuses.filter((one) => one === status).length;
+    return count ? `, ${count.toLocaleString("en")} ${words}` : "";
+  };
+  const others = counted("maintenance", "in maintenance") + counted("not checked", "not checked");
   const limits = [filtered && "as far as you may read", stale && "may be outdated"].filter(Boolean);
   const caveat = limits.length ? ` (${limits.join("; ")})` : "";
-  const healthy = stale ? "" : ", all healthy";
-  if (!failing) return `${all}${maintenance || healthy}${caveat}`;
-  return `${failing.toLocaleString("en")} of ${all} ${failing === 1 ? "needs" : "need"} attention${maintenance}${caveat}`;
+  const healthy = stale || statuses.includes("not known") ? "" : ", all healthy";
+  if (!failing) return `${all}${others || healthy}${caveat}`;
+  return `${failing.toLocaleString("en")} of ${all} ${failing === 1 ? "needs" : "need"} attention${others}${caveat}`;
 }

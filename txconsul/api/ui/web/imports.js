@@ -7,8 +7,8 @@ import { address } from "./router.js";
 
 const POLLED = { polls: true, every: 3 }; // the state of a stream does not wake a blocking query
 
-// items: services or nodes. The result is {broken, isUnknown, stale}: the names of their peers that are not connected,
-// whether that cannot be read, and whether either is the case.
+// items: services or nodes. The result is {broken, isUnknown, isLoading, stale}: the names of their peers that are not
+// connected, whether that cannot be read, whether it is still being read, and whether any of these is the case.
 export function useImports(dc, items) {
   const peers = new Set(items.map((item) => item.PeerName).filter(Boolean));
   const isHome = dc === homeDatacenter; // the API has no other datacenter's peers
@@ -17,7 +17,8 @@ export function useImports(dc, items) {
     .filter(({ Name, State }) => peers.has(Name) && State !== "ACTIVE")
     .map(({ Name }) => Name);
   const isUnknown = peers.size > 0 && (!isHome || Boolean(error));
-  return { broken, isUnknown, stale: isUnknown || broken.length > 0 };
+  const isLoading = peers.size > 0 && !isUnknown && data === undefined;
+  return { broken, isUnknown, isLoading, stale: isUnknown || isLoading || broken.length > 0 };
 }
 
 // imports: of useImports. The div is always there, so that Preact keeps what follows in its place.
@@ -31,4 +32,4 @@ export function ImportsNote({ dc, imports: { broken, isUnknown } }) {
 
 // A part of a page about one item, which is of this cluster if the peer is empty. imports: of useImports.
 export const OfPeer = ({ imports, peer, children }) =>
-  html`<${IsLastKnown.Provider} value=${imports.broken.includes(peer)}>${children}<//>`;
+  html`<${IsLastKnown.Provider} value=${peer && imports.isLoading ? "loading" : imports.broken.includes(peer)}>${children}<//>`;

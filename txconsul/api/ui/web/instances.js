@@ -8,6 +8,10 @@ import { IsLastKnown } from "./parts.js";
 export const isProxy = (service) => service.Kind === "connect-proxy";
 export const isGossipCheck = (check) => check.CheckID === "serfHealth";
 
+// Whether an instance is a proxy or a gateway without a check of its own. It would stay passing after its Envoy has ended.
+export const isUnchecked = ({ Kind, PeerName }, checks) =>
+  Boolean(Kind) && Kind !== "typical" && !PeerName && !checks.some((check) => check.ServiceID);
+
 // "http 8080, metrics 9102"; empty for a service with one port.
 export const ports = ({ Ports }) => (Ports || []).map((port) => `${port.Name} ${port.Port}`).join(", ");
 
@@ -71,7 +75,9 @@ function useStatuses(dc, only, result) {
     const statuses = new Map(rows.map((row) => [keyOf(row.Node, row.ServiceID), row.Status]));
     const data = result.data.map((instance) => ({
       ...instance,
-      status: statuses.get(keyOf(instance.Node.Node, instance.Service.ID)) || "passing",
+      status:
+        statuses.get(keyOf(instance.Node.Node, instance.Service.ID)) ||
+        (isUnchecked(instance.Service, instance.checks) ? "not checked" : "passing"),
     }));
     return { ...result, stale: result.stale || failing.stale, data };
   }, [result, failing]);
@@ -129,7 +135,7 @@ export const maintenanceOf = (checks) => checks.find((check) => statusOfCheck(ch
 export function proportions(instances) {
   const count = (status) => instances.filter((instance) => instance.status === status).length;
   return {
-    Status: ["critical", "warning", "maintenance"].find(count) || "passing",
+    Status: ["critical", "warning", "maintenance", "not checked"].find(count) || "passing",
     Instances: instances.length,
     Critical: count("critical"),
     Warning: count("warning"),

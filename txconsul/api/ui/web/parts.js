@@ -13,13 +13,14 @@ export function size(bytes) {
   return `${(bytes / 1024 ** power).toLocaleString("en", { maximumFractionDigits: 1 })} ${"KMGT"[power - 1]}iB`;
 }
 
-// Whether the statuses in a part of a page are no longer updated.
+// Whether the statuses in a part of a page are no longer updated: true, false, or "loading" while that is being read.
 export const IsLastKnown = createContext(false);
 
-export const Status = ({ status }) =>
-  useContext(IsLastKnown)
-    ? html`<span class="state last-known">was ${status}</span>`
-    : html`<span class=${`state ${status}`}>${status}</span>`;
+export function Status({ status }) {
+  const isLastKnown = useContext(IsLastKnown);
+  if (!isLastKnown) return html`<span class=${`state ${status.replace(" ", "-")}`}>${status}</span>`;
+  return html`<span class="state last-known">${isLastKnown === "loading" ? "not known" : `was ${status}`}</span>`;
+}
 
 // Each tag leads to the items that have it. list: the address of their list; without it, the one on this page, whose
 // filters offer the tags to the keyboard.

@@ -8,6 +8,7 @@ import { Signal } from "../signal.js";
 import { storedToken } from "./token.js";
 
 const CACHED_MAX = 12;
+const CACHED_IN_OUTAGE_MAX = 100; // what is dropped then may be impossible to read again
 const LOADING = {};
 
 const queries = new Map(); // by token and path
@@ -51,7 +52,8 @@ function startQuery(key, path, options) {
   query.run().then(() => {
     results.delete(key);
     if (query.result.value.data !== undefined) results.set(key, { result: query.result.value, time: query.time });
-    if (results.size > CACHED_MAX) results.delete(results.keys().next().value);
+    while (results.size > (outage.value ? CACHED_IN_OUTAGE_MAX : CACHED_MAX))
+      results.delete(results.keys().next().value);
   });
   return query;
 }

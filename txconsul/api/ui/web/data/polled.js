@@ -2,16 +2,27 @@
 import { useEffect, useState } from "../vendor/preact-htm.js";
 import { useOutage } from "./connection.js";
 import { followsChanges } from "../settings.js";
+import { storedToken } from "./token.js";
 
-const REFRESH_MS = 10000;
+const POLL_SECONDS = 10;
+const KEPT_MAX = 500;
+
+const kept = new Map(); // the last data by token and question, for a page that the user comes back to in an outage
+
+function keep(key, data) {
+  kept.delete(key);
+  kept.set(key, data);
+  if (kept.size > KEPT_MAX) kept.delete(kept.keys().next().value);
+}
 
 // Calls ask(question, signal) for one question after the other, so that they need one of the browser's connections.
 // Returns a function from a question to {data, error}. After an error, data are the earlier ones, if there are any.
-// version: when it changes, all are asked again at once.
-export function usePolled(questions, ask, version) {
+// version: when it changes, all are asked again at once. every: the seconds between two rounds.
+export function usePolled(questions, ask, { version, every = POLL_SECONDS } = {}) {
   const [results, setResults] = useState({});
   const keys = [...new Set(questions.map((question) => JSON.stringify(question)))];
   const outage = useOutage();
+  const scope = `${storedToken()?.SecretID} ${ask.name} `;
   useEffect(() => {
     const stop = new AbortController();
     let timer = 0;
@@ -23,9 +34,10 @@ export function usePolled(questions, ask, version) {
           (error) => ({ error }),
         );
         if (stop.signal.aborted) return;
+        if (!result.error) keep(scope + key, result.data);
         setResults((before) => ({ ...before, [key]: { data: before[key]?.data, ...result } }));
       }
-      if (followsChanges()) timer = setTimeout(askIfVisible, REFRESH_MS);
+      if (followsChanges()) timer = setTimeout(askIfVisible, every * 1000);
     };
     const askIfVisible = () =>
       document.hidden
@@ -37,5 +49,10 @@ export function usePolled(questions, ask, version) {
       clearTimeout(timer);
     };
   }, [keys.toSorted().join(), outage?.cause, version]);
-  return (question) => results[JSON.stringify(question)] || {};
+  return (question) => {
+    const key = JSON.stringify(question);
+    const { data, error } = results[key] || {};
+    if (data !== undefined || !outage || !kept.has(scope + key)) return { data, error };
+    return { data: kept.get(scope + key), error: error || new Error(`${outage.title}.`) };
+  };
 }

@@ -6,8 +6,8 @@ import { targetsOf } from "./chain.js";
 import { keyOf } from "./neighbours.js";
 import { executeQuery } from "./target_health.js";
 
-// A peer routes its own services, and a terminating gateway connects directly.
-const isRouted = ({ Peer, Kind, isOutside }) => !Peer && !Kind && !isOutside;
+// A peer routes its own services, and a terminating gateway connects directly. The record has where a call arrived.
+const isRouted = ({ Peer, Kind, isOutside, isUndeclared }) => !Peer && !Kind && !isOutside && !isUndeclared;
 
 const asNeighbour = ({ Service: Name, Datacenter, Peer, ServiceSubset, Subset, External, MeshGateway }, dc) => ({
   Name,

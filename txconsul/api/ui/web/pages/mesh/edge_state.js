@@ -9,6 +9,8 @@ const STATES = {
   loading: ["unknown", "loading"],
   unknown: ["unknown", "unknown"],
   healthUnknown: ["unknown", "health unknown"],
+  notChecked: ["unknown", "not checked"],
+  peerDecides: ["unknown", "peer decides"],
   partial: ["partial", "partly allowed", "was partly allowed"],
   allowed: ["open", "allowed", "was allowed"],
   linked: ["open", "linked", "was linked"],
@@ -18,13 +20,14 @@ const STATES = {
   deniedFailover: ["denied", "failover, denied"],
   failover: ["standby", "failover", "was not used"],
   unused: ["standby", "not used", "was not used"],
+  idle: ["standby", "no call for a day"],
   unreached: ["standby", "never reached"],
   outside: ["standby", "not in the mesh"],
 };
 const ORDER = Object.keys(STATES);
 const QUIET = ["loading", "allowed", "linked", "routed"];
 const WORKING = ["partial", "allowed", "linked", "routed", "inUse"];
-const WITHOUT_REQUESTS = ["conflict", "unused", "unreached", "outside"];
+const WITHOUT_REQUESTS = ["conflict", "unused", "idle", "unreached", "outside"];
 
 export const isDown = (health) => health.usable === 0;
 const isLoading = (health) => health.usable === undefined && !health.unknown;
@@ -39,11 +42,13 @@ function stateOf({ verdict, share, health, before = [], after = [] }) {
   if ([verdict, share].includes("loading") || [health, ...before].some(isLoading)) return "loading";
   if (!getsRequests || !verdict) return "unknown";
   if (health.usable === undefined) return "healthUnknown";
-  return before.length && verdict !== "partial" ? "inUse" : verdict;
+  if (health.isNotChecked) return "notChecked";
+  return before.length && !["partial", "peerDecides"].includes(verdict) ? "inUse" : verdict;
 }
 
 // Returns {kind, label, quiet} for the ways on which requests can pass an edge. A way has these fields:
-// - verdict, of intentions: "allowed", "partial" or "denied"; "linked" or "routed" where they do not decide.
+// - verdict, of intentions: "allowed", "partial" or "denied"; "linked" or "routed" where they do not decide;
+//   "peerDecides" where those of a peer do.
 // - share, of the requests: "some", or one of WITHOUT_REQUESTS. Both may be "loading", or undefined if not known.
 // - health: that of its target, from useTargetHealth.
 // - before, after: the health of the targets that a failover tries earlier and later.

@@ -1,6 +1,7 @@
 // The mesh gateways on the way to another datacenter or a peer. Proxies get them from features/envoy/proxies/upstreams.py.
 import { url } from "../../data/api.js";
 import { usePolled } from "../../data/polled.js";
+import { isUnchecked } from "../../instances.js";
 import { isUsable, readAll, readSome } from "./health_requests.js";
 
 const OF_KIND = 'Service.Kind == "mesh-gateway"';
@@ -12,14 +13,17 @@ function datacentersOnWay(dc, { dc: last, peer, gatewayMode }) {
   return { local: [dc, last], remote: [last] }[gatewayMode] || [];
 }
 
-// Why no gateway of a datacenter passes calls on; empty if one does.
+// Why no gateway of a datacenter passes calls on; empty if one does. It fails if that cannot be told.
 async function readProblem(dc, signal) {
   const { rows, filtered } = await readSome(url`/v1/internal/ui/services?dc=${dc}&filter=${OF_KIND}`, signal);
   const gateways = rows.filter(({ Kind, PeerName }) => Kind === "mesh-gateway" && !PeerName);
+  const usable = [];
   for (const { Name } of gateways) {
     const instances = await readAll(url`/v1/health/service/${Name}?dc=${dc}&filter=${OF_KIND}`, signal);
-    if (instances.some((instance) => isUsable(instance))) return "";
+    usable.push(...instances.filter((instance) => isUsable(instance)));
   }
+  if (usable.some(({ Service, Checks }) => !isUnchecked(Service, Checks))) return "";
+  if (usable.length) throw new Error(`The mesh gateway in ${dc} has no health check.`);
   if (filtered) throw new Error(`Your token may not read the mesh gateways of ${dc}.`);
   return `No ${gateways.length ? "healthy " : ""}mesh gateway in ${dc}`;
 }

@@ -4,6 +4,7 @@ import { useTargets } from "./calls.js";
 import { edgeOf, isDown, wayTo } from "./edge_state.js";
 import { useShares } from "./gateway_routes.js";
 import { callsOf, keyOf, nameAndPlace, placeOf, receiversOf, sameName } from "./neighbours.js";
+import { isService } from "./observed.js";
 import { useTargetHealth } from "./target_health.js";
 import { useDecisionsOnCallers, useDecisionsOnTargets } from "./verdicts.js";
 
@@ -24,9 +25,19 @@ export const targetOf = ({ Name, Datacenter, Peer, Subset, Kind, isOutside, quer
 });
 
 // Intentions name the services, not their gateway.
-const verdictOf = ({ decision, isOutside }) => (isOutside ? "linked" : decision?.verdict);
+const verdictOf = ({ decision, isOutside, Peer }) =>
+  isOutside ? "linked" : Peer && !decision ? "peerDecides" : decision?.verdict;
 
-function urgencyOf({ decision, Intention: intention, ChecksCritical, ChecksWarning }) {
+const shareOfUndeclared = ({ isIdle }) => ({ share: isIdle ? "idle" : "some" });
+
+// Why the verdict on a neighbour's calls is not known; empty if it is.
+function doubtAbout(service) {
+  if (verdictOf(service) === "peerDecides") return `Only ${service.Peer} knows whether its intentions allow the calls.`;
+  return service.decision && !service.decision.verdict ? "It is not known whether intentions allow the calls." : "";
+}
+
+function urgencyOf({ decision, Intention: intention, ChecksCritical, ChecksWarning, isIdle }) {
+  if (isIdle) return -1;
   const ofServers = intention && (intention.HasPermissions ? "partial" : intention.Allowed ? "allowed" : "denied");
   const verdict = decision ? decision.verdict : ofServers;
   if (verdict === "denied") return 3;
@@ -41,23 +52,27 @@ function useHealth({ dc, instances }, services) {
   return (service) => (service.isDestination ? DESTINATION : healthOf(keyOf(service)));
 }
 
+export const mayBeInCatalog = (caller) => !caller.Peer && isService(caller);
+
 // A target and its failover targets, in the order in which they are tried.
 const inTurn = (target) => [target, ...target.failovers];
 
 const namesOf = (services, dc) => [...new Set(services.map((one) => nameAndPlace(one, dc)))].join(" and ");
 const notesOf = (...notes) => [...new Set(notes.filter(Boolean))];
 
-// Both functions return {count, shown}: how many neighbours match the filter, and the first of them as
-// {service, health, edge, notes, routed}. routed: the called services whose routing concerns it.
+// Both functions return {total, count, shown}: how many neighbours there are, how many match the filter, and the first
+// of these as {service, health, edge, notes, routed}. routed: the called services whose routing concerns it.
 // about: {dc, name, kind, filter, instances, own, decided}. own: the health of the service itself.
-export function useDownstreams(about, downstreams, limit) {
+// seen: the recorded calls of that side, from observed.js.
+export function useDownstreams(about, declared, seen, limit) {
   const { dc, name, filter, own } = about;
+  const downstreams = [...declared, ...seen.undeclared(declared)];
   const decisionOf = useDecisionsOnCallers(dc, name, downstreams);
   const found = downstreams.filter((service) => matches(filter, service.Name));
   const all = found.map((service) => ({ ...service, decision: decisionOf(service) })).sort(byUrgency);
   const first = all.slice(0, limit);
-  const healthOf = useHealth({ dc }, first);
-  const callsBy = (service) => callsOf(service, name, healthOf(service).proxies, dc);
+  const healthOf = useHealth({ dc }, first.filter(mayBeInCatalog));
+  const callsBy = (service) => (service.isUndeclared ? [] : callsOf(service, name, healthOf(service).proxies, dc));
   const targetsOf = useTargets(dc, first.flatMap(callsBy));
   const shareOf = useShares(dc, first);
   const isOwn = (service) => sameName(service.Name, name) && !placeOf(service, dc);
@@ -72,7 +87,16 @@ export function useDownstreams(about, downstreams, limit) {
     );
     return ways.length ? ways : [{ share: "unused", health: own }];
   };
+  // A caller needs no registration, so it is no fault if it has none.
+  const undeclaredRow = (service) => ({
+    service,
+    health: healthOf(service).all > 0 && healthOf(service),
+    edge: edgeOf({ ...shareOfUndeclared(service), health: own, verdict: verdictOf(service) }),
+    routed: [],
+    notes: notesOf(seen.timesOf(service), doubtAbout(service)),
+  });
   const describe = (service) => {
+    if (service.isUndeclared) return undeclaredRow(service);
     const calls = callsBy(service);
     const ways = calls.length ? calls.flatMap((call) => waysOf(service, call)) : [{ health: own }];
     const edge = edgeOf(...ways.map((way) => ({ ...way, verdict: verdictOf(service) })));
@@ -84,7 +108,7 @@ export function useDownstreams(about, downstreams, limit) {
       health: healthOf(service),
       edge,
       routed,
-      notes: notesOf(note, ...problems),
+      notes: notesOf(note, ...problems, seen.timesOf(service), doubtAbout(service)),
     });
     const targets = receiversOf(calls, targetsOf);
     const origins = ways.flatMap((way) => way.from || []);
@@ -96,18 +120,24 @@ export function useDownstreams(about, downstreams, limit) {
     if (aliases.length) return row(aliases, `calls it as ${namesOf(aliases, dc)}`);
     return row(routed, service.Kind);
   };
-  return { count: all.length, shown: first.map(describe) };
+  return { total: downstreams.length, count: all.length, shown: first.map(describe) };
 }
 
 // called: the services that it names. decided: the upstreams in the topology. Shown are those that get the requests.
-export function useUpstreams({ dc, name, kind, filter, decided }, called, limit) {
+export function useUpstreams({ dc, name, kind, filter, decided }, called, seen, limit) {
   const isFound = (service) => matches(filter, service.Name);
   const sorted = called.toSorted((a, b) => isFound(b) - isFound(a) || byUrgency(a, b));
   const asked = sorted.slice(0, Math.max(limit, ROUTED_MIN));
   const targetsOf = useTargets(dc, asked);
   const itself = { Name: name, Kind: kind };
   const shareOf = useShares(dc, [itself]);
-  const receivers = receiversOf(sorted, targetsOf).filter((one) => [one, ...one.calledAs].some(isFound));
+  const declared = receiversOf(sorted, targetsOf);
+  // Until the routing is read, any service may turn out to be the target of a declared one.
+  const isRouted = asked.every((service) => targetsOf(service) !== undefined);
+  const undeclared = isRouted ? seen.undeclared([...called, ...declared.flatMap(inTurn)]) : [];
+  const receivers = [...declared, ...receiversOf(undeclared, targetsOf)].filter((one) =>
+    [one, ...one.calledAs].some(isFound),
+  );
   const resolved = receivers.filter((one) => !one.isUnresolved);
   const decisionOf = useDecisionsOnTargets(dc, name, decided, resolved.flatMap(inTurn));
   const withDecision = (service) => ({ ...service, decision: decisionOf(service) });
@@ -124,7 +154,7 @@ export function useUpstreams({ dc, name, kind, filter, decided }, called, limit)
     const isLoading = isUnresolved && targetsOf(service) === undefined;
     const shares = isUnresolved
       ? [{ share: isLoading ? "loading" : undefined }]
-      : calls.map((call) => shareOf(itself, call));
+      : calls.map((call) => (call.isUndeclared ? shareOfUndeclared(call) : shareOf(itself, call)));
     const waysTo = (target, i) =>
       shares.map((share) => ({ ...share, ...wayTo(i, healths), verdict: verdictOf(target) }));
     const aliases = routed.filter((one) => nameAndPlace(one, dc) !== nameAndPlace(service, dc));
@@ -148,7 +178,7 @@ export function useUpstreams({ dc, name, kind, filter, decided }, called, limit)
     health: rows[0].ways[0].health,
     edge: edgeOf(...rows.flatMap((row) => row.ways)),
     routed: rows.flatMap((row) => row.routed),
-    notes: notesOf(...rows.flatMap((row) => row.notes)),
+    notes: notesOf(...rows.flatMap((row) => row.notes), seen.timesOf(rows[0].service), doubtAbout(rows[0].service)),
   }));
-  return { count: receivers.length, shown };
+  return { total: called.length + undeclared.length, count: receivers.length, shown };
 }

@@ -5,7 +5,7 @@ import { useOutage } from "../../data/connection.js";
 import { NOT_OF_CONSUL_SECONDS } from "../../data/live_query.js";
 import { usePolled } from "../../data/polled.js";
 import { useImports } from "../../imports.js";
-import { failingByChecks, isProxy, keyOf, withSidecars } from "../../instances.js";
+import { failingByChecks, isProxy, isUnchecked, keyOf, withSidecars } from "../../instances.js";
 import { IsLastKnown } from "../../parts.js";
 import { isUsable, readAll } from "./health_requests.js";
 import { useMeshGateways } from "./mesh_gateways.js";
@@ -57,7 +57,10 @@ async function failingOf(target, entries, signal) {
   );
 }
 
-// {healthy, all}. Failing instances outside the mesh count too, as in the heading of the service, unless it is a subset.
+const lacksCheck = ({ Service, Checks }) => isUnchecked(Service, Checks);
+
+// {healthy, unchecked, all}. Failing instances outside the mesh count too, as in the heading of the service, unless it
+// is a subset.
 async function countsOf(target, entries, signal) {
   if (!entries.length) return { healthy: 0, all: 0 };
   const failing = await failingOf(target, entries, signal);
@@ -65,11 +68,13 @@ async function countsOf(target, entries, signal) {
   const listed = new Set(entries.map(({ Node, Service }) => keyOf(Node.Node, Service.ID)));
   const outside = target.filter ? [] : failing.filter((row) => !keysOf(row).some((key) => listed.has(key)));
   const unhealthy = new Set(failing.flatMap(keysOf));
-  return { healthy: [...listed].filter((key) => !unhealthy.has(key)).length, all: listed.size + outside.length };
+  const passing = entries.filter(({ Node, Service }) => !unhealthy.has(keyOf(Node.Node, Service.ID)));
+  const unchecked = passing.filter(lacksCheck).length;
+  return { healthy: passing.length - unchecked, unchecked, all: listed.size + outside.length };
 }
 
 // usable: the number of instances that proxies send requests to. These may have a warning, or fail behind a sidecar that
-// has no alias check. proxies: the settings of its sidecars.
+// has no alias check. proxies: the settings of its sidecars. isNotChecked: no proxy or gateway that gets requests has a check.
 async function healthOf(target, signal) {
   if (target.query) return healthOfQuery(target.query, signal);
   const getsRequests = (instance) => isUsable(instance, target.onlyPassing);
@@ -78,12 +83,14 @@ async function healthOf(target, signal) {
   // For a service behind a terminating gateway, the mesh has only the instances of the gateway.
   const isLinked = ({ Service }) => Service.Kind === "terminating-gateway" && !target.withoutProxy;
   const gateway = instances.length > 0 && instances.every(isLinked) && instances[0].Service.Service;
-  const gatewayFails = Boolean(gateway) && !instances.some(getsRequests);
+  const receivers = instances.filter(getsRequests);
+  const gatewayFails = Boolean(gateway) && !receivers.length;
   if (gateway) instances = await instancesOf({ ...target, withoutProxy: true }, signal);
   const usable = gatewayFails ? 0 : instances.filter(getsRequests).length;
   return {
     ...(await countsOf(gateway ? { ...target, withoutProxy: true } : target, instances, signal)),
     usable,
+    isNotChecked: usable > 0 && receivers.every(lacksCheck),
     proxies,
     withoutProxy: target.withoutProxy,
     gateway,
@@ -105,7 +112,7 @@ export function useTargetHealth(dc, targets, instances) {
   const asked = Object.values(targets)
     .slice(0, TARGETS_MAX)
     .sort((a, b) => (b.dc === dc) - (a.dc === dc));
-  const resultOf = usePolled(asked, healthOf, instances?.data?.map((instance) => instance.status).join());
+  const resultOf = usePolled(asked, healthOf, { version: instances?.data?.map((instance) => instance.status).join() });
   const onWholeWay = useRelayedCalls(dc, asked, useMeshGateways(dc, asked));
   const imports = useImports(
     dc,
@@ -114,6 +121,7 @@ export function useTargetHealth(dc, targets, instances) {
   const isLastKnown = useContext(IsLastKnown);
   return (id) => {
     if (!asked.includes(targets[id])) return { unknown: `Only the first ${TARGETS_MAX} are asked for.` };
+    if (targets[id].peer && imports.isLoading) return {};
     const { data, error } = onWholeWay(targets[id], resultOf(targets[id]));
     const unknown = error?.message || (data && doubtAbout(targets[id].peer, imports));
     return { ...data, unknown, isOld: isLastKnown || Boolean(data && unknown) };
@@ -122,12 +130,25 @@ export function useTargetHealth(dc, targets, instances) {
 
 // optional: nothing says that the service should have instances in the mesh.
 export function TargetHealth({ health, optional }) {
-  const { healthy, usable, all, unknown, isOld, withoutProxy, gateway, problem, gatewayProblem } = health;
+  const {
+    healthy,
+    unchecked = 0,
+    usable,
+    all,
+    unknown,
+    isOld,
+    withoutProxy,
+    gateway,
+    problem,
+    gatewayProblem,
+  } = health;
   const outage = useOutage(); // its banner gives the reason once, for all targets
   const reason = !outage && unknown;
   if (all === undefined) return html`<div class="soft">${unknown ? html`Health is not known. ${reason}` : "…"}</div>`;
   if (!all && optional) return html`<div class="soft">Not in the mesh</div>`;
   const failure = gatewayProblem || problem || (!all && `No instances${gateway || withoutProxy ? "" : " in the mesh"}`);
+  if (health.isNotChecked && !failure)
+    return html`<div class="soft">Not checked: ${gateway || (withoutProxy ? "it" : "its proxy")} has no health check.</div>`;
   if (isOld) {
     const passing = `${healthy} of ${all} ${healthy === 1 ? "was" : "were"} passing`;
     return html`<div class="soft">${failure ? `Last known: ${failure}` : passing}. ${reason}</div>`;
@@ -135,6 +156,7 @@ export function TargetHealth({ health, optional }) {
   if (failure) return html`<div class="target-health critical">${failure}</div>`;
   const status = !usable ? "critical" : healthy < all ? "warning" : "passing";
   return html`<div class=${`target-health ${status}`}>${healthy} of ${all} healthy</div>
-    ${usable > healthy && html`<div class="soft">${usable} still ${usable === 1 ? "gets" : "get"} requests</div>`}
+    ${unchecked > 0 && html`<div class="soft">${unchecked} not checked</div>`}
+    ${usable > healthy + unchecked && html`<div class="soft">${usable} still ${usable === 1 ? "gets" : "get"} requests</div>`}
     ${gateway && html`<div class="soft">through ${gateway}</div>`}`;
 }

@@ -7,11 +7,11 @@ import { Graph, Legend } from "./graph.js";
 import { TargetHealth, useTargetHealth } from "./target_health.js";
 import { Empty, IsLastKnown, Loaded } from "../../parts.js";
 import { address, serviceAddress, useRoute } from "../../router.js";
-import { idOf } from "./intentions.js";
+import { idOf, sourceOf } from "./intentions.js";
 import { useTargets } from "./calls.js";
 import { bound, inDatacenter, linked, placeOf, sameName, upstreamsOf } from "./neighbours.js";
-import { useObserved } from "./observed.js";
-import { targetOf, useDownstreams, useUpstreams } from "./sides.js";
+import { listed, useSeenCallers, useSeenUpstreams } from "./observed.js";
+import { mayBeInCatalog, targetOf, useDownstreams, useUpstreams } from "./sides.js";
 
 const SHOWN = 8; // neighbours on each side, at first
 const STEP = 50;
@@ -29,12 +29,12 @@ const SIDES = [
 ];
 
 // A link to the intention that decides. If that is a wildcard or the default policy, to all of the destination.
-function Reason({ dc, decision, source, destination }) {
+function Reason({ dc, decision, peer, source, destination }) {
   const to = decision.HasExact
-    ? address(dc, "intentions", idOf({ SourceName: source, DestinationName: destination }))
+    ? address(dc, "intentions", idOf({ SourcePeer: peer, SourceName: source, DestinationName: destination }))
     : address(dc, "services", destination, "intentions");
   const text = decision.HasExact ? "Intention" : "Intentions";
-  return html`<a href=${to} aria-label=${`${text} from ${source} to ${destination}`}>${text}</a>`;
+  return html`<a href=${to} aria-label=${`${text} from ${sourceOf(source, peer)} to ${destination}`}>${text}</a>`;
 }
 
 function Neighbour({ dc, service, health, routed, notes, ends }) {
@@ -43,12 +43,15 @@ function Neighbour({ dc, service, health, routed, notes, ends }) {
   const to = serviceAddress(peer, itsDatacenter, name, peer ? "instances" : "topology");
   const routing = (called) =>
     html`<a href=${address(dc, "routing-config", called)} aria-label=${`Routing of ${called}`}>Routing</a>`;
-  return html`<div class="box-line"><span><a href=${to}><strong>${name}</strong></a>
+  const title = html`<strong>${name}</strong>`;
+  const hasPage = !service.isUndeclared || mayBeInCatalog(service);
+  return html`<div class="box-line"><span>${hasPage ? html`<a href=${to}>${title}</a>` : title}
         ${subset && html` <span class="tag">subset ${subset}</span>`}
-        ${query && html` <span class="tag">query ${query}</span>`} <span class="soft">${placeOf(service, dc)}</span></span>
+        ${query && html` <span class="tag">query ${query}</span>`} <span class="soft">${placeOf(service, dc)}</span>
+        ${service.isUndeclared && html` <span class="tag" title="Known only from its recorded calls">observed</span>`}</span>
       <span class="soft box-links">${decision && html`<${Reason} dc=${dc} decision=${decision} ...${ends} />`}
         ${[...new Set(routed.map((called) => called.Name))].map(routing)}</span></div>
-    <${TargetHealth} health=${health} />${notes.map((note) => html`<div class="soft">${note}</div>`)}`;
+    ${health && html`<${TargetHealth} health=${health} />`}${notes.map((note) => html`<div class="soft">${note}</div>`)}`;
 }
 
 // The boxes and edges of one side. A box takes two rows, so that the shorter side can be centred.
@@ -59,7 +62,8 @@ function sideOf({ title, column, count, shown, hidden, more, none }, { dc, name,
     const other = neighbour.service.Name;
     const [source, destination] = column ? [name, other] : [other, name];
     const ends = column ? { from: "self", to: id, labelAt: "to" } : { from: id, to: "self", labelAt: "from" };
-    const content = html`<${Neighbour} dc=${dc} ...${neighbour} ends=${{ source, destination }} />`;
+    const peer = column ? "" : neighbour.service.Peer;
+    const content = html`<${Neighbour} dc=${dc} ...${neighbour} ends=${{ peer, source, destination }} />`;
     return { id, name: other, style: "box", content, edge: { ...ends, ...edge }, row: row + 2 * i, span: 2 };
   });
   const button = html`<button onClick=${more}>Show ${Math.min(hidden, STEP)} more of ${hidden.toLocaleString("en")}</button>`;
@@ -83,14 +87,14 @@ function Picture({ dc, name, kind, topology, links, filtered, instances }) {
   const isRoutedAway = useTargets(dc, [itself])(itself)?.every((target) => !sameName(target.Name, name));
   const lists = [inDatacenter(topology.Downstreams, dc), upstreamsOf(topology, own.proxies, links, dc)];
   const about = { dc, name, kind, filter: query.filter, instances, own, decided: topology.Upstreams || [] };
-  const found = [useDownstreams(about, lists[0], limits[0]), useUpstreams(about, lists[1], limits[1])];
-  const observed = useObserved(dc, kind ? "" : name, lists[0]);
-  for (const row of found[0].shown) row.notes = [...row.notes, observed.noteOf(row.service)].filter(Boolean);
+  const callers = useSeenCallers(dc, kind ? "" : name);
+  const called = useSeenUpstreams(dc, kind === "terminating-gateway" ? "" : name);
+  const found = [useDownstreams(about, lists[0], callers, limits[0]), useUpstreams(about, lists[1], called, limits[1])];
   const sides = SIDES.map((side, i) => ({
     ...side,
     ...found[i],
     hidden: found[i].count - limits[i],
-    none: lists[i].length ? "None matches." : filtered ? "None that you may read." : "None is known.",
+    none: found[i].total ? "None matches." : filtered ? "None that you may read." : "None is known.",
     more: () => setLimits(limits.with(i, limits[i] + STEP)),
   }));
   const rows = Math.min(Math.max(1, ...sides.map((side) => side.shown.length)), SHOWN);
@@ -100,16 +104,18 @@ function Picture({ dc, name, kind, topology, links, filtered, instances }) {
     kind !== "terminating-gateway" && topology.Protocol,
     topology.TransparentProxy && "transparent proxy",
   ].filter(Boolean);
-  const content = html`<strong>${name}</strong><${TargetHealth} health=${own} optional=${!lists[0].length || isRoutedAway} />
+  const content = html`<strong>${name}</strong><${TargetHealth} health=${own} optional=${!found[0].total || isRoutedAway} />
     <div class="soft">${facts.join(" · ")}</div>`;
   const self = { id: "self", name, style: "box self", content, column: 1, row: 1, span: 2 * rows };
   const boxes = [...left, self, ...right];
   const arrange = () => ({ boxes, edges: boxes.map((box) => box.edge).filter(Boolean) });
-  const searchable = query.filter || lists.some((list) => list.length > SHOWN);
+  const searchable = query.filter || found.some((side) => side.total > SHOWN);
   return html`${searchable && html`<${Filters} placeholder="Name of a service" />`}
     ${filtered && html`<p class="soft below">Services that your token may not read are left out.</p>`}
     <div class="canvas"><${Graph} label=${`Topology of ${name}`} columns=${3} gap=${164} arrange=${arrange} />
-      <${Legend} entries=${LEGEND} /></div>${observed.summary}`;
+      <${Legend} entries=${LEGEND} /></div>
+    ${callers.gaps.length > 0 && html`<p class="soft below">Calls are not known for ${callers.gaps.join("; ")}.</p>`}
+    ${called.unread.length > 0 && html`<p class="soft below">Its calls to ${listed(called.unread)} cannot be read now.</p>`}`;
 }
 
 function Neighbours({ dc, name, kind, instances }) {

@@ -5,6 +5,9 @@ import { readEvenIfStale, useLive } from "../../data/live.js";
 import { usePolled } from "../../data/polled.js";
 import { covers } from "./matches.js";
 import { sameName } from "./neighbours.js";
+import { isService } from "./observed.js";
+
+const NOBODY = "txconsul-ui-probe"; // a source that only wildcards match
 
 // The first permission that fits a request decides. Without a reachable allow, only the default policy can allow one.
 function verdictOfPermissions(permissions, defaultAllows) {
@@ -15,13 +18,33 @@ function verdictOfPermissions(permissions, defaultAllows) {
   return defaultAllows && "partial";
 }
 
-// by: the end of the intentions that has this name. Returns {intentionOf, missing}: a function from the name of the
-// other end to the intention that decides, if any; and the verdict where an intention is needed and was not read.
+// intention: the one that decides, if any. The result is undefined if it depends on a default that is not known.
+function verdictOf({ Action, Permissions } = {}, defaultAllows) {
+  if (Permissions?.length) return verdictOfPermissions(Permissions, defaultAllows);
+  const allows = Action ? Action === "allow" : defaultAllows;
+  return allows === undefined ? undefined : allows ? "allowed" : "denied";
+}
+
+// ofDefault: the result of readDefault, as usePolled gives it.
+function decisionOf(intention, ofDefault) {
+  const { SourceName = "*", DestinationName } = intention || {};
+  const verdict = verdictOf(intention, ofDefault.data ?? undefined);
+  const isLoading = ofDefault.data === undefined && !ofDefault.error;
+  return {
+    verdict: verdict || (isLoading ? "loading" : undefined),
+    HasExact: SourceName !== "*" && DestinationName !== "*",
+  };
+}
+
+// by: the end of the intentions that has this name. Returns {intentionOf, missing}: a function from the other end to
+// the intention that decides, if any; and the verdict where an intention is needed and was not read.
 function useIntentions(dc, by, name, isNeeded) {
   const { data, error } = useLive(isNeeded && url`/v1/connect/intentions/match?dc=${dc}&by=${by}&name=${name}`);
   const otherEnd = by === "source" ? "DestinationName" : "SourceName";
-  const intentionOf = (other) =>
-    data?.[name]?.find((one) => !one.SourcePeer && (one[otherEnd] === "*" || sameName(one[otherEnd], other)));
+  const intentionOf = ({ Name, Peer = "" }) =>
+    data?.[name]?.find(
+      (one) => (one.SourcePeer || "") === Peer && (one[otherEnd] === "*" || sameName(one[otherEnd], Name)),
+    );
   return { intentionOf, isRead: Boolean(data), missing: data || error ? undefined : "loading" };
 }
 
@@ -31,26 +54,36 @@ function ofTopology(
   { intentionOf, missing },
 ) {
   if (!HasPermissions) return { verdict: Allowed ? "allowed" : "denied", HasExact };
-  const permissions = intentionOf(Name)?.Permissions;
+  const permissions = intentionOf({ Name })?.Permissions;
   return { verdict: permissions ? verdictOfPermissions(permissions, DefaultAllow) : missing, HasExact };
 }
 
-const hasPermissions = ({ Intention }) => Intention.HasPermissions;
-
-// Returns a function from one of the downstreams in the topology to the decision on its calls.
-export function useDecisionsOnCallers(dc, destination, downstreams) {
-  const intentions = useIntentions(dc, "destination", destination, downstreams.some(hasPermissions));
-  return (downstream) => ofTopology(downstream, intentions);
-}
+const hasPermissions = ({ Intention }) => Intention?.HasPermissions;
 
 // Whether the default policy of a target's datacenter allows. A check tells that only where no intention applies.
+// Resolves to null if nothing tells it.
 async function readDefault({ source, Name, Datacenter, hasIntention }, signal) {
   const read = (path) => readEvenIfStale(path, { signal, isStrict: true });
   if (!hasIntention)
     return (await read(url`/v1/connect/intentions/check?dc=${Datacenter}&source=${source}&destination=${Name}`))
       .Allowed;
   const { Downstreams, Upstreams } = await read(url`/v1/internal/ui/service-topology/${Name}?dc=${Datacenter}&kind=`);
-  return (Downstreams?.[0] ?? Upstreams?.[0])?.Intention.DefaultAllow;
+  return (Downstreams?.[0] ?? Upstreams?.[0])?.Intention.DefaultAllow ?? null;
+}
+
+// Returns a function from one of the callers to the decision on its calls. The servers' topology has the declared ones.
+export function useDecisionsOnCallers(dc, destination, callers) {
+  const hasUndeclared = callers.some((caller) => caller.isUndeclared);
+  const intentions = useIntentions(dc, "destination", destination, hasUndeclared || callers.some(hasPermissions));
+  const { intentionOf, isRead, missing } = intentions;
+  const hasIntention = Boolean(intentionOf({ Name: NOBODY }));
+  const question = { source: NOBODY, Name: destination, Datacenter: dc, hasIntention };
+  const defaultOf = usePolled(isRead && hasUndeclared ? [question] : [], readDefault);
+  return (caller) => {
+    if (!caller.isUndeclared) return ofTopology(caller, intentions);
+    if (!isRead) return { verdict: missing };
+    return decisionOf(isService(caller) ? intentionOf(caller) : undefined, defaultOf(question));
+  };
 }
 
 // Returns a function from one of the targets to the decision on calls from the source; to undefined where no intention
@@ -63,20 +96,20 @@ export function useDecisionsOnTargets(dc, source, decided, targets) {
   const open = targets.filter((target) => hasIntentions(target) && !inTopology(target));
   const intentions = useIntentions(dc, "source", source, open.length > 0 || decided.some(hasPermissions));
   const { intentionOf, isRead, missing } = intentions;
-  const verdictOf = ({ Name }, defaultAllows) => {
-    const { Action, Permissions } = intentionOf(Name) || {};
-    if (Permissions?.length) return verdictOfPermissions(Permissions, defaultAllows);
-    const allows = Action ? Action === "allow" : defaultAllows;
-    return allows === undefined ? undefined : allows ? "allowed" : "denied";
-  };
-  const questionOf = ({ Name, Datacenter }) => ({ source, Name, Datacenter, hasIntention: Boolean(intentionOf(Name)) });
-  const defaultOf = usePolled(isRead ? open.filter((target) => !verdictOf(target)).map(questionOf) : [], readDefault);
+  const questionOf = ({ Name, Datacenter }) => ({
+    source,
+    Name,
+    Datacenter,
+    hasIntention: Boolean(intentionOf({ Name })),
+  });
+  const defaultOf = usePolled(
+    isRead ? open.filter((target) => !verdictOf(intentionOf(target))).map(questionOf) : [],
+    readDefault,
+  );
   return (target) => {
     if (!hasIntentions(target)) return undefined;
     if (inTopology(target)) return ofTopology(inTopology(target), intentions);
     if (!isRead) return { verdict: missing };
-    const { SourceName = "*", DestinationName } = intentionOf(target.Name) || {};
-    const HasExact = SourceName !== "*" && DestinationName !== "*";
-    return { verdict: verdictOf(target, defaultOf(questionOf(target)).data), HasExact };
+    return decisionOf(intentionOf(target), defaultOf(questionOf(target)));
   };
 }
