@@ -117,9 +117,9 @@ _TABLE = """
     config_entry.apply | sample | | Writes of this type, until they are committed
     data_dir.free_percent | gauge | | On servers: free space in the file system of the data directory, in percent
     data_dir.full | gauge | | On servers: 1 if the last write of the Raft log found no space, else 0
-    dial_out.relay.connections | counter | datacenter kind | Connections that were relayed to or from another datacenter
-    dial_out.relay.open | gauge | datacenter kind | Those that are open now. The kind is C{mesh} or C{server}
-    dial_out.relay.refused | counter | datacenter kind | Those that were refused, since the datacenter had its share
+    dial_out.relay.connections | counter | datacenter kind | Relayed connections; the kind is C{mesh} or C{server}
+    dial_out.relay.open | gauge | datacenter kind | Relayed connections to or from a datacenter that are open now
+    dial_out.relay.refused | counter | datacenter kind | Connections refused, since a datacenter had its share
     dial_out.relay.rx_bytes | counter | datacenter kind | Bytes that were relayed from the datacenter
     dial_out.relay.tx_bytes | counter | datacenter kind | Bytes that were relayed to the datacenter
     dns.domain_query | sample | node | DNS queries for names
