@@ -160,6 +160,8 @@ class EdgeTests(GraphTestCase):
         self.says("1 instance, 1 not checked", "Not checked: it has no health check.")
         self.click("Instances")
         self.says("not checked edge")
+        self.open("dc1/services")
+        self.says("not checked edge 1 instance · API gateway")
         self.service("db")
         self.api("PUT", "/v1/agent/check/deregister/service:db-sidecar-proxy")
         self.service("web", "db")

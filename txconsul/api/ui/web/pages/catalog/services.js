@@ -7,6 +7,7 @@ import {
   ServiceHealth,
   attention,
   hasInstanceWith,
+  hasReason,
   healthByChecks,
   healthByName,
   placeOf,
@@ -22,6 +23,7 @@ import { Heading, Loaded, Nothing, Tags, plural } from "../../parts.js";
 import { serviceAddress, useRoute } from "../../router.js";
 import { FilteredList, Reason, Row, byStatus, sortChoice, statusChoice, valueChoices } from "./catalog_rows.js";
 import { flappingNote, useFlapping } from "./check_changes.js";
+import { useGatewayChecks } from "./gateway_checks.js";
 
 const GATEWAYS = {
   "api-gateway": "API gateway",
@@ -51,7 +53,7 @@ const KIND = {
 };
 const STATUS = statusChoice((service, value) =>
   value === "empty"
-    ? service.status === "passing" && !service.ChecksPassing
+    ? service.status === "not checked" || (service.status === "passing" && !service.ChecksPassing)
     : service.status === value || hasInstanceWith(service.health, value),
 );
 const SEARCH = {
@@ -115,10 +117,10 @@ export function ServiceRow({ dc, service, children }) {
       service.InstanceCount || service.status !== "passing"
         ? html`<${ServiceHealth} service=${service.health} />`
         : html`<span class="state absent">no instances</span>`
-    } since=${service.status !== "passing" && service.health}
+    } since=${hasReason(service.status) && service.health}
     isFlapping=${service.isFlapping} mark=${service.PeerName && `from ${service.PeerName}`}
     detail=${[plural(service.InstanceCount || 0, "instance"), kind].filter(Boolean).join(" · ")}>
-    ${service.status === "passing" ? html`<${Tags} tags=${service.Tags} />` : html`<${Why} health=${service.health} />`}
+    ${hasReason(service.status) ? html`<${Why} health=${service.health} />` : html`<${Tags} tags=${service.Tags} />`}
     ${children}<//>`;
 }
 
@@ -136,7 +138,7 @@ export function Services({ dc }) {
     () => (result.data === undefined ? undefined : withOneSpelling((result.data || []).filter((one) => !isProxy(one)))),
     [result.data],
   );
-  const services = useHealth(dc, listed);
+  const services = useGatewayChecks(dc, useHealth(dc, listed));
   const statuses = (services || []).map((service) => service.status);
   const flapping = flappingNote(services?.filter((service) => service.isFlapping).length);
   const imports = useImports(dc, listed || []);

@@ -1,0 +1,25 @@
+// Gateways without a check. The list of services cannot tell, since its numbers include the checks of nodes.
+import { useMemo } from "../../vendor/preact-htm.js";
+import { url } from "../../data/api.js";
+import { readEvenIfStale } from "../../data/live.js";
+import { usePolled } from "../../data/polled.js";
+import { isUnchecked } from "../../instances.js";
+
+async function readGatewayStatus({ dc, name }, signal) {
+  const instances = await readEvenIfStale(url`/v1/health/service/${name}?dc=${dc}`, { signal });
+  return instances.some(({ Service, Checks }) => isUnchecked(Service, Checks)) ? "not checked" : "passing";
+}
+
+// services: of useHealth. In the result, a gateway is passing only if each of its instances has a check.
+export function useGatewayChecks(dc, services) {
+  const gateways = (services || []).filter(({ Kind, PeerName, status }) => Kind && !PeerName && status === "passing");
+  const questionOf = ({ Name: name }) => ({ dc, name });
+  const version = gateways.map((gateway) => gateway.ChecksPassing).join();
+  const resultOf = usePolled(gateways.map(questionOf), readGatewayStatus, { version });
+  const statuses = new Map(gateways.map((gateway) => [gateway, resultOf(questionOf(gateway)).data || "not known"]));
+  const withStatus = (service) => {
+    const status = statuses.get(service);
+    return status ? { ...service, status, health: { Status: status } } : service;
+  };
+  return useMemo(() => services?.map(withStatus), [services, [...statuses.values()].join()]);
+}
