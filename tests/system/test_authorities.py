@@ -13,7 +13,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests import slow
 from tests.net.tls.issued import CA, STRANGER, certificate_pem
 from tests.sources import modules
-from txconsul.net.tls.contexts import SystemTrustRoot
+from txconsul.net.tls.system_trust import SystemTrustRoot
 from txconsul.system import authorities
 
 

@@ -32,6 +32,7 @@ from txconsul.net.tls.client import ClientTLS
 from txconsul.net.tls.contexts import UNLIMITED, TLSLimits
 from txconsul.net.tls.errors import tls_error
 from txconsul.net.tls.handshakes import HandshakeQueue
+from txconsul.net.tls.system_trust import SYSTEM_AUTHORITIES
 from txconsul.net.tls.transport import Creator, TLSFactory
 from txconsul.system.reactor_types import IStreamTransport
 
@@ -94,6 +95,11 @@ class OutgoingTLS:
                 legacy_servers=legacy_servers,
             )
         return self._contexts[key]
+
+    def needs_system_authorities(self, options: TLSOptions) -> bool:
+        """Return whether the context for these options is still to be created, with the system's authorities."""
+        key = (options.verify, tuple(options.protocols), options.legacy_servers)
+        return options.verify and not self._identity.trusted and key not in self._contexts
 
 
 class TLSOptions(NamedTuple):
@@ -232,7 +238,11 @@ def dial(
     """
     if isinstance(factory, Factory):
         factory.noisy = False  # or it would log each connection
-    connected = maybeDeferred(_connect, network, target, factory, connect)
+    start = partial(_connect, network, target, factory, connect)
+    if target.tls is not None and target.tls.settings.needs_system_authorities(target.tls):
+        connected = SYSTEM_AUTHORITIES.after_reading(network.clock, start)
+    else:
+        connected = maybeDeferred(start)
     return connected.addBoth(_end_dial, network.clock.callLater(timeout, connected.cancel), target)
 
 

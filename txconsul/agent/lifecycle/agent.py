@@ -50,6 +50,7 @@ from txconsul.errors import ConfigurationError
 from txconsul.interfaces import INetwork
 from txconsul.interfaces.features import IFeature
 from txconsul.metrics.jobs import Job
+from txconsul.net.tls.system_trust import SYSTEM_AUTHORITIES
 from txconsul.storage.disk_thread import Worker
 from txconsul.system.process.own_process import PidFile
 from txconsul.system.scheduling.time_slices import TimeSlicer
@@ -361,6 +362,7 @@ class Agent(ReportingMultiService):
     def _check_identities(self, configuration: AgentConfiguration) -> Change:
         """Prepare the reload of the TLS settings that health checks use, and return the function that applies them."""
         identity = check_identity(configuration, self.tls.issued_identity)
+        SYSTEM_AUTHORITIES.reload()
         return lambda: self._local_parts.check_environment.tls.change(*identity, check_tls_limits(configuration))
 
     def _reloadable_for_new_certificate(self) -> list[Part]:

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
-from functools import lru_cache, partial
+from functools import partial
 from typing import Any
 
 from twisted.internet.defer import AlreadyCalledError, Deferred
-from twisted.internet.interfaces import IProtocol, ITransport
+from twisted.internet.interfaces import IProtocol, IProtocolFactory, IStreamClientEndpoint, ITransport
 from twisted.internet.protocol import Protocol, connectionDone
 from twisted.protocols.tls import TLSMemoryBIOFactory
 from twisted.python.components import proxyForInterface
@@ -23,10 +23,22 @@ from txconsul.interfaces import INetwork
 from txconsul.language.endpoint_strings import escape_argument
 from txconsul.net.endpoints.streams import NetworkClientEndpoint
 from txconsul.net.http_client.response_owner import ResponseOwner, current_owner
-from txconsul.net.tls.contexts import SystemTrustRoot
+from txconsul.net.tls.system_trust import SYSTEM_AUTHORITIES, SystemTrustRoot
 
-#: The TLS settings for a host and a port. They are kept, since loading the system's CAs is slow.
-_default_tls = lru_cache(16)(BrowserLikePolicyForHTTPS(SystemTrustRoot()).creatorForNetloc)
+#: The TLS settings for a host and a port.
+_default_tls = BrowserLikePolicyForHTTPS(SystemTrustRoot()).creatorForNetloc
+
+
+@implementer(IStreamClientEndpoint)
+class _AfterSystemAuthorities:
+    """Creates an endpoint and connects it when the system's authorities have been read."""
+
+    def __init__(self, network: INetwork, create: Callable[[], NetworkClientEndpoint]) -> None:
+        self._network = network
+        self._create = create
+
+    def connect(self, protocolFactory: IProtocolFactory) -> Deferred[Any]:
+        return SYSTEM_AUTHORITIES.after_reading(self._network.clock, lambda: self._create().connect(protocolFactory))
 
 
 @implementer(IAgentEndpointFactory)
@@ -35,7 +47,12 @@ class _WebEndpoints:
         self._network = network
         self._tls: Callable[..., Any] = _default_tls if policy is None else policy.creatorForNetloc
 
-    def endpointForURI(self, uri: URI) -> NetworkClientEndpoint:
+    def endpointForURI(self, uri: URI) -> IStreamClientEndpoint:
+        if uri.scheme == b"https" and self._tls is _default_tls:
+            return _AfterSystemAuthorities(self._network, partial(self._endpoint, uri))
+        return self._endpoint(uri)
+
+    def _endpoint(self, uri: URI) -> NetworkClientEndpoint:
         host = uri.host.strip(b"[]")
         description = f"tcp:host={escape_argument(host.decode('ascii'))}:port={uri.port}"
         endpoint = NetworkClientEndpoint(self._network, description)

@@ -1,8 +1,6 @@
 """
 TLS for clients: one OpenSSL context for all connections with the same settings; names are verified per connection.
 
-A context with the system's authorities takes milliseconds and hundreds of kilobytes: too much for one per health check.
-
 Source: RFC 6125 and RFC 9525 (names), RFC 6066, section 3 (a server name is no address, and has no final dot),
 RFC 7301 (ALPN).
 """
@@ -25,7 +23,6 @@ from txconsul.net.tls.authorities import CurrentAuthorities
 from txconsul.net.tls.certificates import ANONYMOUS, Identity
 from txconsul.net.tls.contexts import (
     UNLIMITED,
-    SystemTrustRoot,
     TLSLimits,
     key_exchange_limits,
     trust_partial_chains,
@@ -35,6 +32,7 @@ from txconsul.net.tls.contexts import (
 from txconsul.net.tls.errors import set_untrusted, untrusted_reason, verify_callback
 from txconsul.net.tls.names import has_name, is_address
 from txconsul.net.tls.sessions import ClientSessions, SessionLifetime
+from txconsul.net.tls.system_trust import SystemTrustRoot
 
 
 class CertificateError(Exception):
@@ -71,7 +69,8 @@ class ClientTLS:
         def create(authorities: CurrentAuthorities) -> SSL.Context:
             options = version_arguments(min_version)
             if verify:
-                options["trustRoot"] = trust_root(authorities) if identity.trusted else SystemTrustRoot()
+                system = SystemTrustRoot(is_shared=now is None)  # the time is a setting of the store
+                options["trustRoot"] = trust_root(authorities) if identity.trusted else system
             context = CertificateOptions(**options, enableSessionTickets=resume).getContext()
             if legacy_servers:
                 context.set_options(SSL.OP_LEGACY_SERVER_CONNECT | SSL.OP_NO_RENEGOTIATION)

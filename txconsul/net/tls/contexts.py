@@ -9,7 +9,6 @@ Source: the C{tls} block of Consul's agent configuration; OpenSSL's names of cip
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -18,7 +17,6 @@ from twisted.internet.interfaces import IOpenSSLServerConnectionCreator, IProtoc
 from twisted.internet.ssl import (
     Certificate,
     CertificateOptions,
-    OpenSSLDefaultPaths,
     TLSVersion,
     trustRootFromCertificates,
 )
@@ -31,7 +29,6 @@ from txconsul.net.tls.errors import verify_callback
 from txconsul.net.tls.handshakes import HandshakeQueue
 from txconsul.net.tls.sessions import SessionLifetime
 from txconsul.net.tls.transport import TLSFactory
-from txconsul.system.authorities import authority_paths
 
 if TYPE_CHECKING:
     from constantly import NamedConstant  # type: ignore[import-untyped]
@@ -231,18 +228,6 @@ def trust_partial_chains(context: SSL.Context) -> None:
 def trust_root(authorities: CurrentAuthorities) -> Any:
     """Return the authorities in the form for L{CertificateOptions}."""
     return trustRootFromCertificates([Certificate(certificate) for certificate in authorities.certificates])
-
-
-class SystemTrustRoot(OpenSSLDefaultPaths):
-    """The system's authorities in the form for L{CertificateOptions}."""
-
-    def _addCACertsToContext(self, context: SSL.Context) -> None:
-        paths, store = authority_paths(), context.get_cert_store()
-        assert store is not None
-        paths.load(context.load_verify_locations, SSL.Error)
-        for block in paths.other_certificates():
-            with suppress(crypto.Error):  # a damaged one
-                store.add_cert(crypto.load_certificate(crypto.FILETYPE_PEM, block))
 
 
 def version_arguments(min_version: str) -> dict[str, Any]:
