@@ -115,7 +115,7 @@ class ReachableInstances(Service):
 
     # ---- changes ----
 
-    async def _unless_changed(self, query: Deferred[Any]) -> ReadResponse | None:
+    async def _unless_changed(self, query: Deferred[Any]) -> Any:
         """Return the result of a query; None if the addresses may have changed first."""
         self._blocked[query] = None
         try:
