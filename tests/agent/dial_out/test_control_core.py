@@ -10,45 +10,45 @@ from txconsul.agent.dial_out.control_core import (
     REQUESTS_MAX,
     UNSENT_BYTES_MAX,
     ControlCore,
-    Ended,
+    ControlEnded,
     HeartbeatDue,
     Overdue,
 )
 from txconsul.agent.dial_out.messages import (
     MESSAGE_BYTES_MAX,
-    Answer,
-    Failed,
-    Heartbeat,
+    ControlHeartbeat,
+    ControlMessage,
     Hello,
+    LogAnswer,
     LogEntry,
-    Message,
+    LogQuestion,
     MessageReader,
-    Open,
+    OpenFailed,
+    OpenReady,
+    OpenRequest,
     Packet,
-    Question,
-    Ready,
     Refusal,
     Welcome,
     encode_message,
 )
-from txconsul.agent.dial_out.targets import OPEN_SECONDS, NoWay, Target, TargetRefused
+from txconsul.agent.dial_out.targets import OPEN_SECONDS, LinkTarget, NoWay, TargetRefused
 from txconsul.errors import PeerMisbehaved
 
 HELLO = Hello("dc2", "shop", "run", "disk")
-TILL = Target("dc2", "shop", "till")
+TILL = LinkTarget("dc2", "shop", "till")
 TICKET = "a" * 32
 ENTRY = LogEntry(7, 2, "0badcafe")
-PACKET = Packet(Target("dc1", "office"), "10.0.0.1:8302", bytes(range(256)))
+PACKET = Packet(LinkTarget("dc1", "office"), "10.0.0.1:8302", bytes(range(256)))
 SAMPLES = (
     HELLO,
-    Question(ENTRY),
-    Answer(True),
+    LogQuestion(ENTRY),
+    LogAnswer(True),
     Welcome(("dc2", "dc3")),
     Refusal("no", True),
-    Heartbeat(ENTRY, "10.0.0.9"),
-    Open(TICKET, TILL),
-    Ready(TICKET),
-    Failed(TICKET, "two\nlines", True),
+    ControlHeartbeat(ENTRY, "10.0.0.9"),
+    OpenRequest(TICKET, TILL),
+    OpenReady(TICKET),
+    OpenFailed(TICKET, "two\nlines", True),
     PACKET,
 )
 
@@ -104,7 +104,7 @@ class ControlMessageTests(SynchronousTestCase):
     def test_laterRelease(self):
         """Unknown kinds and fields are skipped."""
         data = b'{"kind": "new", "ticket": 1}\n{"kind": "answer", "has_entry": true, "new": []}\n'
-        self.assertEqual([*MessageReader().read(data)], [Answer(True)])
+        self.assertEqual([*MessageReader().read(data)], [LogAnswer(True)])
 
     def test_tooLong(self):
         """A message over the bound is refused, with or without the end of its line."""
@@ -143,7 +143,7 @@ class ControlMessageTests(SynchronousTestCase):
                 outputs += core.take_output()
                 rest = rest[size:]
             outputs += [output for _, output in run(core, 60.0)]
-            self.assertEqual([type(output) for output in outputs].index(Ended), len(outputs) - 1, seed)
+            self.assertEqual([type(output) for output in outputs].index(ControlEnded), len(outputs) - 1, seed)
 
 
 class ControlHelloTests(SynchronousTestCase):
@@ -153,37 +153,37 @@ class ControlHelloTests(SynchronousTestCase):
             for message in SAMPLES[not before :]:
                 core = ControlCore(0.0, 3.0)
                 core.receive(lines(*before, message), 0.0)
-                self.assertEqual([type(output) for output in core.take_output()], [Ended], message)
+                self.assertEqual([type(output) for output in core.take_output()], [ControlEnded], message)
 
     def test_slowHello(self):
         """Bytes that trickle in do not keep a connection that is not accepted, and it gets no heartbeat."""
         core = ControlCore(0.0, 3.0)
         core.receive(b'{"kind": "new"}\n{', HELLO_SECONDS - 1)
-        self.assertEqual([(now, type(output)) for now, output in run(core, 60.0)], [(HELLO_SECONDS, Ended)])
+        self.assertEqual([(now, type(output)) for now, output in run(core, 60.0)], [(HELLO_SECONDS, ControlEnded)])
 
     def test_question(self):
         """An answer is passed on after a question."""
         core = ControlCore(0.0, 3.0)
         core.receive(lines(HELLO), 0.0)
-        core.send(Question(ENTRY))
-        core.receive(lines(Answer(True)), 0.0)
-        self.assertEqual(core.take_output(), [HELLO, lines(Question(ENTRY)), Answer(True)])
+        core.send(LogQuestion(ENTRY))
+        core.receive(lines(LogAnswer(True)), 0.0)
+        self.assertEqual(core.take_output(), [HELLO, lines(LogQuestion(ENTRY)), LogAnswer(True)])
 
     def test_refusal(self):
         """A refusal is passed on, and ends the connection with its text."""
         core = ControlCore(0.0, 3.0, HELLO)
         core.receive(lines(Refusal("no", True)), 0.0)
-        self.assertEqual(core.take_output(), [Refusal("no", True), Ended("no")])
+        self.assertEqual(core.take_output(), [Refusal("no", True), ControlEnded("no")])
 
 
 class ControlHeartbeatTests(SynchronousTestCase):
     def test_silence(self):
         """Heartbeats go every 3 s, and 9 s after the last received byte the connection ends."""
         core = accepting()
-        core.receive(lines(Heartbeat()), 1.0)
+        core.receive(lines(ControlHeartbeat()), 1.0)
         outputs = run(core, 60.0)
         self.assertEqual([now for now, _ in of_type(HeartbeatDue, outputs)], [0.0, 3.0, 6.0, 9.0])
-        self.assertEqual(outputs[-1], (10.0, Ended("nothing has arrived for 9 s", is_silent=True)))
+        self.assertEqual(outputs[-1], (10.0, ControlEnded("nothing has arrived for 9 s", is_silent=True)))
 
     def test_late(self):
         """A connection is late as soon as one heartbeat is missing."""
@@ -195,8 +195,8 @@ class ControlTicketTests(SynchronousTestCase):
         """Only the first response to a request is passed on."""
         core = dialing()
         core.ask(TICKET, TILL, 0.0)
-        core.receive(lines(Ready("b" * 32), Ready(TICKET), Ready(TICKET), Failed(TICKET, "no")), 0.0)
-        self.assertEqual(core.take_output(), [lines(Open(TICKET, TILL)), Ready(TICKET)])
+        core.receive(lines(OpenReady("b" * 32), OpenReady(TICKET), OpenReady(TICKET), OpenFailed(TICKET, "no")), 0.0)
+        self.assertEqual(core.take_output(), [lines(OpenRequest(TICKET, TILL)), OpenReady(TICKET)])
 
     def test_ownRequestExpires(self):
         """A request without a connection fails after eight seconds, and a settled one does not."""
@@ -204,19 +204,21 @@ class ControlTicketTests(SynchronousTestCase):
         for ticket in (TICKET, "b" * 32):
             core.ask(ticket, TILL, 0.0)
         core.settle("b" * 32)
-        self.assertEqual(of_type(Failed, run(core, 60.0)), [(OPEN_SECONDS, Failed(TICKET, "no connection within 8 s"))])
+        self.assertEqual(
+            of_type(OpenFailed, run(core, 60.0)), [(OPEN_SECONDS, OpenFailed(TICKET, "no connection within 8 s"))]
+        )
 
     def test_otherRequestExpires(self):
         """A request of the other side is given up after eight seconds."""
         core = accepting()
-        core.receive(lines(Open(TICKET, TILL)), 0.0)
+        core.receive(lines(OpenRequest(TICKET, TILL)), 0.0)
         self.assertEqual(of_type(Overdue, run(core, 60.0)), [(OPEN_SECONDS, Overdue(TICKET))])
 
     def test_usedTwice(self):
         """A ticket that is in use ends the connection."""
         core = accepting()
-        core.receive(lines(Open(TICKET, TILL), Open(TICKET, TILL)), 0.0)
-        self.assertEqual(core.take_output(), [Ended("a ticket is used twice")])
+        core.receive(lines(OpenRequest(TICKET, TILL), OpenRequest(TICKET, TILL)), 0.0)
+        self.assertEqual(core.take_output(), [ControlEnded("a ticket is used twice")])
 
     def test_ownRequestsAreBounded(self):
         """One request too many is refused at once."""
@@ -228,22 +230,24 @@ class ControlTicketTests(SynchronousTestCase):
     def test_otherRequestsAreBounded(self):
         """One request too many of the other side gets an error, and is not served."""
         core = accepting()
-        core.receive(lines(*(Open(ticket, TILL) for ticket in tickets(REQUESTS_MAX + 1))), 0.0)
+        core.receive(lines(*(OpenRequest(ticket, TILL) for ticket in tickets(REQUESTS_MAX + 1))), 0.0)
         *served, response = core.take_output()
-        self.assertEqual((len(served), [type(one) for one in MessageReader().read(response)]), (REQUESTS_MAX, [Failed]))
+        self.assertEqual(
+            (len(served), [type(one) for one in MessageReader().read(response)]), (REQUESTS_MAX, [OpenFailed])
+        )
 
     def test_longName(self):
         """A target that no message can hold fails alone."""
         core = dialing()
-        self.assertRaises(TargetRefused, core.ask, TICKET, Target("dc2", "shop", "x" * MESSAGE_BYTES_MAX), 0.0)
+        self.assertRaises(TargetRefused, core.ask, TICKET, LinkTarget("dc2", "shop", "x" * MESSAGE_BYTES_MAX), 0.0)
         self.assertEqual((core.is_open, core.take_output()), (True, []))
 
     def test_longError(self):
         """Any error becomes a message that the other side accepts."""
         core = accepting()
-        core.receive(lines(Open(TICKET, TILL)), 0.0)
+        core.receive(lines(OpenRequest(TICKET, TILL)), 0.0)
         core.fail(TICKET, "\udc80" + "x" * MESSAGE_BYTES_MAX)
-        self.assertIsInstance(next(MessageReader().read(core.take_output()[-1])), Message)
+        self.assertIsInstance(next(MessageReader().read(core.take_output()[-1])), ControlMessage)
 
 
 class ControlSendBufferTests(SynchronousTestCase):
@@ -263,4 +267,4 @@ class ControlSendBufferTests(SynchronousTestCase):
         core.set_buffer_full(True)
         for _ in range(UNSENT_BYTES_MAX // 60000 + 1):
             core.send(message)
-        self.assertEqual(core.take_output(), [Ended("the other side does not read")])
+        self.assertEqual(core.take_output(), [ControlEnded("the other side does not read")])

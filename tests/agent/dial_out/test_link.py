@@ -10,12 +10,12 @@ from tests.transports.proxy.fake_proxy import FakeProxy
 from tests.transports.wrappers import SinglePortEncoding
 from txconsul.agent.dial_out import accepting, connections
 from txconsul.agent.dial_out.messages import Hello, Packet, Refusal, Welcome, encode_message
-from txconsul.agent.dial_out.targets import Target
+from txconsul.agent.dial_out.targets import LinkTarget
 from txconsul.rpc.server_port_protocols import FirstByte
 from txconsul.testing import MemoryCluster
 
 VERIFIED = dict.fromkeys(("verify_incoming", "verify_outgoing", "verify_server_hostname"), True)
-SHOP = Target("dc2", "dc2-server1")
+SHOP = LinkTarget("dc2", "dc2-server1")
 
 
 class OpenClusterTests(LinkTestCase):
@@ -64,7 +64,9 @@ class ControlAdmissionTests(LinkTestCase):
         """A packet reaches gossip only if it names the server's present address."""
         received, wan = [], self.office.agent._cluster.pools.wan
         wan.receive_packet = lambda data, sender: received.append(data)
-        packets = [Packet(Target("dc1", "server1"), f"{host}:8302", host.encode()) for host in ("10.0.0.9", "10.0.0.1")]
+        packets = [
+            Packet(LinkTarget("dc1", "server1"), f"{host}:8302", host.encode()) for host in ("10.0.0.9", "10.0.0.1")
+        ]
         self.say(self.shop, self.office, Hello("dc2", "new"), *packets)
         self.assertEqual([data for data in received if data.startswith(b"10.")], [b"10.0.0.1"])
 

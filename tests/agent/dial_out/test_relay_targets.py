@@ -18,7 +18,7 @@ from tests.closed_sites import ClosedSitesTestCase
 from tests.net.protocols import Side, Sides
 from tests.net.tls.chains import STRANGER, identity
 from txconsul.agent.dial_out import instances, relays
-from txconsul.agent.dial_out.targets import Target
+from txconsul.agent.dial_out.targets import LinkTarget
 from txconsul.connect.ca.spiffe import ServerID
 from txconsul.errors import TxconsulError
 from txconsul.net.tls.certificates import pair
@@ -103,7 +103,7 @@ class TargetsTestCase(ClosedSitesTestCase):
         self.do(
             "dc1", "PUT", "catalog/register?dc=dc2", {"Node": "n", "Address": self.shop.address, "Service": service}
         )
-        return Target("dc2", "n", service["ID"])
+        return LinkTarget("dc2", "n", service["ID"])
 
     def call(self, target, first=b""):
         """Return what the caller receives, or the text of the refusal."""
@@ -150,8 +150,8 @@ class OtherTargetTests(TargetsTestCase):
             (self.register(22, ID="path", Address="unix:/run/mock.sock", **NATIVE), "does not respond"),
             (self.register(22, ID="empty", **GATEWAY), "the gateway has no services"),
             (imported, "the catalog has no"),
-            (Target("dc2", self.shop.address, "22"), "the catalog has no"),
-            (Target("dc2", f"{self.shop.address}:22"), "dc2"),
+            (LinkTarget("dc2", self.shop.address, "22"), "the catalog has no"),
+            (LinkTarget("dc2", f"{self.shop.address}:22"), "dc2"),
         ):
             self.assertIn(why, self.call(target), target)
         self.assertEqual(mock.received() + socket.received(), [])
@@ -160,7 +160,7 @@ class OtherTargetTests(TargetsTestCase):
         """An address that is neither an IP address nor a host name gets a refusal, as does an empty one."""
         service = {"Service": "db", "Port": 22, **NATIVE}
         self.do("dc2", "PUT", "catalog/register", {"Node": "empty", "SkipNodeUpdate": True, "Service": service})
-        self.assertIn("has no TCP port", self.call(Target("dc2", "empty", "db")))
+        self.assertIn("has no TCP port", self.call(LinkTarget("dc2", "empty", "db")))
         for address in ("a b", "x" * 300, "a:port=22", "fe80::1%eth0", "\x00", "ä..b"):
             self.assertIn("does not respond", self.call(self.register(22, Address=address, **NATIVE)), address)
 
@@ -203,7 +203,7 @@ class OtherTargetTests(TargetsTestCase):
     def test_raft(self):
         """A server's port refuses Raft on a connection of the link."""
         with capturedLogs() as events:
-            self.call(Target("dc2", self.shop.node_name), bytes([FirstByte.RAFT]))
+            self.call(LinkTarget("dc2", self.shop.node_name), bytes([FirstByte.RAFT]))
         self.assertIn("asks for RAFT at the WAN port", "\n".join(map(formatEvent, events)))
 
     def test_taggedAddress(self):

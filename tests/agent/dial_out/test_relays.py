@@ -7,12 +7,12 @@ from twisted.internet.testing import StringTransport
 from tests.agent.configuring import ConfigurationTestCase
 from txconsul.agent.dial_out import relay_counts, relays
 from txconsul.agent.dial_out.relays import Relays
-from txconsul.agent.dial_out.targets import OPEN_SECONDS, NoWay, Target
+from txconsul.agent.dial_out.targets import OPEN_SECONDS, LinkTarget, NoWay
 from txconsul.agent.listeners.limited_network import RELAYS, LimitedNetwork
 from txconsul.metrics.metrics import Metrics
 from txconsul.testing import MemoryCluster
 
-TILL = Target("dc3", "node", "till")
+TILL = LinkTarget("dc3", "node", "till")
 
 
 class RelaysTestCase(ConfigurationTestCase):
@@ -37,7 +37,7 @@ class RelaysTestCase(ConfigurationTestCase):
         protocol.makeConnection(StringTransport(lenient=True))
 
     def serve(self, datacenter, target=TILL):
-        return Deferred.fromCoroutine(self.relays.serve(Target(datacenter, "caller"), target))
+        return Deferred.fromCoroutine(self.relays.serve(LinkTarget(datacenter, "caller"), target))
 
     def fill(self, datacenter, target=TILL):
         """Ask until a request is refused, which must happen at once. Return the other requests."""
@@ -55,7 +55,7 @@ class SiteShareTests(RelaysTestCase):
 
     def test_ownAgents(self):
         """The calls of this datacenter's agents count for the site that they call."""
-        self.assertEqual([len(self.fill("dc1", Target(name, "node", "till"))) for name in ("dc2", "dc3")], [8, 4])
+        self.assertEqual([len(self.fill("dc1", LinkTarget(name, "node", "till"))) for name in ("dc2", "dc3")], [8, 4])
 
     def test_unfinishedRequests(self):
         """Requests that never finish count for their site, until they are cancelled."""
@@ -77,18 +77,18 @@ class SiteShareTests(RelaysTestCase):
     def test_servers(self):
         """A site whose mesh calls have its share still reaches other sites' servers, up to another limit."""
         self.relays._servers._maximum = 6
-        self.assertEqual((len(self.fill("dc2")), len(self.fill("dc2", Target("dc3", "server")))), (8, 3))
+        self.assertEqual((len(self.fill("dc2")), len(self.fill("dc2", LinkTarget("dc3", "server")))), (8, 3))
 
     def test_originIsPassedOn(self):
         """A forwarded request for an instance names its site, whichever the caller has named."""
         for caller in ("dc2", "dc1"):
-            self.serve(caller, Target("dc3", "node", "till", origin="dc4"))
-        self.serve("dc2", Target("dc3", "server"))
+            self.serve(caller, LinkTarget("dc3", "node", "till", origin="dc4"))
+        self.serve("dc2", LinkTarget("dc3", "server"))
         self.assertEqual([target.origin for target in self.forwarded], ["dc2", "", ""])
 
     def test_originOfOpenServer(self):
         """A request that an open server has passed on counts for the site from which it comes."""
-        self.fill("dc9", Target("dc3", "node", "till", origin="dc2"))
+        self.fill("dc9", LinkTarget("dc3", "node", "till", origin="dc2"))
         self.assertEqual((len(self.fill("dc2")), len(self.fill("dc9"))), (0, 4))
 
     def test_stop(self):

@@ -9,16 +9,16 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.agent.dial_out.messages import Packet
 from txconsul.agent.dial_out.remote_servers import RemoteServer, RemoteServers
-from txconsul.agent.dial_out.targets import NoWay, Target, TargetRefused
+from txconsul.agent.dial_out.targets import LinkTarget, NoWay, TargetRefused
 from txconsul.agent.dial_out.ways import Ways
 from txconsul.rpc.dialer import Peer
 
-OFFICE, NEIGHBOUR, CLIENT = Target("dc1", "office"), Target("dc1", "neighbour"), Target("dc1", "client")
-SHOP, OTHER_SHOP = Target("dc2", "shop"), Target("dc3", "shop")
+OFFICE, NEIGHBOUR, CLIENT = LinkTarget("dc1", "office"), LinkTarget("dc1", "neighbour"), LinkTarget("dc1", "client")
+SHOP, OTHER_SHOP = LinkTarget("dc2", "shop"), LinkTarget("dc3", "shop")
 
 
 def instance_at(server):
-    return Target(server.datacenter, server.node, "till")
+    return LinkTarget(server.datacenter, server.node, "till")
 
 
 class FakeControl:
@@ -65,7 +65,7 @@ class WayPermissionTests(WaysTestCase):
     def allowed(self, me, caller):
         """The targets that a caller gets from an agent that has a direct way to each shop."""
         ways, allowed = self.ways_at(me, FakeControl(SHOP), FakeControl(OTHER_SHOP)), []
-        servers = (OFFICE, NEIGHBOUR, SHOP, Target("dc2", "second"), OTHER_SHOP)
+        servers = (OFFICE, NEIGHBOUR, SHOP, LinkTarget("dc2", "second"), OTHER_SHOP)
         for target in (*servers, *map(instance_at, (OFFICE, SHOP, OTHER_SHOP))):
             serving = Deferred.fromCoroutine(ways.serve(FakeControl(caller), target))
             serving.addCallbacks(allowed.append, lambda reason: reason.trap(TargetRefused, NoWay))

@@ -13,20 +13,20 @@ from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IProtocol, IReactorTime
 
 from txconsul.agent.dial_out.control import Control, ControlOwner, Handlers
-from txconsul.agent.dial_out.control_core import LAN_HEARTBEAT_SECONDS, WAN_HEARTBEAT_SECONDS, Ended
+from txconsul.agent.dial_out.control_core import LAN_HEARTBEAT_SECONDS, WAN_HEARTBEAT_SECONDS, ControlEnded
 from txconsul.agent.dial_out.messages import (
     ERROR_LENGTH_MAX,
-    Answer,
-    Heartbeat,
+    ControlHeartbeat,
     Hello,
-    Question,
-    Ready,
+    LogAnswer,
+    LogQuestion,
+    OpenReady,
     Refusal,
     Welcome,
 )
-from txconsul.agent.dial_out.names import NAMES_MAX, ServerNames, Verdict
+from txconsul.agent.dial_out.names import NAMES_MAX, NameVerdict, ServerNames
 from txconsul.agent.dial_out.status import ServerLink
-from txconsul.agent.dial_out.targets import Target
+from txconsul.agent.dial_out.targets import LinkTarget
 from txconsul.agent.dial_out.tickets import ArrivingTicket, ExpectedTickets
 from txconsul.agent.pools.tags import wan_name_of
 from txconsul.metrics.jobs import public_text
@@ -65,8 +65,8 @@ class AcceptedControl(Control):
     ) -> None:
         """@param decide: gets the hello, and again with the answer to a question; see L{ServerNames.judge}."""
         super().__init__(owner, clock)
-        self.on_heartbeat: Callable[[Heartbeat], object] = lambda heartbeat: None
-        self.on_ended: Callable[[Ended], object] = lambda ended: None
+        self.on_heartbeat: Callable[[ControlHeartbeat], object] = lambda heartbeat: None
+        self.on_ended: Callable[[ControlEnded], object] = lambda ended: None
         self.copy_host: Callable[[], str] = str
         self._tickets = tickets
         self._decide = decide
@@ -74,14 +74,14 @@ class AcceptedControl(Control):
     def connectionMade(self) -> None:
         handlers: Handlers = {
             Hello: self._on_hello,
-            Answer: lambda answer: self._decide(self, self._hello, answer.has_entry),
-            Heartbeat: lambda heartbeat: self.on_heartbeat(heartbeat),
+            LogAnswer: lambda answer: self._decide(self, self._hello, answer.has_entry),
+            ControlHeartbeat: lambda heartbeat: self.on_heartbeat(heartbeat),
         }
         self._start(WAN_HEARTBEAT_SECONDS, None, handlers)
 
     def _on_hello(self, hello: Hello) -> None:
         self._hello = hello
-        self.other = Target(hello.datacenter, hello.node)
+        self.other = LinkTarget(hello.datacenter, hello.node)
         self._decide(self, hello, None)
 
     def accept(self, heartbeat_seconds: float, welcome: Welcome, *, is_server: bool) -> None:
@@ -91,10 +91,10 @@ class AcceptedControl(Control):
         self.send(welcome)
         self._begin_use()
 
-    def _heartbeat(self) -> Heartbeat:
-        return Heartbeat(copy_host=self.copy_host())
+    def _heartbeat(self) -> ControlHeartbeat:
+        return ControlHeartbeat(copy_host=self.copy_host())
 
-    def _on_ended(self, ended: Ended) -> None:
+    def _on_ended(self, ended: ControlEnded) -> None:
         self.on_ended(ended)
 
     def _ask(self, ticket: str, protocol: IProtocol) -> Deferred[None]:
@@ -102,7 +102,7 @@ class AcceptedControl(Control):
 
     def _offer(self, ticket: str, protocol: IProtocol) -> Deferred[None]:
         arrived = self._ask(ticket, protocol)
-        self.send(Ready(ticket))
+        self.send(OpenReady(ticket))
         return arrived
 
 
@@ -122,7 +122,7 @@ class _DialingServer:
     copy_at: float = -inf
 
 
-class Acceptor:
+class ControlAcceptor:
     """
     Decides about the control connections and tickets at a server port.
 
@@ -131,7 +131,7 @@ class Acceptor:
 
     def __init__(
         self,
-        me: Target,
+        me: LinkTarget,
         owner: ControlOwner,
         port: ServerPort,
         tls: InternalTLS,
@@ -151,7 +151,7 @@ class Acceptor:
         self._tickets = ExpectedTickets()
         self._names = ServerNames()
         self._own_agents: dict[AcceptedControl, None] = {}
-        self._servers: dict[Target, _DialingServer] = {}
+        self._servers: dict[LinkTarget, _DialingServer] = {}
         self._connected: Counter[str] = Counter()
         port.dial_out = self._protocol_for
         port.expected_from = self._tickets.count_from
@@ -167,15 +167,15 @@ class Acceptor:
         for control in self._own_agents:
             control.send(self._welcome)
 
-    def release(self, name: Target) -> None:
+    def release(self, name: LinkTarget) -> None:
         """Let any process take the name of a server that has left."""
         self._names.release(name)
 
-    def has_dialed(self, name: Target) -> bool:
+    def has_dialed(self, name: LinkTarget) -> bool:
         """Return whether a server of another datacenter is connected."""
         return name in self._servers and self._servers[name].control is not None
 
-    def status(self) -> dict[Target, ServerLink]:
+    def status(self) -> dict[LinkTarget, ServerLink]:
         """Return the state of the servers that should dial this one, are connected, or seem to have a copy."""
         expected = set() if self._remote.dials_out else set(self._remote.closed_members())
         expected |= {name for name, server in self._servers.items() if server.control or self._copy_host(server)}
@@ -240,16 +240,16 @@ class Acceptor:
             self._refuse(control, f"the server has {SITE_CONTROLS_MAX} control connections from {name.datacenter}")
             return
         verdict = self._names.judge(hello, has_entry)
-        if isinstance(verdict, Question):
+        if isinstance(verdict, LogQuestion):
             control.send(verdict)
-        elif verdict is Verdict.WAIT:
+        elif verdict is NameVerdict.WAIT:
             control.send(Refusal(_CONNECTED))
-        elif verdict is Verdict.COPY:
+        elif verdict is NameVerdict.COPY:
             self._report_copy(name, hello.run, control.host, "is refused")
             remedy = stop_copy_or_release_name(wan_name_of(name.node, name.datacenter), self._me.datacenter)
             control.send(Refusal(f"{_COPY}. {remedy}"[:ERROR_LENGTH_MAX], is_copy=True))
         else:
-            self._accept_server(control, hello.run, is_returning=verdict is Verdict.RETURN)
+            self._accept_server(control, hello.run, is_returning=verdict is NameVerdict.RETURN)
 
     def _accept_server(self, control: AcceptedControl, run: str, *, is_returning: bool) -> None:
         name, server = control.other, self._server(control.other)
@@ -269,7 +269,7 @@ class Acceptor:
         control.accept(WAN_HEARTBEAT_SECONDS, Welcome(), is_server=True)
         self.on_server(control)
 
-    def _on_server_ended(self, control: AcceptedControl, ended: Ended) -> None:
+    def _on_server_ended(self, control: AcceptedControl, ended: ControlEnded) -> None:
         name, server = control.other, self._servers[control.other]
         self._connected -= Counter([name.datacenter])
         if server.control is control:
@@ -278,7 +278,7 @@ class Acceptor:
             server.error = public_text(ended.why)
             self._names.on_ended(name, is_silent=ended.is_silent)
 
-    def _report_copy(self, name: Target, run: str, host: str, result: str) -> None:
+    def _report_copy(self, name: LinkTarget, run: str, host: str, result: str) -> None:
         server = self._server(name)
         server.copy = run, host
         server.copy_at = self._clock.seconds()
@@ -286,7 +286,7 @@ class Acceptor:
         shown = public_text(wan_name_of(name.node, name.datacenter))
         self._log.error((name, result), text, name=shown, host=host, result=result)
 
-    def _server(self, name: Target) -> _DialingServer:
+    def _server(self, name: LinkTarget) -> _DialingServer:
         if name not in self._servers:
             if len(self._servers) >= NAMES_MAX:
                 self._servers = {other: server for other, server in self._servers.items() if server.control}

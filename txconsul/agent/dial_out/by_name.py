@@ -9,7 +9,7 @@ from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IProtocol, IProtocolFactory
 from twisted.python.components import proxyForInterface
 
-from txconsul.agent.dial_out.targets import Target
+from txconsul.agent.dial_out.targets import LinkTarget
 from txconsul.interfaces import INetwork
 from txconsul.language.endpoint_strings import parse_description
 from txconsul.language.host_port import join_address
@@ -21,8 +21,8 @@ class NetworkByName(proxyForInterface(INetwork)):  # type: ignore[misc]
     def __init__(
         self,
         original: INetwork,
-        connect: Callable[[Target, IProtocol], Coroutine[Any, Any, None]],
-        server_at: Callable[[str], Target],
+        connect: Callable[[LinkTarget, IProtocol], Coroutine[Any, Any, None]],
+        server_at: Callable[[str], LinkTarget],
     ) -> None:
         """@param server_at: returns the server that is meant by a C{host:port}."""
         self.original = original

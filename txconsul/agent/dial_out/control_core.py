@@ -1,7 +1,7 @@
 """
 One side of a control connection: the order of its messages, its tickets, its heartbeats and its bounds. No I/O.
 
-The outputs are bytes to send, the messages that the owner must act on, and L{HeartbeatDue}, L{Overdue} and L{Ended}.
+Its outputs are bytes to send, the messages that the owner must act on, and the three kinds that are declared here.
 
 Source: docs/internals/dial-out.md.
 """
@@ -13,21 +13,21 @@ from typing import NamedTuple
 
 from txconsul.agent.dial_out.messages import (
     ERROR_LENGTH_MAX,
-    Answer,
-    Failed,
-    Heartbeat,
+    ControlHeartbeat,
+    ControlMessage,
     Hello,
-    Message,
+    LogAnswer,
+    LogQuestion,
     MessageReader,
-    Open,
+    OpenFailed,
+    OpenReady,
+    OpenRequest,
     Packet,
-    Question,
-    Ready,
     Refusal,
     Welcome,
     encode_message,
 )
-from txconsul.agent.dial_out.targets import OPEN_SECONDS, NoWay, Target, TargetRefused
+from txconsul.agent.dial_out.targets import OPEN_SECONDS, LinkTarget, NoWay, TargetRefused
 from txconsul.errors import PeerMisbehaved
 
 #: Seconds between two heartbeats: between datacenters, and within one, where gossip notices a failure first.
@@ -44,7 +44,7 @@ UNSENT_BYTES_MAX = 1 << 20
 
 
 class HeartbeatDue(NamedTuple):
-    """Output: send a L{Heartbeat}."""
+    """Output: send a L{ControlHeartbeat}."""
 
 
 class Overdue(NamedTuple):
@@ -53,7 +53,7 @@ class Overdue(NamedTuple):
     ticket: str
 
 
-class Ended(NamedTuple):
+class ControlEnded(NamedTuple):
     """
     The last output: abort the connection, and all that were opened through it.
 
@@ -75,14 +75,14 @@ class _State(Enum):
 
 
 #: The messages that the other side may send in each state.
-_EXPECTED: dict[_State, tuple[type[Message], ...]] = {
+_EXPECTED: dict[_State, tuple[type[ControlMessage], ...]] = {
     _State.AWAITS_HELLO: (Hello,),
-    _State.AWAITS_ANSWER: (Answer,),
+    _State.AWAITS_ANSWER: (LogAnswer,),
     _State.DECIDES: (),
     _State.ENDED: (),
-    _State.AWAITS_WELCOME: (Question, Welcome, Refusal),
-    _State.HAS_ACCEPTED: (Heartbeat, Packet, Open, Failed),
-    _State.WAS_ACCEPTED: (Heartbeat, Packet, Open, Failed, Ready, Welcome),
+    _State.AWAITS_WELCOME: (LogQuestion, Welcome, Refusal),
+    _State.HAS_ACCEPTED: (ControlHeartbeat, Packet, OpenRequest, OpenFailed),
+    _State.WAS_ACCEPTED: (ControlHeartbeat, Packet, OpenRequest, OpenFailed, OpenReady, Welcome),
 }
 
 
@@ -131,11 +131,11 @@ class ControlCore:
             self._state = _State.ENDED
             self._asked.clear()
             self._served.clear()
-            self._output = [*(one for one in self._output if isinstance(one, Refusal)), Ended(why, is_silent)]
+            self._output = [*(one for one in self._output if isinstance(one, Refusal)), ControlEnded(why, is_silent)]
 
     # ---- sending ----
 
-    def send(self, message: Message) -> None:
+    def send(self, message: ControlMessage) -> None:
         """Send a message that concerns no ticket. A packet is dropped if it is too long or would have to wait."""
         if not isinstance(message, Packet):
             self._write(encode_message(message))
@@ -144,7 +144,7 @@ class ControlCore:
                 self._write(encode_message(message))
             except ValueError:
                 return
-        if isinstance(message, Question) and self._state is _State.DECIDES:
+        if isinstance(message, LogQuestion) and self._state is _State.DECIDES:
             self._state = _State.AWAITS_ANSWER
         elif isinstance(message, Welcome) and self._state is _State.DECIDES:
             self._state = _State.HAS_ACCEPTED
@@ -163,9 +163,9 @@ class ControlCore:
 
     # ---- tickets ----
 
-    def ask(self, ticket: str, target: Target, now: float) -> None:
+    def ask(self, ticket: str, target: LinkTarget, now: float) -> None:
         """
-        Ask for a connection. A L{Ready} or a L{Failed} follows, unless L{settle} or the end comes first.
+        Ask for a connection. A L{OpenReady} or a L{OpenFailed} follows, unless L{settle} or the end comes first.
 
         @raise NoWay: this connection cannot take a request now.
         @raise TargetRefused: no message can hold this target.
@@ -175,7 +175,7 @@ class ControlCore:
         if len(self._asked) >= REQUESTS_MAX:
             raise NoWay(f"{REQUESTS_MAX} connections are being opened already")
         try:
-            data = encode_message(Open(ticket, target))
+            data = encode_message(OpenRequest(ticket, target))
         except ValueError as error:
             raise TargetRefused(f"its name cannot be sent: {error}") from None
         self._asked[ticket] = now + OPEN_SECONDS
@@ -189,7 +189,7 @@ class ControlCore:
     def fail(self, ticket: str, error: str, *, is_final: bool = False) -> None:
         """Respond to a request of the other side with an error, unless it has had its response."""
         if self._served.pop(ticket, None) is not None:
-            self.send(Failed(ticket, error.encode(errors="replace").decode()[:ERROR_LENGTH_MAX], is_final))
+            self.send(OpenFailed(ticket, error.encode(errors="replace").decode()[:ERROR_LENGTH_MAX], is_final))
 
     # ---- receiving ----
 
@@ -204,16 +204,16 @@ class ControlCore:
         except PeerMisbehaved as error:
             self.end(str(error))
 
-    def _on_message(self, message: Message, now: float) -> None:
+    def _on_message(self, message: ControlMessage, now: float) -> None:
         if type(message) not in _EXPECTED[self._state]:
-            raise PeerMisbehaved(f"a message of the kind {type(message).__name__.lower()} is not expected")
+            raise PeerMisbehaved(f"a message of the kind {message.__struct_config__.tag} is not expected")
         match message:
-            case Open():
+            case OpenRequest():
                 self._on_open(message, now)
                 return
-            case Ready() | Failed() if self._asked.pop(message.ticket, None) is None:
+            case OpenReady() | OpenFailed() if self._asked.pop(message.ticket, None) is None:
                 return  # this side no longer waits
-            case Hello() | Answer():
+            case Hello() | LogAnswer():
                 self._state = _State.DECIDES
             case Welcome():
                 self._state = _State.WAS_ACCEPTED
@@ -221,11 +221,11 @@ class ControlCore:
         if isinstance(message, Refusal):
             self.end(message.error)
 
-    def _on_open(self, message: Open, now: float) -> None:
+    def _on_open(self, message: OpenRequest, now: float) -> None:
         if message.ticket in self._served or message.ticket in self._asked:
             raise PeerMisbehaved("a ticket is used twice")
         if len(self._served) >= REQUESTS_MAX:
-            self.send(Failed(message.ticket, f"{REQUESTS_MAX} connections are being opened already"))
+            self.send(OpenFailed(message.ticket, f"{REQUESTS_MAX} connections are being opened already"))
         else:
             self._served[message.ticket] = now + OPEN_SECONDS
             self._output.append(message)
@@ -258,7 +258,7 @@ class ControlCore:
         too_late = f"no connection within {OPEN_SECONDS:g} s"
         for ticket in _due(self._asked, now):
             del self._asked[ticket]
-            self._output.append(Failed(ticket, too_late))
+            self._output.append(OpenFailed(ticket, too_late))
         for ticket in _due(self._served, now):
             self._output.append(Overdue(ticket))
             self.fail(ticket, too_late)

@@ -11,10 +11,19 @@ from twisted.internet.interfaces import IProtocol, IProtocolFactory, IReactorTim
 from twisted.internet.task import deferLater
 
 from txconsul.agent.dial_out.control import CLOSED, Control, ControlOwner
-from txconsul.agent.dial_out.control_core import LAN_HEARTBEAT_SECONDS, WAN_HEARTBEAT_SECONDS, Ended
-from txconsul.agent.dial_out.messages import Answer, Heartbeat, Hello, Question, Ready, Refusal, Standing, Welcome
+from txconsul.agent.dial_out.control_core import LAN_HEARTBEAT_SECONDS, WAN_HEARTBEAT_SECONDS, ControlEnded
+from txconsul.agent.dial_out.messages import (
+    ControlHeartbeat,
+    Hello,
+    LogAnswer,
+    LogQuestion,
+    OpenReady,
+    Refusal,
+    Standing,
+    Welcome,
+)
 from txconsul.agent.dial_out.status import ServerLink
-from txconsul.agent.dial_out.targets import OPEN_SECONDS, Target
+from txconsul.agent.dial_out.targets import OPEN_SECONDS, LinkTarget
 from txconsul.agent.dial_out.tickets import OutgoingTicket
 from txconsul.basics.backoff import Backoff
 from txconsul.errors import TxconsulError
@@ -51,7 +60,7 @@ class DialingContext(NamedTuple):
     @ivar on_welcome: called with the connection after each L{Welcome}.
     """
 
-    me: Target
+    me: LinkTarget
     owner: ControlOwner
     clock: IReactorTime
     dialer: Dialer
@@ -70,7 +79,7 @@ class DialedControl(Control):
 
     @ivar relayed: from the last L{Welcome}; None before the first.
     @ivar refusal: the server's response instead of that.
-    @ivar copy_host: from the last L{Heartbeat}.
+    @ivar copy_host: from the last L{ControlHeartbeat}.
     @ivar ended: fires with the reason. Its cancellation aborts the connection.
     """
 
@@ -82,7 +91,7 @@ class DialedControl(Control):
     ) -> None:
         """@param standing: see L{Hello}."""
         super().__init__(context.owner, context.clock)
-        self.other = Target(peer.datacenter, peer.name)
+        self.other = LinkTarget(peer.datacenter, peer.name)
         self.relayed: tuple[str, ...] | None = None
         self.refusal: Refusal | None = None
         self.copy_host = ""
@@ -101,16 +110,16 @@ class DialedControl(Control):
             LAN_HEARTBEAT_SECONDS if self._is_local else WAN_HEARTBEAT_SECONDS,
             Hello(me.datacenter, me.node, self._context.run(), disk, self._standing),
             {
-                Question: self._on_question,
+                LogQuestion: self._on_question,
                 Welcome: self._on_welcome,
                 Refusal: self._on_refusal,
-                Heartbeat: self._on_heartbeat,
-                Ready: self._on_ready,
+                ControlHeartbeat: self._on_heartbeat,
+                OpenReady: self._on_ready,
             },
         )
 
-    def _on_question(self, question: Question) -> None:
-        self.send(Answer(self._own_log is not None and self._own_log.has_entry(question.entry)))
+    def _on_question(self, question: LogQuestion) -> None:
+        self.send(LogAnswer(self._own_log is not None and self._own_log.has_entry(question.entry)))
 
     def _on_welcome(self, welcome: Welcome) -> None:
         is_first, self.relayed = self.relayed is None, welcome.relayed
@@ -121,13 +130,13 @@ class DialedControl(Control):
     def _on_refusal(self, refusal: Refusal) -> None:
         self.refusal = refusal
 
-    def _on_heartbeat(self, heartbeat: Heartbeat) -> None:
+    def _on_heartbeat(self, heartbeat: ControlHeartbeat) -> None:
         self.copy_host = public_text(heartbeat.copy_host) if heartbeat.copy_host else ""
 
-    def _heartbeat(self) -> Heartbeat:
-        return Heartbeat(None if self._own_log is None else self._own_log.newest_entry())
+    def _heartbeat(self) -> ControlHeartbeat:
+        return ControlHeartbeat(None if self._own_log is None else self._own_log.newest_entry())
 
-    def _on_ended(self, ended: Ended) -> None:
+    def _on_ended(self, ended: ControlEnded) -> None:
         self.ended.callback(_NOT_SERVED if ended.why == CLOSED and self.relayed is None else ended.why)
 
     def _ask(self, ticket: str, protocol: IProtocol) -> Deferred[None]:
@@ -138,7 +147,7 @@ class DialedControl(Control):
         ready = self._awaited[ticket] = Deferred()
         return ready.addBoth(forget).addCallback(lambda _: self._offer(ticket, protocol))
 
-    def _on_ready(self, ready: Ready) -> None:
+    def _on_ready(self, ready: OpenReady) -> None:
         if (awaited := self._awaited.get(ready.ticket)) is not None:
             awaited.callback(None)
 
@@ -237,7 +246,7 @@ class DialedServers:
     """@ivar servers: those that this agent dials."""
 
     def __init__(self, context: DialingContext) -> None:
-        self.servers: dict[Target, DialedServer] = {}
+        self.servers: dict[LinkTarget, DialedServer] = {}
         self._context = context
 
     @property
@@ -247,7 +256,7 @@ class DialedServers:
 
     def keep_only(self, peers: Iterable[Peer]) -> None:
         """Dial these servers from now on, and no others."""
-        wanted = {Target(peer.datacenter, peer.name): peer for peer in peers}
+        wanted = {LinkTarget(peer.datacenter, peer.name): peer for peer in peers}
         outdated = [name for name, server in self.servers.items() if wanted.get(name) != server.peer]
         standings = {name: self.servers[name].standing for name in outdated}
         for name in outdated:

@@ -12,7 +12,7 @@ from typing import Annotated
 
 import msgspec
 
-from txconsul.agent.dial_out.targets import Target
+from txconsul.agent.dial_out.targets import LinkTarget
 from txconsul.errors import PeerMisbehaved
 
 #: The most bytes of a message, without the end of its line.
@@ -44,11 +44,11 @@ class Standing(StrEnum):
     COPY = auto()
 
 
-class Message(msgspec.Struct, frozen=True, omit_defaults=True, tag_field="kind", tag=str.lower):
+class ControlMessage(msgspec.Struct, frozen=True, omit_defaults=True, tag_field="kind"):
     """The base class of all messages."""
 
 
-class Hello(Message, frozen=True):
+class Hello(ControlMessage, frozen=True, tag="hello"):
     """
     The first message, from the agent that has dialed.
 
@@ -64,19 +64,19 @@ class Hello(Message, frozen=True):
     standing: Standing = Standing.NEW
 
 
-class Question(Message, frozen=True):
+class LogQuestion(ControlMessage, frozen=True, tag="question"):
     """Asks a server that has said hello whether its log has an entry."""
 
     entry: LogEntry
 
 
-class Answer(Message, frozen=True):
-    """The response to a L{Question}."""
+class LogAnswer(ControlMessage, frozen=True, tag="answer"):
+    """The response to a L{LogQuestion}."""
 
     has_entry: bool
 
 
-class Welcome(Message, frozen=True):
+class Welcome(ControlMessage, frozen=True, tag="welcome"):
     """
     Accepts the agent that has dialed. It is sent again when its content changes.
 
@@ -86,14 +86,14 @@ class Welcome(Message, frozen=True):
     relayed: tuple[str, ...] = ()
 
 
-class Refusal(Message, frozen=True):
+class Refusal(ControlMessage, frozen=True, tag="refusal"):
     """Refuses the agent that has dialed. @ivar is_copy: whether its name belongs to another process."""
 
     error: _Error
     is_copy: bool = False
 
 
-class Heartbeat(Message, frozen=True):
+class ControlHeartbeat(ControlMessage, frozen=True, tag="heartbeat"):
     """
     Shows that the connection works.
 
@@ -105,31 +105,31 @@ class Heartbeat(Message, frozen=True):
     copy_host: _Name = ""
 
 
-class Open(Message, frozen=True):
+class OpenRequest(ControlMessage, frozen=True, tag="open"):
     """Asks for a connection to a target."""
 
     ticket: Ticket
-    target: Target
+    target: LinkTarget
 
 
-class Ready(Message, frozen=True):
-    """Responds to an L{Open} of the agent that has dialed: the server port now expects this ticket."""
+class OpenReady(ControlMessage, frozen=True, tag="ready"):
+    """Responds to an L{OpenRequest} of the agent that has dialed: the server port now expects this ticket."""
 
     ticket: Ticket
 
 
-class Failed(Message, frozen=True):
-    """Responds to an L{Open}. @ivar is_final: whether another server would fail too."""
+class OpenFailed(ControlMessage, frozen=True, tag="failed"):
+    """Responds to an L{OpenRequest}. @ivar is_final: whether another server would fail too."""
 
     ticket: Ticket
     error: _Error
     is_final: bool = False
 
 
-class Packet(Message, frozen=True):
+class Packet(ControlMessage, frozen=True, tag="packet"):
     """A packet of WAN gossip for a server. @ivar address: the C{host:port} to which gossip has sent it."""
 
-    target: Target
+    target: LinkTarget
     address: _Name
     data: bytes
 
@@ -139,13 +139,10 @@ class _Kind(msgspec.Struct):
 
 
 _KIND_DECODER = msgspec.json.Decoder(_Kind)
-_DECODERS = {
-    kind.__name__.lower(): msgspec.json.Decoder(kind)
-    for kind in (Hello, Question, Answer, Welcome, Refusal, Heartbeat, Open, Ready, Failed, Packet)
-}
+_DECODERS = {kind.__struct_config__.tag: msgspec.json.Decoder(kind) for kind in ControlMessage.__subclasses__()}
 
 
-def encode_message(message: Message) -> bytes:
+def encode_message(message: ControlMessage) -> bytes:
     """Return the line of a message. @raise ValueError: it is too long, or has text that is not valid Unicode."""
     data = msgspec.json.encode(message)
     if len(data) > MESSAGE_BYTES_MAX:
@@ -159,7 +156,7 @@ class MessageReader:
     def __init__(self) -> None:
         self._line = bytearray()
 
-    def read(self, data: bytes) -> Iterator[Message]:
+    def read(self, data: bytes) -> Iterator[ControlMessage]:
         """Yield the messages that these bytes complete. @raise PeerMisbehaved: a message is invalid or too long."""
         *endings, beginning = data.split(b"\n")
         for ending in endings:
@@ -175,7 +172,7 @@ class MessageReader:
         self._line += part
 
 
-def _decode(line: bytearray) -> Message | None:
+def _decode(line: bytearray) -> ControlMessage | None:
     try:
         decoder = _DECODERS.get(_KIND_DECODER.decode(line).kind)
         return None if decoder is None else decoder.decode(line)

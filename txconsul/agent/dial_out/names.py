@@ -12,15 +12,15 @@ from dataclasses import dataclass, field
 from enum import Enum, auto
 from itertools import takewhile
 
-from txconsul.agent.dial_out.messages import Hello, LogEntry, Question, Standing
-from txconsul.agent.dial_out.targets import Target
+from txconsul.agent.dial_out.messages import Hello, LogEntry, LogQuestion, Standing
+from txconsul.agent.dial_out.targets import LinkTarget
 
 #: The most names that are remembered, and the most other runs for each.
 NAMES_MAX = 4096
 RUNS_MAX = 8
 
 
-class Verdict(Enum):
+class NameVerdict(Enum):
     """What happens to a process that has said hello."""
 
     #: It gets the name. A connection that has the name is aborted.
@@ -59,46 +59,46 @@ class ServerNames:
 
     def __init__(self) -> None:
         #: None for a name that an operator has released. The name that was accepted last is last.
-        self._holders: dict[Target, _Holder | None] = {}
+        self._holders: dict[LinkTarget, _Holder | None] = {}
 
-    def judge(self, hello: Hello, has_entry: bool | None = None) -> Verdict | Question:
+    def judge(self, hello: Hello, has_entry: bool | None = None) -> NameVerdict | LogQuestion:
         """
         Decide about a process, or return the question that it must answer first. An accepted one becomes the holder.
 
         @param has_entry: its answer to that question.
         """
-        name = Target(hello.datacenter, hello.node)
+        name = LinkTarget(hello.datacenter, hello.node)
         holder = self._holders.get(name)
         is_unknown = name not in self._holders
         if holder is not None:
             verdict = _judge(holder, hello, has_entry)
         else:  # a restart of this server must not let a known copy in
-            verdict = Verdict.COPY if is_unknown and hello.standing is Standing.COPY else Verdict.ACCEPT
-        if verdict in (Verdict.ACCEPT, Verdict.RETURN):
-            successor = _successor(holder, hello, is_returning=verdict is Verdict.RETURN)
+            verdict = NameVerdict.COPY if is_unknown and hello.standing is Standing.COPY else NameVerdict.ACCEPT
+        if verdict in (NameVerdict.ACCEPT, NameVerdict.RETURN):
+            successor = _successor(holder, hello, is_returning=verdict is NameVerdict.RETURN)
             successor.is_first |= is_unknown and hello.standing is Standing.NEW
             self._remember(name, successor)
         return verdict
 
-    def on_heartbeat(self, name: Target, entry: LogEntry | None) -> None:
+    def on_heartbeat(self, name: LinkTarget, entry: LogEntry | None) -> None:
         """The holder of a name has sent a heartbeat."""
         if (holder := self._holders.get(name)) is not None:
             holder.entry = entry or holder.entry
             holder.rivals = dict.fromkeys(holder.rivals, True)
 
-    def on_ended(self, name: Target, *, is_silent: bool) -> None:
+    def on_ended(self, name: LinkTarget, *, is_silent: bool) -> None:
         """The connection of a name's holder has ended."""
         if (holder := self._holders.get(name)) is not None:
             holder.is_connected = False
             holder.went_silent = is_silent
 
-    def release(self, name: Target) -> None:
+    def release(self, name: LinkTarget) -> None:
         """Give a name to the next process that dials with it, unless its holder is connected."""
         holder = self._holders.get(name)
         if holder is None or not holder.is_connected:
             self._remember(name, None)
 
-    def _remember(self, name: Target, holder: _Holder | None) -> None:
+    def _remember(self, name: LinkTarget, holder: _Holder | None) -> None:
         self._holders.pop(name, None)
         if len(self._holders) >= NAMES_MAX:
             unused = (other for other, one in self._holders.items() if one is None or not one.is_connected)
@@ -106,22 +106,22 @@ class ServerNames:
         self._holders[name] = holder
 
 
-def _judge(holder: _Holder, hello: Hello, has_entry: bool | None) -> Verdict | Question:
+def _judge(holder: _Holder, hello: Hello, has_entry: bool | None) -> NameVerdict | LogQuestion:
     if hello.run == holder.run:
-        return Verdict.ACCEPT
+        return NameVerdict.ACCEPT
     if hello.run in holder.earlier_runs or (holder.is_first and hello.standing is Standing.ACCEPTED):
-        return Verdict.RETURN  # it has not ended, so its successor was no restart
+        return NameVerdict.RETURN  # it has not ended, so its successor was no restart
     is_known_copy = hello.standing is Standing.COPY
     if holder.is_connected:
         both_run = holder.rivals.setdefault(hello.run, False)
         if len(holder.rivals) > RUNS_MAX:
             del holder.rivals[next(iter(holder.rivals))]
-        return Verdict.COPY if both_run or is_known_copy else Verdict.WAIT
+        return NameVerdict.COPY if both_run or is_known_copy else NameVerdict.WAIT
     if hello.disk != holder.disk or holder.entry is None or not (holder.went_silent or is_known_copy):
-        return Verdict.ACCEPT
+        return NameVerdict.ACCEPT
     if has_entry is None:
-        return Question(holder.entry)
-    return Verdict.ACCEPT if has_entry else Verdict.COPY
+        return LogQuestion(holder.entry)
+    return NameVerdict.ACCEPT if has_entry else NameVerdict.COPY
 
 
 def _successor(holder: _Holder | None, hello: Hello, *, is_returning: bool) -> _Holder:

@@ -16,7 +16,7 @@ from txconsul.agent.dial_out.hello_relay import HelloRelay
 from txconsul.agent.dial_out.instances import OwnInstances
 from txconsul.agent.dial_out.relay_counts import MESH, SERVER, RelayCounts
 from txconsul.agent.dial_out.relay_shares import RelayShares
-from txconsul.agent.dial_out.targets import OPEN_SECONDS, NoWay, Target
+from txconsul.agent.dial_out.targets import OPEN_SECONDS, LinkTarget, NoWay
 from txconsul.agent.listeners.limited_network import LimitedNetwork
 from txconsul.metrics.jobs import NoJob
 from txconsul.metrics.metrics import Metrics
@@ -42,7 +42,7 @@ class Relays(Service):
         network: LimitedNetwork,
         metrics: Metrics,
         instances: OwnInstances,
-        connect: Callable[[Target, IProtocol], Awaitable[None]],
+        connect: Callable[[LinkTarget, IProtocol], Awaitable[None]],
         is_closed: Callable[[str], bool],
     ) -> None:
         """
@@ -64,7 +64,7 @@ class Relays(Service):
         self._servers.abort_all()
         return super().stopService()
 
-    async def serve(self, caller: Target, target: Target) -> RelayEnd:
+    async def serve(self, caller: LinkTarget, target: LinkTarget) -> RelayEnd:
         """
         Connect to a target, and return the protocol for the caller's connection.
 
@@ -92,7 +92,7 @@ class Relays(Service):
             raise
         return relay.near
 
-    def _origin(self, caller: Target, target: Target) -> str:
+    def _origin(self, caller: LinkTarget, target: LinkTarget) -> str:
         """Return the datacenter from which a request comes. Only an open server passes on those of others."""
         may_forward = caller.datacenter != self._datacenter and not self._is_closed(caller.datacenter)
         return target.origin if target.origin and may_forward else caller.datacenter
@@ -104,7 +104,7 @@ class Relays(Service):
         self._turns.run(site, _fire_unless_cancelled, turn)
         return connected
 
-    async def _forward(self, origin: str, target: Target, relay: Relay) -> None:
+    async def _forward(self, origin: str, target: LinkTarget, relay: Relay) -> None:
         """Ask a server of another datacenter for the target."""
         places = self._forwarded.setdefault((origin, target.datacenter), FlatSemaphore(FORWARDED_MAX, self._clock))
         try:

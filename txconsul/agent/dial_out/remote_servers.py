@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
-from txconsul.agent.dial_out.targets import Target
+from txconsul.agent.dial_out.targets import LinkTarget
 from txconsul.language.host_port import join_address
 from txconsul.rpc.dialer import Peer
 from txconsul.serf.messages import MemberStatus
@@ -34,7 +34,7 @@ class RemoteServers:
 
     def __init__(self, datacenter: str, has_setting: bool) -> None:
         """@param has_setting: whether this server has C{dial_out}."""
-        self.servers: dict[Target, RemoteServer] = {}
+        self.servers: dict[LinkTarget, RemoteServer] = {}
         self.closed: set[str] = set()
         self._datacenter = datacenter
         self._has_setting = has_setting
@@ -45,7 +45,7 @@ class RemoteServers:
         self.closed = closed_datacenters(members)
         for parts in filter(None, map(server_of, members)):
             if parts.datacenter != self._datacenter:
-                self.servers[Target(parts.datacenter, parts.short_name)] = RemoteServer(
+                self.servers[LinkTarget(parts.datacenter, parts.short_name)] = RemoteServer(
                     Peer(parts.short_name, parts.address, parts.datacenter),
                     join_address(parts.host, parts.lan_join_port),
                     is_member=parts.status is not MemberStatus.LEFT,
@@ -53,7 +53,7 @@ class RemoteServers:
                 )
         for known in stored:
             for one in known.servers:
-                name = Target(known.name, one.name)
+                name = LinkTarget(known.name, one.name)
                 if name not in self.servers or not self.servers[name].is_member:
                     self.servers[name] = RemoteServer(Peer(one.name, one.rpc, known.name), one.wan)
                     if one.dials_out:
@@ -71,11 +71,11 @@ class RemoteServers:
         """The names of the other datacenters."""
         return {name.datacenter for name in self.servers}
 
-    def is_alive(self, name: Target) -> bool:
+    def is_alive(self, name: LinkTarget) -> bool:
         """Return whether gossip shows a server alive."""
         return name in self.servers and self.servers[name].is_alive
 
-    def closed_members(self) -> list[Target]:
+    def closed_members(self) -> list[LinkTarget]:
         """Return the WAN pool's members in other datacenters that are closed."""
         return [name for name, one in self.servers.items() if one.is_member and name.datacenter in self.closed]
 

@@ -12,7 +12,7 @@ OPEN_SECONDS = 8.0
 ALL = "*"
 
 
-class Target(msgspec.Struct, frozen=True, order=True, omit_defaults=True):
+class LinkTarget(msgspec.Struct, frozen=True, order=True, omit_defaults=True):
     """
     An instance in the mesh or, without C{service_id}, a server's port. It is never an address.
 
@@ -31,3 +31,6 @@ class NoWay(Unavailable):
 
 class TargetRefused(Unavailable):
     """The target itself cannot be connected to."""
+
+
+Target = LinkTarget

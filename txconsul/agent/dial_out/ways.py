@@ -11,7 +11,7 @@ from twisted.internet.interfaces import IProtocol, IReactorTime
 from txconsul.agent.dial_out.control import Control, Served
 from txconsul.agent.dial_out.messages import TICKET_BYTES, Packet
 from txconsul.agent.dial_out.remote_servers import RemoteServers
-from txconsul.agent.dial_out.targets import OPEN_SECONDS, NoWay, Target, TargetRefused
+from txconsul.agent.dial_out.targets import OPEN_SECONDS, LinkTarget, NoWay, TargetRefused
 from txconsul.errors import TxconsulError
 
 #: The most control connections that are tried for one connection, or get the same packet.
@@ -34,7 +34,7 @@ class Ways:
 
     def __init__(
         self,
-        me: Target,
+        me: LinkTarget,
         is_server: bool,
         remote: RemoteServers,
         clock: IReactorTime,
@@ -42,7 +42,7 @@ class Ways:
         entropy: Callable[[int], bytes],
     ) -> None:
         """@param entropy: returns bytes that cannot be guessed."""
-        self.serve_here: Callable[[Target, Target], Awaitable[Served]] | None = None
+        self.serve_here: Callable[[LinkTarget, LinkTarget], Awaitable[Served]] | None = None
         self.deliver: Callable[[Packet, str], object] = lambda packet, host: None
         self._me = me
         self._is_server = is_server
@@ -53,7 +53,7 @@ class Ways:
         self._controls: dict[Control, None] = {}
         self._by_datacenter: dict[str, list[Control]] = {}
         self._dialed: list[Control] = []
-        self._waiting: dict[Deferred[None], Target] = {}
+        self._waiting: dict[Deferred[None], LinkTarget] = {}
 
     def new_ticket(self) -> str:
         return self._entropy(TICKET_BYTES // 2).hex()
@@ -90,18 +90,18 @@ class Ways:
 
     # ---- requests of this agent ----
 
-    def _direct(self, target: Target) -> list[Control]:
+    def _direct(self, target: LinkTarget) -> list[Control]:
         controls = self._by_datacenter.get(target.datacenter, ())
         return [control for control in controls if target.service_id or control.other.node == target.node]
 
-    def _indirect(self, target: Target) -> list[Control]:
+    def _indirect(self, target: LinkTarget) -> list[Control]:
         return self._dialed if not self._is_server or target.datacenter in self._remote.closed else []
 
     def _best(self, controls: list[Control]) -> list[Control]:
         """Return a few of these in random order, but those with a late heartbeat last."""
         return sorted(controls, key=lambda control: (control.is_late, self._random.random()))[:ATTEMPTS_MAX]
 
-    async def connect(self, target: Target, protocol: IProtocol, *, is_dialing: bool) -> None:
+    async def connect(self, target: LinkTarget, protocol: IProtocol, *, is_dialing: bool) -> None:
         """
         Connect a protocol to a target, by the first control connection that leads there.
 
@@ -122,11 +122,11 @@ class Ways:
             problems = [self._no_way(target)]
         raise NoWay("; ".join(dict.fromkeys(problems)))
 
-    def _no_way(self, target: Target) -> str:
+    def _no_way(self, target: LinkTarget) -> str:
         name = target.datacenter if target.service_id else f"{target.node} in {target.datacenter}"
         return f"{self._me.node} has no control connection towards {name}"
 
-    async def _try(self, controls: list[Control], target: Target, protocol: IProtocol, problems: list[str]) -> bool:
+    async def _try(self, controls: list[Control], target: LinkTarget, protocol: IProtocol, problems: list[str]) -> bool:
         """Return whether one of these has connected the protocol. The errors of the others are added to a list."""
         for control in controls[:ATTEMPTS_MAX]:
             try:
@@ -138,7 +138,7 @@ class Ways:
                 problems.append(str(error))
         return False
 
-    async def _wait_for_way(self, target: Target, seconds: float) -> None:
+    async def _wait_for_way(self, target: LinkTarget, seconds: float) -> None:
         if self._direct(target):
             return
         waiting = Deferred[None]()
@@ -170,11 +170,11 @@ class Ways:
         elif not self._remote.dials_out and not self._would_circle(control, packet.target):
             self.send_packet(packet)
 
-    def _would_circle(self, control: Control, target: Target) -> bool:
+    def _would_circle(self, control: Control, target: LinkTarget) -> bool:
         """Return whether a server of this datacenter asks for a target to which this one has no direct way either."""
         return control.is_server and control.other.datacenter == self._me.datacenter and not self._direct(target)
 
-    async def serve(self, control: Control, target: Target) -> Served:
+    async def serve(self, control: Control, target: LinkTarget) -> Served:
         if self.serve_here is None:
             raise TargetRefused("only servers relay")
         if problem := self._refusal(control, target):
@@ -183,7 +183,7 @@ class Ways:
             raise NoWay(self._no_way(target))
         return await self.serve_here(control.other, target)
 
-    def _refusal(self, control: Control, target: Target) -> str:
+    def _refusal(self, control: Control, target: LinkTarget) -> str:
         """Return why an agent may not ask for a target; empty if it may."""
         own = self._me.datacenter
         if control.other.datacenter == own:
