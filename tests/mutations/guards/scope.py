@@ -75,6 +75,11 @@ DECIDING = (
     # The ports of a first server.
     "agent/lifecycle/loopback_mark.py",
     "assembly/twist_process.py",
+    # Who may open a control connection, use a server's name, and ask for a target.
+    "agent/dial_out/accepting.py",
+    "agent/dial_out/names.py",
+    "agent/dial_out/tickets.py",
+    "agent/dial_out/ways.py",
     # The verification of TLS peers.
     "net/tls/certificates.py",
     "net/tls/chains.py",
