@@ -12,7 +12,7 @@ from txconsul.agent.dial_out import local_ports
 from txconsul.agent.dial_out.local_ports import UNUSED_SECONDS, LocalPorts
 from txconsul.agent.dial_out.reachable import INSTANCES_PER_TURN, REPEAT_SECONDS, ReachableInstances
 from txconsul.agent.dial_out.relay_counts import RelayCounts
-from txconsul.agent.dial_out.targets import NoWay, Target
+from txconsul.agent.dial_out.targets import LinkTarget, NoWay
 from txconsul.agent.listeners.limited_network import LOCAL_PORTS, LimitedNetwork
 from txconsul.agent.local.local_state import LocalState
 from txconsul.basics.event_source import EventSource
@@ -187,7 +187,7 @@ class ConnectionTests(ReachableTestCase):
     def test_relayed(self):
         """A connection is passed to the servers with the name of its instance, and counts in the ports' own share."""
         caller = self.call(self.read(many("a", 2))["a1"])
-        self.assertEqual((self.targets, self.far.made[0].data), ([Target("dc2", "shop", "a1")], b"hello"))
+        self.assertEqual((self.targets, self.far.made[0].data), ([LinkTarget("dc2", "shop", "a1")], b"hello"))
         files = self.network.share(LOCAL_PORTS)
         self.assertEqual((files.count, self.network._limits["gossip"].count), (6, 0))
         caller.transport.loseConnection()

@@ -20,7 +20,7 @@ from twisted.internet.task import deferLater
 
 from txconsul.agent.dial_out.local_ports import LocalPorts, NoPort
 from txconsul.agent.dial_out.relayed_datacenters import RelayedDatacenters
-from txconsul.agent.dial_out.targets import Target
+from txconsul.agent.dial_out.targets import LinkTarget
 from txconsul.basics.steps import Steps
 from txconsul.door.read_responses import ReadResponse
 from txconsul.metrics.jobs import NoJob
@@ -164,7 +164,7 @@ class ReachableInstances(Service):
                         cause, why = NO_ROUTE, obstacle
                         continue
                     try:
-                        port = await self._ports.port_of(Target(datacenter, *instance_key(instance)), len(results))
+                        port = await self._ports.port_of(LinkTarget(datacenter, *instance_key(instance)), len(results))
                     except NoPort as error:
                         cause, why = NO_FILES, str(error)
                     else:
@@ -180,7 +180,7 @@ class ReachableInstances(Service):
         groups: dict[tuple[bool, bool], list[int]] = {}
         for position, instance in enumerate(instances):
             is_critical = any(check.status == CRITICAL for check in instance.checks or ())
-            lacks_port = Target(datacenter, *instance_key(instance)) not in self._ports
+            lacks_port = LinkTarget(datacenter, *instance_key(instance)) not in self._ports
             groups.setdefault((is_critical, lacks_port), []).append(position)
             yield
         return [position for key in sorted(groups) for position in groups[key]]

@@ -31,6 +31,3 @@ class NoWay(Unavailable):
 
 class TargetRefused(Unavailable):
     """The target itself cannot be connected to."""
-
-
-Target = LinkTarget
