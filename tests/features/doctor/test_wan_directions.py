@@ -2,12 +2,41 @@
 
 from itertools import product
 
+from msgspec.structs import replace
+from twisted.trial.unittest import SynchronousTestCase
+
 from tests import long_search, slow
 from tests.features.doctor.faults import FaultTestCase, SecuredFaultTestCase
+from txconsul.features.doctor.rules.wan_directions import check_directions
 from txconsul.net.memory import Conditions
+from txconsul.records.operator.doctor import AgentReport, Examination, SilentServer
+from txconsul.records.operator.link_measurements import DROPPED, LinkMeasurement
+from txconsul.records.operator.probes import DATACENTER, PROBE_OK, ProbeResult
+from txconsul.records.operator.wan_connections import WANDirections
 from txconsul.testing import MemoryCluster
 
 BOTH = ("dc1", "dc2")
+FAILED_RETURN = WANDirections(datacenter="dc1", is_reached=True, error="no response within 2.5 s")
+
+
+class DirectionRuleTests(SynchronousTestCase):
+    def problems(self, result=FAILED_RETURN, silent=(), **fields):
+        probes = (ProbeResult(name=DATACENTER, subject="dc1", state=PROBE_OK),)
+        report = AgentReport(node="a", probes=probes, wan_directions=(result,), **fields)
+        examination = Examination(reports=(report,), silent=silent, primary="dc1")
+        return [finding.problem for finding in check_directions(examination, "dc2")]
+
+    def test_otherCauses(self):
+        """A call that does not come back is a finding only if nothing else explains it."""
+        self.assertEqual(self.problems(), ["one-way-wan"])
+        for other in (
+            {"links": (LinkMeasurement(datacenter="dc1", large_message=DROPPED),)},
+            {"links": (LinkMeasurement(datacenter="dc1", round_trip=1, pings=120, lost=40, gaps=30),)},
+            {"silent": (SilentServer(node="b"),)},
+            {"result": replace(FAILED_RETURN, silence=0)},
+            {"result": replace(FAILED_RETURN, error="remote error: tls: bad certificate")},
+        ):
+            self.assertEqual(self.problems(**other), [], other)
 
 
 class DirectionsMixin:

@@ -10,6 +10,7 @@ from txconsul.features.doctor.rules import conditions
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import unpack_time
 from txconsul.records.operator.doctor import CRITICAL, SERVERS, AgentReport, Examination, Finding
+from txconsul.records.operator.link_measurements import DROPPED
 from txconsul.records.operator.probes import DATACENTER, PROBE_FAILED, PROBE_OK
 from txconsul.records.operator.wan_connections import WANDirections
 from txconsul.remedies.dial_out import start_dialing_out
@@ -32,7 +33,7 @@ def check_directions(examination: Examination, datacenter: str) -> Iterator[Find
             attempts.setdefault(result.datacenter, []).append((report, result))
     primaries = {examination.primary, *[link.name for link in other_datacenters(examination) if link.is_primary]}
     for name, same in sorted(attempts.items()):
-        if any(report.shortage or not result.error or is_tls_error(result.error) for report, result in same):
+        if any(not result.error or _has_other_cause(report, result) for report, result in same):
             continue
         # The other datacenter may have called a server here that has failed.
         if not examination.silent and _cannot_call_back(same):
@@ -40,6 +41,13 @@ def check_directions(examination: Examination, datacenter: str) -> Iterator[Find
             yield _finding(name, datacenter, name, evidence, is_primary=datacenter in primaries)
         elif _only_calls_here(same):
             yield _finding(datacenter, name, name, same[0][1].error, is_primary=name in primaries)
+
+
+def _has_other_cause(report: AgentReport, result: WANDirections) -> bool:
+    """Return whether a failed call is explained by TLS, by a lack of CPU time, or by a link that loses packets."""
+    links = [link for link in report.links if link.datacenter == result.datacenter]
+    loses_packets = any(link.large_message == DROPPED or (link.round_trip and link.is_lossy) for link in links)
+    return loses_packets or report.shortage is not None or is_tls_error(result.error)
 
 
 def _probe_state(report: AgentReport, name: str) -> str:
