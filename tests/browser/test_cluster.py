@@ -33,6 +33,16 @@ GREEN_PARTS = """return [...document.querySelectorAll(".group, .tile")]
   .filter((one) => /^(Backups|Peers|Last backup|Nodes)/.test(one.innerText))
   .filter((one) => one.querySelector("[aria-label=healthy]")).length
 """
+#: Makes the responses about members, servers and datacenters say that each dials out.
+DIALING_OUT = """{
+  const ask = fetch;
+  window.fetch = async (path, options) => {
+    const response = await ask(path, options);
+    if (!/members|diagnosis|txconsul\\/datacenters/.test(path) || !response.ok) return response;
+    const mark = (_, one) => (one?.Name ? {...one, DialsOut: true, Tags: {...one.Tags, ft_do: "1"}} : one);
+    return new Response(JSON.stringify(JSON.parse(await response.text(), mark)), response);
+  };
+}"""
 MARKS = (
     "return [...document.querySelectorAll('aside nav .mark')].map((one) => [one.parentNode.innerText, one.ariaLabel])"
 )
@@ -149,6 +159,18 @@ class ClusterTests(BrowserTestCase):
         self.log_in()
         self.sees("Feature gates", "The feature gate localized-dns has no effect")
         self.assertNotIn("consul-ai", self.text())
+
+    @long_search
+    def test_dialsOut(self) -> None:
+        """The lists of datacenters, servers and members of the WAN mark those that dial out."""
+        self.run_first(DIALING_OUT)
+        self.open("dc1/datacenters")
+        self.log_in()
+        self.sees("dc1 primary dials out")
+        self.click("Servers")
+        self.sees("one dials out")
+        self.open("dc1/members/wan")
+        self.sees("one.dc1 dials out")
 
     @long_search
     def test_members(self) -> None:
