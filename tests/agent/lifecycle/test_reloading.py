@@ -2,6 +2,7 @@
 
 from random import Random
 from typing import Any
+from unittest.mock import patch
 
 from twisted.internet.task import Clock
 
@@ -23,6 +24,7 @@ from txconsul.configuration.setting_declaration import Section
 from txconsul.errors import ConfigurationError, RetryElsewhere, TooManyRequests
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.http_server.server import HTTPFactory
+from txconsul.net.tls.system_trust import SYSTEM_AUTHORITIES
 from txconsul.records.kv.keys import KeyRequest
 from txconsul.records.query import Context
 from txconsul.testing import MemoryCluster
@@ -52,6 +54,17 @@ class ReloadingTests(ConfigurationTestCase):
         self.assertEqual(changed, [])
         self.take_up('log_level = "debug"', reloading.log_level(changed.append))
         self.assertEqual(changed, ["debug"])
+
+    def test_systemAuthorities(self) -> None:
+        """A reload reads the system's authorities again."""
+        cluster = MemoryCluster()
+        cluster.start()
+        self.addCleanup(cluster.stop)
+        agent = cluster["server1"].agent
+        assert agent is not None
+        with patch.object(SYSTEM_AUTHORITIES, "reload") as reload:
+            reloading.prepare_all(agent.reloading.current, agent.reloading._parts())
+        reload.assert_called_once_with()
 
     def test_recursors(self) -> None:
         """A recursor without a usable address is refused before anything is changed."""
