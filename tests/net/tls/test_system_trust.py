@@ -46,7 +46,7 @@ def trusts(tls, authority):
     return True
 
 
-class SystemTrustTests(SynchronousTestCase):
+class SystemAuthoritiesTests(SynchronousTestCase):
     def setUp(self):
         self.directory = Path(self.mktemp())
         self.directory.mkdir(parents=True)
