@@ -61,8 +61,9 @@ class RememberedDialOutTests(SynchronousTestCase):
             self.assertEqual(configuration.retry_join_wan, expected.retry_join_wan, flags)
 
     def test_notSecured(self):
-        """The file means nothing in a data directory that is not that of a secured agent."""
-        self.assertFalse(loaded("-server", remembered=REMEMBERED, is_secured=False).dial_out)
+        """The file means nothing in a data directory that is not yet that of a secured agent."""
+        for flags in (("-server",), ("-server", "-secure")):
+            self.assertFalse(loaded(*flags, remembered=REMEMBERED, is_secured=False).dial_out)
 
     def test_damaged(self):
         """A damaged file gives a warning, and the server starts."""

@@ -1,10 +1,32 @@
 """A server that is restarted without its former transport."""
 
+from twisted.trial.unittest import SynchronousTestCase
+
 from tests import slow
 from tests.agent.damage import disk_agents
 from tests.agent.damage.deployment_case import DeploymentTestCase
 from tests.agent.damage.deployments import INVITATION, SECONDARY, Kind
+from txconsul.agent.protection.transports import given_transports, missing_transports
 from txconsul.assembly.startup_validation import validate_configuration
+from txconsul.configuration import agent_flags, load
+
+
+def configured(*flags):
+    return load(agent_flags(["-server", "-data-dir=/data", "-bind=10.0.0.1", *flags]))
+
+
+class RecordedTransportTests(SynchronousTestCase):
+    def test_given(self):
+        """Only transports between agents are recorded, and not the default one."""
+        flags = "-transport=lan=tls", "-transport=rpc=direct", "-transport=clients=twisted"
+        self.assertEqual(given_transports(configured(*flags)), {"lan": "tls"})
+
+    def test_missing(self):
+        """A transport is missing only if its link is in use, and has no setting."""
+        recorded = {"wan": "tls"}
+        self.assertEqual(missing_transports(configured(), recorded), recorded)
+        for flag in ("-transport=wan=direct", "-transport=wan=twisted", "-serf-wan-port=-1"):
+            self.assertEqual(missing_transports(configured(flag), recorded), {}, flag)
 
 
 @slow

@@ -167,8 +167,8 @@ class WANTests(_AgentTestCase):
         servers = (ServerAddresses(rpc="stored:1", wan="stored:2"), ServerAddresses())
         self.known = KnownDatacenter(authority=cluster_of("dc2").authority, servers=servers)
 
-    def join(self, *addresses, name="dc2", is_primary=False):
-        servers = tuple(ServerAddresses(wan=address) for address in addresses)
+    def join(self, *addresses, name="dc2", is_primary=False, dials_out=False):
+        servers = tuple(ServerAddresses(wan=address, dials_out=dials_out) for address in addresses)
         return self.wan.join(
             DatacenterReport(authority=cluster_of(name).authority, servers=servers, is_primary=is_primary)
         )
@@ -208,6 +208,11 @@ class WANTests(_AgentTestCase):
             self.members.append(server_member("a", dc="dc2", port=40))
         )
         self.result(self.join("10.0.0.1:41"))
+
+    def test_closedSite(self):
+        """The addresses of a datacenter that only dials out are not joined, since they may be those of strangers."""
+        self.assertFails(Unavailable, "not in the WAN", self.join, "10.0.0.1:21", dials_out=True)
+        self.pools.join.assert_not_called()
 
     def test_prune(self):
         """A server leaves the pool only if it has failed, and its datacenter no longer names it."""

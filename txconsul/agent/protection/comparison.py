@@ -7,14 +7,13 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 from twisted.logger import Logger
 
-from txconsul.agent.links import transports_in_use
 from txconsul.agent.protection.record import ProtectionFile
 from txconsul.agent.protection.settings import initial_management_hash, protections, trusted_authorities
+from txconsul.agent.protection.transports import given_transports, missing_transports
 from txconsul.agent.server.last_seen import last_seen_file
 from txconsul.agent.server.stores import Stores
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.configuration.protection_file import IN_GROUP
-from txconsul.configuration.sections.transports import DEFAULT_TRANSPORT, FEDERATION_TRANSPORT
 from txconsul.records.operator.client_problems import FORMER_SERVER, NEW_AUTHORITY, NEW_MANAGEMENT_TOKEN
 from txconsul.remedies import data_files
 from txconsul.remedies.data_directory import regain_raft_data
@@ -181,11 +180,7 @@ class ProtectionComparison:
         return before or now
 
     def _compare_transports(self) -> dict[str, str]:
-        """A transport is missing if its link has no setting. Any value, also the default one, is a planned change."""
-        configuration, recorded = self._configuration, self._file.record.transports
-        chosen = {link: name for link, name in transports_in_use(configuration).items() if link != "clients"}
-        unset = [link for link in chosen if f"transports.{link}" not in configuration.origins]
-        missing = {link: recorded[link] for link in unset if link in recorded and chosen[link] == DEFAULT_TRANSPORT}
+        missing = missing_transports(self._configuration, self._file.record.transports)
         for link in sorted(missing.keys() - self._warnings.former_transports.keys()):
             _log.warn(
                 "This agent had the transport {name} for the link {link}, and has none now. If that is meant, start it"
@@ -194,8 +189,7 @@ class ProtectionComparison:
                 link=link,
             )
         self._warnings.former_transports = missing
-        given = {link: name for link, name in chosen.items() if name not in (DEFAULT_TRANSPORT, FEDERATION_TRANSPORT)}
-        return given | missing
+        return given_transports(self._configuration) | missing
 
     def _warn_if(self, condition: bool, code: str, text: str) -> None:
         if condition:
