@@ -3,7 +3,11 @@
 from tests import slow
 from tests.closed_sites import ClosedSitesTestCase
 from tests.remedies import follows
-from txconsul.remedies import dial_out
+from txconsul.remedies import copied_disks, dial_out
+
+UNTESTED = {
+    copied_disks.stop_copy_or_release_name: "test_replacement in tests/agent/dial_out/test_copied_disks does it"
+}
 
 
 @slow
