@@ -94,14 +94,6 @@ class LinkFaultTests(LinkTestCase):
         self.assertIsNotNone(side.reason)
         self.wait_until(lambda: self.statuses("dc1", "dc2") == {200}, 1)
 
-    def test_restartedOffice(self):
-        """An open server that has restarted joins the site that dials it."""
-        cluster = self.start_sites()
-        self.restart("dc1")
-        self.wait_until(lambda: connected(cluster["server1"]), 5)
-        cluster.advance(1)
-        self.assertEqual(self.wan_statuses(cluster["server1"]).get("dc2-server1.dc2"), 1)
-
     def test_addressesAreNeverDialed(self):
         """No packet and no connection goes to the address of a closed site, also while it is cut off."""
         cluster, attempts = self.start_sites(2), []
@@ -180,14 +172,14 @@ class DistrustedSiteTests(LinkTestCase):
         self.assertEqual((side.reason is not None, control_connections(office)), (True, 0))
 
     def test_removedServer(self):
-        """The control connection of a removed server ends at the other site."""
-        cluster = self.start_sites(servers=2)
-        removed = next(server for server in self.agents("dc2") if not server.leads)
-        headers = {"X-Consul-Token": cluster.management_token}
-        removed.agent._cluster.dial_out.stopService = lambda: None
-        response = cluster.leader("dc2").ask("DELETE", f"/v1/operator/agent/{removed.name}?force", b"", headers)
-        self.assertEqual(response.status, 200, response.text)
-        self.wait_until(lambda: not any(removed.name in connected(one) for one in self.agents("dc1")), 15)
+        """The control connection of a removed server ends at the other site, although that server knows nothing."""
+        cluster = self.start_sites()
+        removed, _ = cluster.add(datacenter="dc2"), cluster.add(datacenter="dc2")
+        cluster.start()
+        self.wait_until(lambda: removed.name in connected(cluster["server1"]))
+        cluster.part([removed.name], [agent.name for agent in self.agents("dc2") if agent is not removed])
+        self.do("dc2", "DELETE", f"operator/agent/{removed.name}?force")
+        self.wait_until(lambda: not connected(removed), 15)
 
     def test_rotations(self):
         """Two closed datacenters follow each other's new roots and the WAN's new key, without their idle exchange."""
@@ -257,6 +249,15 @@ class LinkSettingsTests(LinkTestCase):
         self.do("dc1", "PUT", "agent/reload")
         self.cluster.advance(5)
         self.assertEqual(control_connections(office), 0)
+
+    def test_restartedOffice(self):
+        """An open server that has restarted, and has no stored list of sites, joins the site that dials it."""
+        office, _ = self.with_files()
+        self.assertLinked()
+        self.restart("dc1")
+        self.wait_until(lambda: connected(office), 5)
+        self.cluster.advance(1)
+        self.assertEqual(self.wan_statuses(office).get("dc2-server1.dc2"), 1)
 
     def test_officeWithoutHostnames(self):
         """An open server without C{verify_server_hostname} refuses a site, and names that setting."""
