@@ -4,10 +4,13 @@ import socket
 from unittest import mock, skipUnless
 
 from twisted.internet.error import ConnectionDone, ConnectionLost
+from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.net.fake_pollers import Reactor
+from tests.net.fake_pollers import Poller, Reactor
 from tests.net.protocols import Side, Sides
+from tests.net.tls.chains import SERVER, identity
+from tests.net.tls.test_transport import Client
 from txconsul.basics.steps import SLICE_SECONDS
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.dialing import factory_for
@@ -15,6 +18,7 @@ from txconsul.net.memory.stream import READ_BYTES_MAX, WINDOW_BYTES, WRITE_BYTES
 from txconsul.net.poller import BulkPoller, ReactorPoller
 from txconsul.net.relay import Relay
 from txconsul.net.stream import Stream
+from txconsul.net.tls.contexts import server_options
 from txconsul.net.tls.transport import TLSTransport
 from txconsul.system import IS_LINUX
 from txconsul.testing import MemoryCluster
@@ -115,6 +119,32 @@ class RelayTests(SynchronousTestCase):
         """A connection that is made after the abort is aborted, too."""
         self.relay.abort()
         self.assertEqual((self.connect(self.relay.far, 2).reason, self.ended), (ConnectionLost, [self.relay]))
+
+
+class ClosingTLSTests(SynchronousTestCase):
+    def test_callerSendsOn(self):
+        """A caller that sends on after the target has gone is cut off, even if it ignores the close of TLS."""
+        clock, poller, client, relay = Clock(), Poller(), Client(), Relay(None, lambda relay: None)
+        ours, theirs = socket.socketpair()
+        self.addCleanup(ours.close)
+        self.addCleanup(theirs.close)
+        stream, options = Stream(ours, "", clock, poller), server_options(identity(SERVER), verify_incoming=False)
+        stream.start(TLSTransport(options, relay.near, is_client=False))
+        relay.far.makeConnection(mock.Mock())
+
+        def send(data):
+            theirs.sendall(data)
+            poller.read(stream)
+            poller.end_turn()
+            client.incoming.write(theirs.recv(1 << 16))
+
+        send(client.step())
+        theirs.sendall(client.step())
+        poller.read(stream)
+        relay.far.connectionLost()
+        send(client.encrypt(b"for nobody"))
+        clock.advance(0)
+        self.assertEqual(stream.fileno(), -1)
 
 
 @skipUnless(IS_LINUX, "only Linux has epoll")

@@ -64,6 +64,8 @@ class RelayProtocol(Protocol):
             if self.counter is not None:
                 self.counter.count += len(data)
             other.transport.write(data)
+        elif (close := getattr(self.transport, "close_if_delivered", None)) is not None:
+            close()  # TLS waits for the peer's close, but a peer that still sends must learn that its data is lost
 
     def _on_early_data(self, data: bytes) -> None:
         self.early_data += data
