@@ -52,7 +52,7 @@ class ReachableTestCase(ConfigurationTestCase):
         self.network.divide(65536)
         self.closed, self.targets, self.far = {"dc2"}, [], Sides()
         self.relayed = SimpleNamespace(on_change=EventSource(), has_servers=True, ask=lambda: None)
-        self.relayed.is_relayed = lambda name: succeed(name in self.closed)
+        self.relayed.needs_ports = lambda name: succeed(name in self.closed)
         cluster.wire.host("server", "10.0.0.2").listen("tcp:8300", self.far)
         self.local, self.entrance = LocalState(0.0, False, Random(1)), Entrance("local-ports", cluster.clock.seconds)
         self.metrics = Metrics()

@@ -7,6 +7,7 @@ from twisted.internet.defer import Deferred, fail, succeed
 from tests.agent.stored.storage import StorageTestCase
 from txconsul.agent.dial_out.relayed_datacenters import ANNOUNCE_SECONDS, RETRY, RelayedDatacenters
 from txconsul.agent.dial_out.targets import ALL, OPEN_SECONDS, NoWay
+from txconsul.agent.stored.files import file_name
 from txconsul.basics.event_source import EventSource
 from txconsul.errors import NoPathToDatacenter
 from txconsul.serf.messages import MemberStatus
@@ -22,7 +23,7 @@ class RelayedDatacentersTests(StorageTestCase):
         """Start the agent again, without servers."""
         super().restart()
         self.servers, self.responding = [], set()
-        self.link = SimpleNamespace(relayed=None, on_change=EventSource(), ask_servers=lambda: None)
+        self.link = SimpleNamespace(relayed=None, is_connected=False, on_change=EventSource(), ask_servers=lambda: None)
         self.known = RelayedDatacenters("dc1", self.link, lambda: self.servers, self.probe, self.items, self.clock)
         self.known.startService()
         self.services = (self.known, *self.services)
@@ -32,12 +33,15 @@ class RelayedDatacentersTests(StorageTestCase):
 
     def announce(self, *names):
         self.servers = [RELAYING if names else PLAIN]
-        self.link.relayed = frozenset(names)
+        self.link.relayed, self.link.is_connected = frozenset(names), bool(names)
         self.link.on_change.notify()
         self.check()
 
     def ask(self, datacenter):
         return Deferred.fromCoroutine(self.known.is_relayed(datacenter))
+
+    def read(self, datacenter):
+        return Deferred.fromCoroutine(self.known.needs_ports(datacenter))
 
     def relayed(self):
         """Return which datacenters are relayed, without waiting."""
@@ -46,15 +50,39 @@ class RelayedDatacentersTests(StorageTestCase):
     def test_plainServers(self):
         """With servers that relay nothing, as those of Consul, the agent neither waits nor stores anything."""
         self.announce()
+        self.assertFalse(self.successResultOf(self.read("dc2")))
         self.assertEqual((self.relayed(), len(self.items)), ([], 0))
         self.restart()
-        self.assertEqual(self.relayed(), [])
+        self.assertEqual((self.relayed(), self.successResultOf(self.read("dc2"))), ([], False))
 
     def test_restart(self):
         """After a restart without servers, the agent knows at once which datacenters are relayed."""
         self.announce("dc2")
         self.restart()
         self.assertEqual((self.relayed(), self.known.has_servers), (["dc2"], False))
+
+    def test_damaged(self):
+        """If the stored names are damaged, the agent takes no datacenter for open, also after another restart."""
+        self.items.put("instances", "dc2", b"")
+        self.announce("dc2")
+        self.disk.overwrite(file_name("relayed", ""), b"damaged")
+        for _ in range(2):
+            self.restart()
+            self.failureResultOf(self.read("dc2"), NoWay)
+        self.announce("dc2")
+        self.assertEqual(self.relayed(), ["dc2"])
+
+    def test_outdated(self):
+        """Without a control connection, only a datacenter that was open before is open, also after a restart."""
+        self.announce()
+        self.read("dc3")
+        self.announce("dc2")
+        self.read("dc4")
+        self.link.is_connected = False
+        for _ in range(2):
+            self.assertEqual([self.successResultOf(self.read(f"dc{n}")) for n in (1, 2, 3, 4)], [0, 1, 0, 0])
+            self.failureResultOf(self.read("dc5"), NoWay)
+            self.restart()
 
     def test_neverAsked(self):
         """An agent that has only seen in gossip that its servers relay takes no datacenter for open after a restart."""

@@ -88,13 +88,13 @@ class ReachableInstances(Service):
         response = await self._unless_changed(send(index)) if index else None
         if response is None:
             response = await send(0)
-        if not await self._relayed.is_relayed(datacenter):
+        if not await self._relayed.needs_ports(datacenter):
             return response
         return response.with_value(await self._with_ports(datacenter, request.service_name, response.value or ()))
 
     async def of_query(self, result: PreparedQueryExecuteResponse) -> PreparedQueryExecuteResponse:
         """Return the result of a prepared query, which may have failed over to another datacenter."""
-        if result.peer_name or not result.nodes or not await self._relayed.is_relayed(result.datacenter):
+        if result.peer_name or not result.nodes or not await self._relayed.needs_ports(result.datacenter):
             return result
         return replace(result, nodes=tuple(await self._with_ports(result.datacenter, result.service, result.nodes)))
 

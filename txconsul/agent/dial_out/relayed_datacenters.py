@@ -3,6 +3,9 @@ Knows which datacenters an agent's callers reach only through servers, also whil
 
 The agent caches and stores instances, so its knowledge must last as long as those. A client agent stores it too. And a
 datacenter stays relayed until it has responded as an open one, since servers forget a site that has left.
+
+A site may have closed since the servers last named any. So while the agent has no control connection, a
+datacenter keeps its own addresses only if it has been open before.
 """
 
 from __future__ import annotations
@@ -44,6 +47,11 @@ _log = Logger("txconsul.agent")
 type Names = frozenset[str]
 
 
+class _StoredNames(msgspec.Struct):
+    relayed: list[str] | None
+    open: list[str]
+
+
 class Announcements(typing.Protocol):
     """What the servers say now; see L{txconsul.agent.dial_out.connections.DialOut}."""
 
@@ -52,6 +60,10 @@ class Announcements(typing.Protocol):
     @property
     def relayed(self) -> Names | None:
         """Return the relayed datacenters; None while no server has named them."""
+
+    @property
+    def is_connected(self) -> bool:
+        """Return whether a server would announce a change now."""
 
     def ask_servers(self) -> None:
         """Find them out, and follow their changes for a while."""
@@ -92,6 +104,8 @@ class RelayedDatacenters(Service):
         self._clock = clock
         #: None if the servers relay something, but have never said what.
         self._names: Names | None = frozenset()
+        #: Those whose instances have kept their addresses while the servers' announcement was current.
+        self._open: set[str] = set()
         self._waiting: dict[Deferred[None], None] = {}
         self._waiting_since = inf
         self._wait_alarm = Alarm(clock, self._end_waits)
@@ -127,11 +141,27 @@ class RelayedDatacenters(Service):
         if announced is None and any(_relays(one) and one.status is MemberStatus.ALIVE for one in self._servers()):
             await self._wait_for_servers()
         if self._names is None:
-            raise NoWay(f"a datacenter only dials out, and no server has told this agent whether it is {datacenter}")
+            raise _unknown(datacenter)
         is_relayed = _covers(self._names, datacenter)
         if is_relayed and self._may_be_open(datacenter) and datacenter not in self._probes and self.running:
             self._probes[datacenter] = in_background(self._probe(datacenter), _log, "Cannot probe a datacenter")
         return is_relayed
+
+    async def needs_ports(self, datacenter: str) -> bool:
+        """
+        Return L{is_relayed} for a datacenter whose instances the agent has got.
+
+        @raise NoWay: it may have closed without the agent's knowledge, and was never known to be open.
+        """
+        if await self.is_relayed(datacenter):
+            return True
+        if datacenter not in ("", self._datacenter, *self._open):
+            if self._is_current():
+                self._open.add(datacenter)
+                self._store()
+            elif self._names:
+                raise _unknown(datacenter)
+        return False
 
     # ---- what the servers say ----
 
@@ -159,6 +189,11 @@ class RelayedDatacenters(Service):
         if any(map(_relays, servers)):
             return self._announcements.relayed or None
         return frozenset() if servers else None
+
+    def _is_current(self) -> bool:
+        """Return whether the agent would know of a datacenter that has just closed."""
+        needs_connection = any(map(_relays, self._servers()))
+        return self._announced() is not None and (self._announcements.is_connected or not needs_connection)
 
     def _set(self, names: Names | None, has_servers: bool) -> None:
         is_changed = names != self._names or (has_servers != self.has_servers and bool(names))
@@ -211,19 +246,29 @@ class RelayedDatacenters(Service):
     def _load(self) -> None:
         if (item := self._stored.get(_RELAYED, "")) is not None:
             try:
-                self._names = msgspec.json.decode(item.data, type=frozenset[str] | None)
+                stored = msgspec.json.decode(item.data, type=_StoredNames)
             except msgspec.DecodeError as error:
                 self._stored.drop_damaged(_RELAYED, "", error)
+            else:
+                self._names = None if stored.relayed is None else frozenset(stored.relayed)
+                self._open = set(stored.open)
+        if self._stored.was_damaged(_RELAYED, ""):  # so something was relayed
+            self._set(None, self.has_servers)
         if self.running:
             self.review()
 
     def _store(self) -> None:
         """Store the names. An agent whose servers relay nothing has no such item."""
         if self._names != frozenset():
-            data = msgspec.json.encode(self._names and sorted(self._names))
+            relayed = None if self._names is None else sorted(self._names)
+            data = msgspec.json.encode(_StoredNames(relayed, sorted(self._open)))
             self._stored.put(_RELAYED, "", data, from_server=False)
         elif self._stored.has(_RELAYED, ""):
             self._stored.delete(_RELAYED, "")
+
+
+def _unknown(datacenter: str) -> NoWay:
+    return NoWay(f"a datacenter only dials out, and no server has told this agent whether {datacenter} does")
 
 
 def _relays(server: Member) -> bool:
