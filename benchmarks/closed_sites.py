@@ -1,11 +1,14 @@
 """
 What datacenters that only dial out cost: an office with idle sites, and a read of a site beside one over C{wan=tls}.
 
-    python -m benchmarks.closed_sites [--sites 10 100] [--idle 120] [--seconds 5] [--only idle|reads]
+    python -m benchmarks.closed_sites [--sites 10 100] [--idle 120] [--seconds 5] [--only idle|reads] [--files]
 
 The idle sites have one server each, and run in memory. Only the time in the office's own callbacks counts. The reads
-use real agents, and need wrk. The exit status is 1 if the office's costs grow faster than the number of sites, with a
-tolerance for noise, or if a read costs over 1.25 of one over C{wan=tls}.
+use real agents, and need wrk. A secured cluster of 100 sites may need an hour to start in one process; with
+C{--files}, the sites have certificates from files, and exchange no roots.
+
+The exit status is 1 if the office's costs grow faster than the number of sites, with a tolerance for noise, or if a
+read costs over 1.25 of one over C{wan=tls}.
 """
 
 import argparse
@@ -24,6 +27,7 @@ from benchmarks.agents import HTTP_PORT
 from benchmarks.load import run_wrk
 from benchmarks.report import print_header, print_row
 from benchmarks.secured import Connection, SecuredAgent, empty_datacenter, wait_for
+from simulation.agents_tls import certificate_files
 from txconsul.net.memory.stream import MemoryStream
 from txconsul.testing import MemoryAgent, MemoryCluster
 
@@ -33,6 +37,7 @@ SETTLE_SECONDS = 180.0
 GROWTH_MAX = 1.2
 READ_RATIO_MAX = 1.25
 CONNECTIONS = 16
+VERIFIED = dict.fromkeys(("verify_incoming", "verify_outgoing", "verify_server_hostname"), True)
 
 
 class IdleCosts(NamedTuple):
@@ -80,10 +85,14 @@ def timing(cluster: MemoryCluster, agent: MemoryAgent) -> Iterator[Stopwatch]:
         yield watch
 
 
-def idle_costs(sites: int, seconds: int) -> IdleCosts:
+def idle_costs(sites: int, seconds: int, *, is_secured: bool) -> IdleCosts:
     """Start an office with sites, and measure it for some simulated seconds."""
     names = [f"dc{number}" for number in range(1, sites + 2)]
-    cluster = MemoryCluster(datacenters=names, secure=True, dial_out=names[1:]).start()
+    cluster = MemoryCluster(datacenters=names, secure=is_secured, dial_out=names[1:])
+    for agent in () if is_secured else cluster.servers:
+        files = certificate_files((agent.configuration["datacenter"],))
+        agent.configuration |= {"primary_datacenter": "dc1", "tls": {"internal_rpc": {**files, **VERIFIED}}}
+    cluster.start()
     office = cluster["server1"]
     connections = []
     with timing(cluster, office) as watch:
@@ -104,12 +113,12 @@ def idle_costs(sites: int, seconds: int) -> IdleCosts:
     return IdleCosts(fmean(connections), watch.seconds / seconds)
 
 
-def measure_idle(counts: list[int], seconds: int) -> bool:
+def measure_idle(counts: list[int], seconds: int, *, is_secured: bool) -> bool:
     """Print the table for idle sites, and return whether the costs of a site stay as with the first number."""
     print_header("idle sites", "connections of the office", "for each site", "CPU, % of a core", "for each site")
     shares = []
     for sites in counts:
-        costs = idle_costs(sites, seconds)
+        costs = idle_costs(sites, seconds, is_secured=is_secured)
         share = IdleCosts(costs.connections / sites, costs.cpu / sites)
         shares.append(share)
         connections = f"{costs.connections:.0f}", f"{share.connections:.1f}"
@@ -158,11 +167,12 @@ def main() -> int:
     parser.add_argument("--idle", type=int, default=120, help="simulated seconds for which idle sites are measured")
     parser.add_argument("--seconds", type=int, default=5, help="of each load with reads")
     parser.add_argument("--only", choices=("idle", "reads"))
+    parser.add_argument("--files", action="store_true", help="idle sites with certificates from files")
     options = parser.parse_args()
     if options.only != "idle" and not shutil.which("wrk"):
         parser.error("no such program: wrk")
     are_reads_cheap = options.only == "idle" or measure_reads(options.seconds)
-    is_proportional = options.only == "reads" or measure_idle(options.sites, options.idle)
+    is_proportional = options.only == "reads" or measure_idle(options.sites, options.idle, is_secured=not options.files)
     return 0 if are_reads_cheap and is_proportional else 1
 
 
