@@ -70,6 +70,16 @@ class KeyboardTests(SharedAgentsTestCase):
         self.press("SPACE", "ARROW_DOWN", "ENTER")
         self.assertEventually(lambda: len(self.browser.execute_script(GRANTED)), 2)
 
+    def test_openedByMouse(self):
+        """In a list that the mouse has opened, Escape and Tab grant nothing. Enter adds a policy."""
+        self.open("dc1/acls/tokens/create")
+        self.moves_in("Add to Policies", "global-management")
+        for key, granted in (("ESCAPE", []), ("TAB", []), ("ENTER", ["global-management"])):
+            self.click("Add to Policies")
+            self.until(lambda page: page.find_element("css selector", "select:open"), "the open list")
+            self.press("ARROW_DOWN", "ARROW_DOWN", key, "TAB")
+            self.assertEventually(lambda: self.browser.execute_script(GRANTED), granted)
+
     def test_arrowsStayOnPage(self):
         """An arrow in a list changes neither the datacenter nor a filter. Enter does."""
         for page, name, option in (("dc2/nodes", "Datacenter", "dc1"), ("dc1/history?kind=key&name=a", "Kind", "role")):

@@ -2,37 +2,55 @@
 // In a plain select, each arrow or letter is a choice. Use that only if the opposite arrow takes everything back.
 import { html, useRef, useState } from "./vendor/preact-htm.js";
 
+// Where Chromium draws the open list itself, it reports a change also for Escape, but no click.
+// The lists of other browsers and systems may report a choice without a click.
+const CLICKS_FOR_CHOICE = /Chrome\//.test(navigator.userAgent) && !/Macintosh|Android/.test(navigator.userAgent);
+
 // onChoose: gets the value. isField: leaving it chooses too, as in other fields of a form.
 // Further properties go to the select.
 export function Select({ value, onChoose, isField, children, ...more }) {
   const [movedTo, setMovedTo] = useState(null);
-  const usesKeys = useRef(false);
+  const awaitsChoice = useRef(false); // a change then only moves
+  const isByMouse = useRef(false);
   const cancel = () => {
-    usesKeys.current = false;
+    awaitsChoice.current = false;
     setMovedTo(null);
   };
   const choose = ({ target }) => {
     cancel();
     onChoose(target.value);
   };
-  const hasMoved = ({ target }) => usesKeys.current && target.selectedIndex >= 0 && target.value !== value;
+  const hasMoved = ({ target }) => awaitsChoice.current && target.selectedIndex >= 0 && target.value !== value;
   const chooseIfMoved = (event) => hasMoved(event) && choose(event);
   const onKeyDown = (event) => {
-    usesKeys.current = true;
+    awaitsChoice.current = true;
     if (event.key !== "Enter" || !hasMoved(event)) return;
     event.preventDefault();
     choose(event);
   };
-  // An open list keeps its keys to itself, and reports a change also for Escape. Only the key's release tells.
+  const onPointerDown = () => {
+    cancel();
+    awaitsChoice.current = CLICKS_FOR_CHOICE;
+  };
+  // Tab and Enter in an open list cause a click too, but without the release of a button.
+  const onMouseUp = () => {
+    isByMouse.current = true;
+  };
+  const onClick = (event) => {
+    if (isByMouse.current) chooseIfMoved(event);
+    isByMouse.current = false;
+  };
+  // An open list keeps its keys to itself. Only their release arrives here.
   const onKeyUp = (event) => {
     if (event.key === "Escape") cancel();
     else if (event.key === "Enter") chooseIfMoved(event);
   };
-  const onChange = (event) => (usesKeys.current ? setMovedTo(event.target.value) : choose(event));
+  const onChange = (event) => (awaitsChoice.current ? setMovedTo(event.target.value) : choose(event));
   const onBlur = (event) => {
     if (isField) chooseIfMoved(event);
     cancel();
   };
   return html`<select value=${movedTo ?? value} onChange=${onChange} onKeyDown=${onKeyDown} onKeyUp=${onKeyUp}
-    onPointerDown=${cancel} onClick=${chooseIfMoved} onBlur=${onBlur} ...${more}>${children}</select>`;
+    onPointerDown=${onPointerDown} onMouseUp=${onMouseUp} onClick=${onClick} onBlur=${onBlur}
+    ...${more}>${children}</select>`;
 }
