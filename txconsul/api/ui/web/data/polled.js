@@ -15,10 +15,20 @@ function keep(key, data) {
   if (kept.size > KEPT_MAX) kept.delete(kept.keys().next().value);
 }
 
+let lastRemote = Promise.resolve();
+
+// Another datacenter may never respond. So all questions to others take turns, and hold one connection together.
+function inTurn(ask) {
+  const result = lastRemote.then(ask);
+  lastRemote = result.catch(() => {});
+  return result;
+}
+
 // Calls ask(question, signal) for one question after the other, so that they need one of the browser's connections.
 // Returns a function from a question to {data, error}. After an error, data are the earlier ones, if there are any.
 // version: when it changes, all are asked again at once. every: the seconds between two rounds.
-export function usePolled(questions, ask, { version, every = POLL_SECONDS } = {}) {
+// isRemote: tells whether a question goes to another datacenter than that of the page.
+export function usePolled(questions, ask, { version, every = POLL_SECONDS, isRemote = () => false } = {}) {
   const [results, setResults] = useState({});
   const keys = [...new Set(questions.map((question) => JSON.stringify(question)))];
   const outage = useOutage();
@@ -26,10 +36,13 @@ export function usePolled(questions, ask, { version, every = POLL_SECONDS } = {}
   useEffect(() => {
     const stop = new AbortController();
     let timer = 0;
+    // Remote questions come last. Those without a result come first, so that a list that keeps changing is completed too.
+    const order = (a, b) => isRemote(JSON.parse(a)) - isRemote(JSON.parse(b)) || (a in results) - (b in results);
     const askAll = async () => {
-      // Those without a result come first, so that a list that keeps changing is completed too.
-      for (const key of keys.toSorted((a, b) => (a in results) - (b in results))) {
-        const result = await ask(JSON.parse(key), stop.signal).then(
+      for (const key of keys.toSorted(order)) {
+        const question = JSON.parse(key);
+        const askNow = () => ask(question, stop.signal);
+        const result = await (isRemote(question) ? inTurn(askNow) : askNow()).then(
           (data) => ({ data }),
           (error) => ({ error }),
         );

@@ -35,6 +35,7 @@ export function useMeshGateways(dc, targets) {
   const resultOf = usePolled(
     targets.flatMap((target) => datacentersOnWay(dc, target)),
     readProblem,
+    { isRemote: (at) => at !== dc },
   );
   return (target, own) => {
     const gateways = datacentersOnWay(dc, target).map(resultOf);

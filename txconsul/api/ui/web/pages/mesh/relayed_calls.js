@@ -24,6 +24,7 @@ export function useRelayedCalls(dc, targets, otherwise) {
   const resultOf = usePolled(
     targets.filter(isRemote).map((target) => [dc, target.dc]),
     readLink,
+    { isRemote: () => true },
   );
   return (target, own) => {
     if (!isRemote(target)) return otherwise(target, own);

@@ -112,7 +112,10 @@ export function useTargetHealth(dc, targets, instances) {
   const asked = Object.values(targets)
     .slice(0, TARGETS_MAX)
     .sort((a, b) => (b.dc === dc) - (a.dc === dc));
-  const resultOf = usePolled(asked, healthOf, { version: instances?.data?.map((instance) => instance.status).join() });
+  const resultOf = usePolled(asked, healthOf, {
+    version: instances?.data?.map((instance) => instance.status).join(),
+    isRemote: (target) => target.dc !== dc,
+  });
   const onWholeWay = useRelayedCalls(dc, asked, useMeshGateways(dc, asked));
   const imports = useImports(
     dc,

@@ -79,6 +79,14 @@ function sideOf({ title, column, count, shown, hidden, more, none }, { dc, name,
 }
 
 // links: the services of a gateway.
+// The text of a side without neighbours. total: their number without the filter. seen: the recorded calls of that side.
+function whyEmpty(total, seen, filtered) {
+  if (seen.isLoading) return "Looking for calls…";
+  if (total) return "None matches.";
+  if (filtered) return "None that you may read.";
+  return seen.unread?.length ? "Not known now." : "None is known.";
+}
+
 function Picture({ dc, name, kind, topology, links, filtered, instances }) {
   const { query } = useRoute();
   const [limits, setLimits] = useState([SHOWN, SHOWN]);
@@ -94,7 +102,7 @@ function Picture({ dc, name, kind, topology, links, filtered, instances }) {
     ...side,
     ...found[i],
     hidden: found[i].count - limits[i],
-    none: found[i].total ? "None matches." : filtered ? "None that you may read." : "None is known.",
+    none: whyEmpty(found[i].total, [callers, called][i], filtered),
     more: () => setLimits(limits.with(i, limits[i] + STEP)),
   }));
   const rows = Math.min(Math.max(1, ...sides.map((side) => side.shown.length)), SHOWN);

@@ -105,6 +105,7 @@ export function useDecisionsOnTargets(dc, source, decided, targets) {
   const defaultOf = usePolled(
     isRead ? open.filter((target) => !verdictOf(intentionOf(target))).map(questionOf) : [],
     readDefault,
+    { isRemote: ({ Datacenter }) => Datacenter !== dc },
   );
   return (target) => {
     if (!hasIntentions(target)) return undefined;
