@@ -162,6 +162,8 @@ class EdgeTests(GraphTestCase):
         self.says("not checked edge")
         self.open("dc1/services")
         self.says("not checked edge 1 instance · API gateway")
+        self.click("Overview")
+        self.says("1 of 2 available 1 not checked")
         self.service("db")
         self.api("PUT", "/v1/agent/check/deregister/service:db-sidecar-proxy")
         self.service("web", "db")

@@ -34,8 +34,8 @@ class SecondOutageTests(SharedAgentsTestCase):
 
 
 class DeadNodeTests(WindowTestCase):
-    def test_inMaintenance(self):
-        """One of two servers dies in maintenance. All pages show it as they would with a leader."""
+    def two_servers(self):
+        """Return a server that shows the UI, and another one with the service C{web}."""
         cluster = Cluster(self.directory, servers=2, ui_config={"enabled": True})
         self.addCleanup(cluster.stop)
         cluster.start()
@@ -43,6 +43,23 @@ class DeadNodeTests(WindowTestCase):
         self.site = f"http://{viewer.host}:{HTTP_PORT}"
         self.comes(lambda: len(call(viewer, "GET", "/v1/health/state/passing")), 2)
         call(dead, "PUT", "/v1/agent/service/register", {"Name": "web"})
+        return viewer, dead
+
+    def test_counts(self):
+        """The sidebar and the lists of instances count an agent that only gossip has lost."""
+        viewer, dead = self.two_servers()
+        self.comes(lambda: len(call(viewer, "GET", "/v1/health/service/web?stale")), 1)
+        dead.kill()
+        self.open("dc1/services/web/instances")
+        self.sees("1 of 1 instance needs attention", "Gossip has lost the agent")
+        mark = "nav a[href$='/nodes'] .mark.critical[data-count='1']"
+        self.until(lambda page: page.find_element("css selector", mark), "the mark of Nodes")
+        self.open(f"dc1/nodes/{dead.name}/service-instances")
+        self.until(lambda page: page.find_element("css selector", ".list .row .state.critical"), "a critical instance")
+
+    def test_inMaintenance(self):
+        """One of two servers dies in maintenance. All pages show it as they would with a leader."""
+        viewer, dead = self.two_servers()
         call(dead, "PUT", "/v1/agent/maintenance?enable=true")
         self.comes(lambda: [len(one["Checks"]) for one in call(viewer, "GET", "/v1/health/service/web?stale")], [2])
         dead.kill()

@@ -3,6 +3,7 @@ import { useContext, useMemo } from "./vendor/preact-htm.js";
 import { url } from "./data/api.js";
 import { ROWS_MAX, statusOfCheck, useFailing, worst } from "./health.js";
 import { useLive } from "./data/live.js";
+import { useGoneAgents } from "./data/members.js";
 import { IsLastKnown } from "./parts.js";
 
 export const isProxy = (service) => service.Kind === "connect-proxy";
@@ -11,6 +12,18 @@ export const isGossipCheck = (check) => check.CheckID === "serfHealth";
 // Whether an instance is a proxy or a gateway without a check of its own. It would stay passing after its Envoy has ended.
 export const isUnchecked = ({ Kind, PeerName }, checks) =>
   Boolean(Kind) && Kind !== "typical" && !PeerName && !checks.some((check) => check.ServiceID);
+
+const LOST = {
+  Status: "critical",
+  Output: "Gossip has lost the agent. Only a leader can write that into the catalog.",
+  awaitsLeader: true,
+};
+
+// The checks as a leader would have written them. isGone: of useGoneAgents.
+export const checksByGossip = (checks, isGone) =>
+  checks.map((check) =>
+    isGossipCheck(check) && check.Status !== "critical" && isGone(check) ? { ...check, ...LOST } : check,
+  );
 
 // "http 8080, metrics 9102"; empty for a service with one port.
 export const ports = ({ Ports }) => (Ports || []).map((port) => `${port.Name} ${port.Port}`).join(", ");
@@ -73,12 +86,12 @@ function useStatuses(dc, only, result) {
     if (dc && failing.data === undefined) return failing;
     const rows = failing.data?.Instances || failingByChecks(result.data);
     const statuses = new Map(rows.map((row) => [keyOf(row.Node, row.ServiceID), row.Status]));
-    const data = result.data.map((instance) => ({
-      ...instance,
-      status:
-        statuses.get(keyOf(instance.Node.Node, instance.Service.ID)) ||
-        (isUnchecked(instance.Service, instance.checks) ? "not checked" : "passing"),
-    }));
+    const statusOf = ({ Node, Service, checks }) => {
+      const stored = statuses.get(keyOf(Node.Node, Service.ID));
+      if (stored !== "maintenance" && checks.some((check) => check.awaitsLeader)) return "critical";
+      return stored || (isUnchecked(Service, checks) ? "not checked" : "passing");
+    };
+    const data = result.data.map((instance) => ({ ...instance, status: statusOf(instance) }));
     return { ...result, stale: result.stale || failing.stale, data };
   }, [result, failing]);
 }
@@ -89,14 +102,16 @@ export function useInstances(dc, peer, name, node) {
   const own = useLive(url`/v1/health/service/${name}` + query + (peer ? url`&peer=${peer}` : ""));
   const mesh = useLive(peer ? null : url`/v1/health/connect/${name}` + query);
   const isLastKnown = useContext(IsLastKnown);
+  const isGone = useGoneAgents(dc, !peer && own.stale);
   const result = useMemo(() => {
     if (own.data === undefined) return own;
     if (!peer && mesh.data === undefined && mesh.error?.status !== 403) return mesh; // a sidecar may be failing
     const proxies = (mesh.data || []).filter(({ Service }) => isProxy(Service) && Service.Service !== name);
     const filtered = own.filtered || mesh.filtered || Boolean(mesh.error);
     const stale = own.stale || mesh.stale || (isLastKnown && { time: null });
-    return { filtered, stale, data: withSidecars(own.data || [], proxies) };
-  }, [own, mesh, isLastKnown]);
+    const byGossip = (instance) => ({ ...instance, checks: checksByGossip(instance.checks, isGone) });
+    return { filtered, stale, data: withSidecars(own.data || [], proxies).map(byGossip) };
+  }, [own, mesh, isLastKnown, isGone]);
   return useStatuses(peer ? null : dc, { service: name, node }, result);
 }
 

@@ -17,9 +17,9 @@ export function versionsOf(build = "") {
 }
 
 // The agent knows its own pools. For the others it asks a server. every: the seconds between two polls.
-// Without a datacenter, nothing is requested.
-export function usePool(dc, wan, every) {
-  const options = { polls: true, every };
+// Without a datacenter, nothing is requested. inSidebar: as for useLive.
+export function usePool(dc, wan, every, inSidebar) {
+  const options = { polls: true, every, inSidebar };
   const own = useLive(wan ? "/v1/agent/members?wan=1" : dc === home ? "/v1/agent/members" : null, options);
   const isMember = wan ? own.data !== null : dc === home;
   const remote = useLive(isMember || !dc ? null : url`/v1/txconsul/members?dc=${dc}` + (wan ? "&wan" : ""), options);
@@ -34,15 +34,30 @@ export function usePool(dc, wan, every) {
 }
 
 // A function that says whether gossip has lost the agent of a node. Only a leader writes that into the catalog, so it
-// counts while the nodes are stale.
-export function useGoneAgents(dc, stale) {
-  const { data: members } = usePool(stale ? dc : null, false, GONE_SECONDS);
+// counts while the nodes are stale. every, inSidebar: as for useLive.
+export function useGoneAgents(dc, stale, { every = GONE_SECONDS, inSidebar } = {}) {
+  const { data: members } = usePool(stale ? dc : null, false, every, inSidebar);
   return useMemo(() => {
     const names = new Set(
       (members || []).filter(({ Status }) => Status !== ALIVE).map(({ Name }) => Name.toLowerCase()),
     );
     return (node) => !node.PeerName && names.has(node.Node.toLowerCase());
   }, [members]);
+}
+
+// A result of useWorstOfCatalog with the nodes whose agents gossip has lost, as on the page of nodes.
+// options: those of useLive.
+export function useWithGoneAgents(dc, result, isOld, options) {
+  const isGone = useGoneAgents(dc, isOld, options);
+  const ofNodes = useLive(isOld && url`/v1/health/state/any?dc=${dc}&filter=${'ServiceID == ""'}`, options).data;
+  const hasAgent = (checks) => checks.some((check) => check.CheckID === "serfHealth");
+  const gone = [...Map.groupBy((ofNodes || []).filter(isGone), (check) => check.Node)]
+    .filter(([, checks]) => hasAgent(checks) && checks.every((check) => check.Status === "passing"))
+    .map(([Name]) => ({ Name, Status: "failed" }));
+  if (!result.data || !gone.length) return result;
+  const { FailingNodes, Nodes } = result.data;
+  const nodes = { FailingNodes: FailingNodes + gone.length, Nodes: [...gone, ...(Nodes || [])] };
+  return { ...result, data: { ...result.data, ...nodes } };
 }
 
 // A function from a node of the catalog to its version, such as "txconsul 0.2.0". The catalog alone cannot tell: there

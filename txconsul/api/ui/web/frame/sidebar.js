@@ -12,6 +12,7 @@ import {
 } from "../data/diagnosis.js";
 import { Icon } from "../icons.js";
 import { useLive } from "../data/live.js";
+import { useWithGoneAgents } from "../data/members.js";
 import { Account } from "./login.js";
 import { PaletteButton } from "./palette_button.js";
 import { plural } from "../parts.js";
@@ -52,7 +53,9 @@ function Datacenters({ dc, at }) {
 function useMarks(dc) {
   const [deniedIn, setDeniedIn] = useState(null); // each refusal is a line in the agent's log, so it is not repeated
   const { data: diagnosis, error } = useDiagnosis(deniedIn === dc ? null : dc, SLOWLY);
-  const failing = useWorstOfCatalog(dc, SLOWLY).data;
+  const stored = useWorstOfCatalog(dc, SLOWLY);
+  const isOld = Boolean(stored.stale) || diagnosis?.Summary?.Leader === "";
+  const failing = useWithGoneAgents(dc, stored, isOld, SLOWLY).data;
   useSharingOfUnseen(diagnosis);
   useEffect(() => {
     if (error?.status === 403) setDeniedIn(dc);

@@ -1,9 +1,15 @@
 // Gateways without a check. The list of services cannot tell, since its numbers include the checks of nodes.
 import { useMemo } from "../../vendor/preact-htm.js";
 import { url } from "../../data/api.js";
-import { readEvenIfStale } from "../../data/live.js";
+import { readEvenIfStale, useLive } from "../../data/live.js";
 import { usePolled } from "../../data/polled.js";
+import { statusOf } from "../../health.js";
 import { isUnchecked } from "../../instances.js";
+
+const OF_GATEWAYS = ["api", "ingress", "mesh", "terminating"]
+  .map((kind) => `Service.Kind == "${kind}-gateway"`)
+  .join(" or ");
+const RARELY = { polls: true, every: 60 }; // to find the gateways, a server goes through all instances
 
 async function readGatewayStatus({ dc, name }, signal) {
   const instances = await readEvenIfStale(url`/v1/health/service/${name}?dc=${dc}`, { signal });
@@ -22,4 +28,11 @@ export function useGatewayChecks(dc, services) {
     return status ? { ...service, status, health: { Status: status } } : service;
   };
   return useMemo(() => services?.map(withStatus), [services, [...statuses.values()].join()]);
+}
+
+// The number of gateways that the list of services shows as not checked.
+export function useUncheckedGateways(dc) {
+  const { data } = useLive(url`/v1/internal/ui/services?dc=${dc}&filter=${OF_GATEWAYS}`, RARELY);
+  const gateways = useMemo(() => (data || []).map((gateway) => ({ ...gateway, status: statusOf(gateway) })), [data]);
+  return useGatewayChecks(dc, gateways).filter(({ status }) => status === "not checked").length;
 }

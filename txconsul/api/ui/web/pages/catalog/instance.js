@@ -1,6 +1,5 @@
 // One instance of a service, with its node and its sidecar.
 import { html } from "../../vendor/preact-htm.js";
-import { useGoneAgents } from "../../data/members.js";
 import { Since, Status } from "../../health.js";
 import { addressOf, hostAndPort, isProxy, ports, useInstances } from "../../instances.js";
 import { Empty, Facts, Heading, Loaded, Nothing, Pairs, Tabs, Tags } from "../../parts.js";
@@ -10,7 +9,6 @@ import { Actions, Commands, actionsOfInstance } from "./catalog_actions.js";
 import { causesOf, useCheckTimes } from "./catalog_rows.js";
 import { Checks, Notices } from "./checks.js";
 import { ExposedPaths, Upstreams } from "./instance_proxy.js";
-import { checksByGossip } from "./node_status.js";
 
 const taggedAddresses = (service) =>
   Object.fromEntries(
@@ -85,16 +83,14 @@ function Details({ dc, peer, name, instance, tab, timeOf }) {
 export function Instance({ dc, peer, name, node, id, tab }) {
   const result = useInstances(dc, peer, name, node);
   const timeOf = useCheckTimes(peer ? null : dc, { service: name, node });
-  const isGone = useGoneAgents(dc, !peer && result.stale);
-  const all = result.data?.map((one) => ({ ...one, checks: checksByGossip(one.checks, isGone) }));
-  const instance = all?.find(({ Service: service }) => service.ID === id);
+  const instance = result.data?.find(({ Service: service }) => service.ID === id);
   const changes = useAgentChanges(
     dc,
     instance && !peer && node,
     instance ? [instance.Service] : [],
     instance?.checks || [],
   );
-  const actions = instance && !peer ? actionsOfInstance(dc, instance, all, changes) : [];
+  const actions = instance && !peer ? actionsOfInstance(dc, instance, result.data, changes) : [];
   const others = serviceAddress(peer, dc, name, "instances");
   const trail = [peer ? [peer, address(dc, "peers", peer)] : ["Services", address(dc, "services")], [name, others]];
   return html`<${Heading} title=${id} note=${`on ${node}`} trail=${trail}><${Actions} dc=${dc} actions=${actions} /><//>

@@ -1,20 +1,8 @@
 // The status of a node, also while no leader updates the catalog.
 import { worst } from "../../health.js";
-import { agentState, isGossipCheck, ownChecks } from "../../instances.js";
+import { agentState, checksByGossip, ownChecks } from "../../instances.js";
 
-const LOST = {
-  Status: "critical",
-  Output: "Gossip has lost the agent. Only a leader can write that into the catalog.",
-  awaitsLeader: true,
-};
-
-// The checks as a leader would have written them. isGone: of useGoneAgents.
-export const checksByGossip = (checks, isGone) =>
-  checks.map((check) =>
-    isGossipCheck(check) && check.Status !== "critical" && isGone(check) ? { ...check, ...LOST } : check,
-  );
-
-// A node with such checks.
+// A node with the checks of checksByGossip.
 export const nodeByGossip = (node, isGone) =>
   isGone(node) ? { ...node, Checks: checksByGossip(node.Checks || [], isGone) } : node;
 

@@ -1,13 +1,14 @@
 // The first page: what is wrong, since when, and what to do. It needs no leader.
 import { html } from "../../vendor/preact-htm.js";
 import { findingsOf, markOfAll, unavailableOf, useDiagnosis, useWorstOfCatalog } from "../../data/diagnosis.js";
+import { useWithGoneAgents } from "../../data/members.js";
 import { Heading, plural } from "../../parts.js";
 import { Ago } from "../../time.js";
 import { openLogin, storedToken } from "../../data/token.js";
 import { Current, Sign, Tiles, isDenied, isOld, serversAddress } from "./cluster_parts.js";
 import { useConsulCatalog } from "./consul_catalog.js";
 import { Findings } from "./findings.js";
-import { CatalogTile, FailingCatalog, readsAll, useWithGoneAgents } from "./overview_catalog.js";
+import { CatalogTile, FailingCatalog, readsAll } from "./overview_catalog.js";
 import { BackupTile, Cluster, isUnwell } from "./overview_cluster.js";
 import { Probes } from "./probes.js";
 import { ServersTile } from "./server_state.js";

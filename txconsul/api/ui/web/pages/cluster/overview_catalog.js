@@ -1,13 +1,11 @@
 // The services and nodes that fail or are in maintenance, for the overview.
 import { html } from "../../vendor/preact-htm.js";
-import { url } from "../../data/api.js";
 import { markOfAll, markOfCatalog, unavailableOf } from "../../data/diagnosis.js";
-import { useLive } from "../../data/live.js";
-import { useGoneAgents } from "../../data/members.js";
-import { GOSSIP_CHECK, ServiceHealth, Since, cause, placeOf, shortened, worst } from "../../health.js";
+import { ServiceHealth, Since, cause, placeOf, shortened } from "../../health.js";
 import { Status, plural } from "../../parts.js";
 import { address } from "../../router.js";
 import { Ago } from "../../time.js";
+import { useUncheckedGateways } from "../catalog/gateway_checks.js";
 import { Tile } from "./cluster_parts.js";
 
 const SHOWN_MAX = 6;
@@ -15,24 +13,9 @@ const ONLY_MAINTENANCE = "?status=maintenance";
 
 const number = (count) => count.toLocaleString("en");
 const inMaintenance = (row) => row.Status === "maintenance";
-const isOfGossip = (check) => check.Name === GOSSIP_CHECK;
 const listAddress = (dc, kind) => address(dc, kind.toLowerCase());
 
 export const readsAll = (catalog) => typeof catalog.TotalNodes === "number";
-
-// A result of useWorstOfCatalog with the nodes whose agents gossip has lost, as on the page of nodes. Only a leader
-// writes that into the catalog.
-export function useWithGoneAgents(dc, result, isOld) {
-  const isGone = useGoneAgents(dc, isOld);
-  const ofNodes = useLive(isOld && url`/v1/health/state/any?dc=${dc}&filter=${'ServiceID == ""'}`).data;
-  const gone = [...Map.groupBy(ofNodes || [], (check) => check.Node)]
-    .filter(([Node, checks]) => isGone({ Node }) && checks.some(isOfGossip) && worst(checks) === "passing")
-    .map(([Name]) => ({ Name, Status: "failed" }));
-  if (!result.data || !gone.length) return result;
-  const { FailingNodes, Nodes } = result.data;
-  const nodes = { FailingNodes: FailingNodes + gone.length, Nodes: [...gone, ...(Nodes || [])] };
-  return { ...result, data: { ...result.data, ...nodes } };
-}
 
 function noteOf(catalog, total, old, counts) {
   if (!readsAll(catalog)) return "No permission for all";
@@ -49,11 +32,12 @@ function figureOf(catalog, total, failing, resting, word) {
   return failing || readsAll(catalog) ? { value: number(failing), unit: "failing" } : { value: "–" };
 }
 
-// A service counts as available while one of its instances gets requests.
+// A service counts as available while one of its instances gets requests. Of a gateway without a check, that is not known.
 function ServicesTile({ dc, catalog, old }) {
   const { paused, failed } = unavailableOf(catalog);
   const { TotalServices: registered, FailingServices: failing, LostServices: lost = 0 } = catalog;
-  const otherwise = lost ? "warning" : !readsAll(catalog) || old ? "unknown" : "passing";
+  const unchecked = useUncheckedGateways(dc);
+  const otherwise = lost ? "warning" : !readsAll(catalog) || old || unchecked ? "unknown" : "passing";
   const total = readsAll(catalog) ? registered + lost : null;
   const note = noteOf(catalog, total, old, [
     [failed, "failing"],
@@ -61,8 +45,9 @@ function ServicesTile({ dc, catalog, old }) {
     [paused, "in maintenance"],
     [failing - failed, "degraded"],
     [catalog.ServicesInMaintenance - paused, "partly in maintenance"],
+    [unchecked, "not checked"],
   ]);
-  const figure = figureOf(catalog, total, total === null ? failing : failed, paused + lost, "available");
+  const figure = figureOf(catalog, total, total === null ? failing : failed, paused + lost + unchecked, "available");
   return html`<${Tile} title="Services" status=${markOfCatalog(catalog, "Services")?.status || otherwise}
     to=${listAddress(dc, "Services")} note=${note} ...${figure} />`;
 }
