@@ -71,10 +71,10 @@ class KeyboardTests(SharedAgentsTestCase):
         self.assertEventually(lambda: len(self.browser.execute_script(GRANTED)), 2)
 
     def test_openedByMouse(self):
-        """In a list that the mouse has opened, Escape and Tab grant nothing. Enter adds a policy."""
+        """In a list that the mouse has opened, Escape grants nothing. Enter adds a policy."""
         self.open("dc1/acls/tokens/create")
         self.moves_in("Add to Policies", "global-management")
-        for key, granted in (("ESCAPE", []), ("TAB", []), ("ENTER", ["global-management"])):
+        for key, granted in (("ESCAPE", []), ("ENTER", ["global-management"])):
             self.click("Add to Policies")
             self.until(lambda page: page.find_element("css selector", "select:open"), "the open list")
             self.press("ARROW_DOWN", "ARROW_DOWN", key, "TAB")

@@ -11,7 +11,6 @@ const CLICKS_FOR_CHOICE = /Chrome\//.test(navigator.userAgent) && !/Macintosh|An
 export function Select({ value, onChoose, isField, children, ...more }) {
   const [movedTo, setMovedTo] = useState(null);
   const awaitsChoice = useRef(false); // a change then only moves
-  const isByMouse = useRef(false);
   const cancel = () => {
     awaitsChoice.current = false;
     setMovedTo(null);
@@ -32,15 +31,8 @@ export function Select({ value, onChoose, isField, children, ...more }) {
     cancel();
     awaitsChoice.current = CLICKS_FOR_CHOICE;
   };
-  // Tab and Enter in an open list cause a click too, but without the release of a button.
-  const onMouseUp = () => {
-    isByMouse.current = true;
-  };
-  const onClick = (event) => {
-    if (isByMouse.current) chooseIfMoved(event);
-    isByMouse.current = false;
-  };
-  // An open list keeps its keys to itself. Only their release arrives here.
+  // An open list keeps its keys to itself, and at most their release arrives here. Chromium reports Enter and Tab
+  // there as a click, and a real keyboard's Enter has no release. So both keys choose.
   const onKeyUp = (event) => {
     if (event.key === "Escape") cancel();
     else if (event.key === "Enter") chooseIfMoved(event);
@@ -51,6 +43,6 @@ export function Select({ value, onChoose, isField, children, ...more }) {
     cancel();
   };
   return html`<select value=${movedTo ?? value} onChange=${onChange} onKeyDown=${onKeyDown} onKeyUp=${onKeyUp}
-    onPointerDown=${onPointerDown} onMouseUp=${onMouseUp} onClick=${onClick} onBlur=${onBlur}
+    onPointerDown=${onPointerDown} onClick=${chooseIfMoved} onBlur=${onBlur}
     ...${more}>${children}</select>`;
 }
