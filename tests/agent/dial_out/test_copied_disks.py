@@ -7,6 +7,11 @@ from tests.agent.dial_out.links import LinkTestCase, connected, links_of
 from txconsul.testing import MemoryAgent
 
 
+def is_refused(agent):
+    """Whether an open server has refused a running server as a copy."""
+    return agent.agent is not None and any(link.is_copy for link in links_of(agent).values())
+
+
 @slow
 class CopiedDiskTests(LinkTestCase):
     def setUp(self):
@@ -101,11 +106,35 @@ class CopiedDiskTests(LinkTestCase):
         spare = self.older_copy()
         self.shop.kill(silent=True)
         spare.start()
-        self.wait_until(lambda: spare.agent and links_of(spare).get("server1") and links_of(spare)["server1"].is_copy)
+        self.wait_until(lambda: is_refused(spare))
         self.assertIn("txconsul force-leave -wan dc2-server1.dc2", links_of(spare)["server1"].error)
         self.do("dc1", "PUT", "agent/force-leave/dc2-server1.dc2?wan")
         self.wait_until(lambda: connected(spare), 90)  # gossip must first give the member up
         self.assertWritesReach(spare)
+
+    def test_replacementAfterOfficeRestart(self):
+        """That command also works if the office has restarted since the refusal, and so has no such member."""
+        spare = self.older_copy()
+        self.shop.kill(silent=True)
+        spare.start()
+        self.wait_until(lambda: is_refused(spare))
+        self.restart("dc1")
+        self.cluster.advance(10)
+        self.assertEqual(connected(spare), set())
+        self.do("dc1", "PUT", "agent/force-leave/dc2-server1.dc2?wan")
+        self.assertWritesReach(spare)
+
+    def test_refusedCopyReportsNoRoots(self):
+        """A refused copy does not change which roots the office trusts for the site."""
+        spare = self.copy()
+        spare.start()
+        self.wait_until(lambda: is_refused(spare))
+        before = self.known("dc1")["dc2"].authority
+        headers = {"X-Consul-Token": self.cluster.management_token}
+        self.assertEqual(spare.ask("PUT", "/v1/operator/authority/rotate?distrust", b"", headers).status, 200)
+        self.cluster.advance(20)
+        self.assertEqual(self.known("dc1")["dc2"].authority, before)
+        self.assertWritesReach(self.shop)
 
     def test_powerFailure(self):
         """A server that returns after a short or a long power failure is never taken for a copy."""

@@ -3,12 +3,13 @@
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.agent.dial_out import names
-from txconsul.agent.dial_out.messages import Hello, LogEntry, LogQuestion, Standing
+from txconsul.agent.dial_out.messages import ControlHeartbeat, Hello, LogEntry, LogQuestion, Standing
 from txconsul.agent.dial_out.names import NameVerdict, ServerNames
 from txconsul.agent.dial_out.targets import LinkTarget
 
 SHOP = LinkTarget("dc2", "shop")
 ENTRY = LogEntry(7, 2, "0badcafe")
+HEARTBEAT = ControlHeartbeat(ENTRY)
 
 
 class ServerNamesTests(SynchronousTestCase):
@@ -17,7 +18,7 @@ class ServerNamesTests(SynchronousTestCase):
     def setUp(self):
         self.names = ServerNames()
         self.judge("first")
-        self.names.on_heartbeat(SHOP, ENTRY)
+        self.names.on_heartbeat(SHOP, HEARTBEAT)
 
     def judge(self, run, has_entry=None, *, disk="disk", standing=Standing.NEW, node="shop"):
         return self.names.judge(Hello("dc2", node, run, disk, standing), has_entry)
@@ -29,7 +30,7 @@ class ServerNamesTests(SynchronousTestCase):
     def test_whileConnected(self):
         """A second process waits, and counts as a copy only when the first has been heard again."""
         self.assertEqual([self.judge("second"), self.judge("second")], [NameVerdict.WAIT] * 2)
-        self.names.on_heartbeat(SHOP, ENTRY)
+        self.names.on_heartbeat(SHOP, HEARTBEAT)
         self.assertIs(self.judge("second"), NameVerdict.COPY)
 
     def test_afterClose(self):
@@ -46,7 +47,7 @@ class ServerNamesTests(SynchronousTestCase):
     def test_entrySurvivesNewConnection(self):
         """The last entry still counts if the process has dialed again, and has reported none since."""
         self.judge("first")
-        self.names.on_heartbeat(SHOP, None)
+        self.names.on_heartbeat(SHOP, ControlHeartbeat())
         self.names.on_ended(SHOP, is_silent=True)
         self.assertEqual(self.judge("second"), LogQuestion(ENTRY))
 
@@ -54,6 +55,12 @@ class ServerNamesTests(SynchronousTestCase):
         """A server with another data directory is no copy."""
         self.names.on_ended(SHOP, is_silent=True)
         self.assertIs(self.judge("second", disk="new"), NameVerdict.ACCEPT)
+
+    def test_groupLearnedLater(self):
+        """A copy is also recognized if the holder has learned the ID of its Raft group only after its hello."""
+        self.names.on_heartbeat(SHOP, ControlHeartbeat(ENTRY, disk="disk group"))
+        self.names.on_ended(SHOP, is_silent=True)
+        self.assertIs(self.judge("second", False, disk="disk group"), NameVerdict.COPY)
 
     def test_return(self):
         """A process that was only cut off gets its name back, and keeps it."""
@@ -72,6 +79,13 @@ class ServerNamesTests(SynchronousTestCase):
         """A known copy does not get in at an open server that has restarted."""
         self.names = ServerNames()
         self.assertIs(self.judge("second", standing=Standing.COPY), NameVerdict.COPY)
+
+    def test_releasedAtAnotherServer(self):
+        """It does get in there once another server has accepted it, until the former holder returns."""
+        self.names = ServerNames()
+        accepted = self.names.judge(Hello("dc2", "shop", "second", "disk", Standing.COPY, is_connected=True))
+        returned = self.judge("first", standing=Standing.ACCEPTED)
+        self.assertEqual((accepted, returned), (NameVerdict.ACCEPT, NameVerdict.RETURN))
 
     def test_returnAfterOwnRestart(self):
         """A process that an open server has accepted before its restart gets its name back, and keeps it."""
@@ -95,7 +109,7 @@ class ServerNamesTests(SynchronousTestCase):
         """A full table forgets the oldest name that is not connected."""
         self.patch(names, "NAMES_MAX", 2)
         self.judge("other", node="other")
-        self.names.on_heartbeat(LinkTarget("dc2", "other"), ENTRY)
+        self.names.on_heartbeat(LinkTarget("dc2", "other"), HEARTBEAT)
         self.names.on_ended(LinkTarget("dc2", "other"), is_silent=True)
         self.judge("third", node="third")
         self.assertEqual(

@@ -171,6 +171,10 @@ class ControlAcceptor:
         """Let any process take the name of a server that has left."""
         self._names.release(name)
 
+    def has_copy(self, name: LinkTarget) -> bool:
+        """Return whether a process with this name was recently taken for a copy."""
+        return name in self._servers and bool(self._copy_host(self._servers[name]))
+
     def has_dialed(self, name: LinkTarget) -> bool:
         """Return whether a server of another datacenter is connected."""
         return name in self._servers and self._servers[name].control is not None
@@ -263,7 +267,7 @@ class ControlAcceptor:
             server.copy_at = -inf
         server.since = self._clock.seconds()
         server.error = ""
-        control.on_heartbeat = lambda heartbeat: self._names.on_heartbeat(name, heartbeat.entry)
+        control.on_heartbeat = partial(self._names.on_heartbeat, name)
         control.on_ended = partial(self._on_server_ended, control)
         control.copy_host = partial(self._copy_host, server)
         control.accept(WAN_HEARTBEAT_SECONDS, Welcome(), is_server=True)

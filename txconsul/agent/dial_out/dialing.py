@@ -57,6 +57,7 @@ class DialingContext(NamedTuple):
     @ivar source_address: the local address of connections; empty for the system's choice.
     @ivar run: returns a value that differs for each start of the agent.
     @ivar own_log: returns None at a client agent.
+    @ivar is_connected: returns whether any server has accepted a control connection of this agent.
     @ivar on_welcome: called with the connection after each L{Welcome}.
     """
 
@@ -68,6 +69,7 @@ class DialingContext(NamedTuple):
     source_address: str
     run: Callable[[], str]
     own_log: Callable[[], OwnLog | None]
+    is_connected: Callable[[], bool]
     on_welcome: Callable[[Control], object]
     log: ThrottledLog
     random: Random
@@ -108,7 +110,7 @@ class DialedControl(Control):
         me, disk = self._context.me, "" if self._own_log is None else self._own_log.disk
         self._start(
             LAN_HEARTBEAT_SECONDS if self._is_local else WAN_HEARTBEAT_SECONDS,
-            Hello(me.datacenter, me.node, self._context.run(), disk, self._standing),
+            Hello(me.datacenter, me.node, self._context.run(), disk, self._standing, self._context.is_connected()),
             {
                 LogQuestion: self._on_question,
                 Welcome: self._on_welcome,
@@ -134,7 +136,8 @@ class DialedControl(Control):
         self.copy_host = public_text(heartbeat.copy_host) if heartbeat.copy_host else ""
 
     def _heartbeat(self) -> ControlHeartbeat:
-        return ControlHeartbeat(None if self._own_log is None else self._own_log.newest_entry())
+        log = self._own_log
+        return ControlHeartbeat() if log is None else ControlHeartbeat(log.newest_entry(), disk=log.disk)
 
     def _on_ended(self, ended: ControlEnded) -> None:
         self.ended.callback(_NOT_SERVED if ended.why == CLOSED and self.relayed is None else ended.why)
@@ -171,12 +174,14 @@ class DialedServer:
 
     @ivar control: the connection, while the server has accepted it.
     @ivar standing: the server's last decision about this agent.
+    @ivar has_refused: whether the server has responded to the last finished attempt with a refusal.
     """
 
     def __init__(self, context: DialingContext, peer: Peer, standing: Standing) -> None:
         self.peer = peer
         self.control: DialedControl | None = None
         self.standing = standing
+        self.has_refused = False
         self.job = Job("dial_out", context.clock.seconds, f"{peer.name} in {peer.datacenter}")
         self._context = context
         self._since = context.clock.seconds()
@@ -222,8 +227,10 @@ class DialedServer:
         try:
             await self._context.dialer.dial(self.peer, FirstByte.CONTROL, control)
         except TxconsulError as error:
+            self.has_refused = False
             return str(error)
         why = await control.ended
+        self.has_refused = control.refusal is not None
         if self.control is not None:
             self.control = None
             self._since = self._context.clock.seconds()

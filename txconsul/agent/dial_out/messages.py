@@ -55,6 +55,7 @@ class Hello(ControlMessage, frozen=True, tag="hello"):
     @ivar run: differs for each start of the agent.
     @ivar disk: identifies a server's data directory. A copy of that directory has the same value.
     @ivar standing: the receiver's last decision about this run, which it forgets when it restarts.
+    @ivar is_connected: whether another server has accepted this run, and is still connected.
     """
 
     datacenter: _Name
@@ -62,6 +63,7 @@ class Hello(ControlMessage, frozen=True, tag="hello"):
     run: _Name = ""
     disk: _Name = ""
     standing: Standing = Standing.NEW
+    is_connected: bool = False
 
 
 class LogQuestion(ControlMessage, frozen=True, tag="question"):
@@ -99,10 +101,12 @@ class ControlHeartbeat(ControlMessage, frozen=True, tag="heartbeat"):
 
     @ivar entry: from a server that has dialed: the newest entry that it has applied.
     @ivar copy_host: to such a server: the address from which a second process dials with its name.
+    @ivar disk: as in L{Hello}. It changes once, when a new server learns the ID of its Raft group.
     """
 
     entry: LogEntry | None = None
     copy_host: _Name = ""
+    disk: _Name = ""
 
 
 class OpenRequest(ControlMessage, frozen=True, tag="open"):

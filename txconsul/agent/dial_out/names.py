@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from enum import Enum, auto
 from itertools import takewhile
 
-from txconsul.agent.dial_out.messages import Hello, LogEntry, LogQuestion, Standing
+from txconsul.agent.dial_out.messages import ControlHeartbeat, Hello, LogEntry, LogQuestion, Standing
 from txconsul.agent.dial_out.targets import LinkTarget
 
 #: The most names that are remembered, and the most other runs for each.
@@ -41,7 +41,7 @@ class _Holder:
     @ivar entry: the newest entry that it has reported as applied.
     @ivar earlier_runs: those that had the name before it, the latest last.
     @ivar rivals: the runs that have said hello while it was connected, and whether it has sent a heartbeat since.
-    @ivar is_first: whether it is a new run, and this server knows of no earlier one.
+    @ivar is_first: whether this server has never accepted it before, and knows of no earlier run.
     """
 
     run: str
@@ -72,18 +72,21 @@ class ServerNames:
         is_unknown = name not in self._holders
         if holder is not None:
             verdict = _judge(holder, hello, has_entry)
-        else:  # a restart of this server must not let a known copy in
-            verdict = NameVerdict.COPY if is_unknown and hello.standing is Standing.COPY else NameVerdict.ACCEPT
+        elif is_unknown and hello.standing is Standing.COPY and not hello.is_connected:
+            verdict = NameVerdict.COPY  # a restart of this server must not let a known copy in
+        else:
+            verdict = NameVerdict.ACCEPT
         if verdict in (NameVerdict.ACCEPT, NameVerdict.RETURN):
             successor = _successor(holder, hello, is_returning=verdict is NameVerdict.RETURN)
-            successor.is_first |= is_unknown and hello.standing is Standing.NEW
+            successor.is_first |= is_unknown and hello.standing is not Standing.ACCEPTED
             self._remember(name, successor)
         return verdict
 
-    def on_heartbeat(self, name: LinkTarget, entry: LogEntry | None) -> None:
+    def on_heartbeat(self, name: LinkTarget, heartbeat: ControlHeartbeat) -> None:
         """The holder of a name has sent a heartbeat."""
         if (holder := self._holders.get(name)) is not None:
-            holder.entry = entry or holder.entry
+            holder.entry = heartbeat.entry or holder.entry
+            holder.disk = heartbeat.disk or holder.disk
             holder.rivals = dict.fromkeys(holder.rivals, True)
 
     def on_ended(self, name: LinkTarget, *, is_silent: bool) -> None:
