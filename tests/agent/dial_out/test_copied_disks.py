@@ -114,14 +114,19 @@ class CopiedDiskTests(LinkTestCase):
 
     def test_replacementAfterOfficeRestart(self):
         """That command also works if the office has restarted since the refusal, and so has no such member."""
+        second = self.cluster.add(datacenter="dc1")
+        self.cluster.start()
+        self.wait_until(lambda: connected(second))
         spare = self.older_copy()
         self.shop.kill(silent=True)
         spare.start()
-        self.wait_until(lambda: is_refused(spare))
+        self.wait_until(lambda: spare.agent and [link.is_copy for link in links_of(spare).values()] == [True, True])
         self.restart("dc1")
         self.cluster.advance(10)
+        self.assertEqual(self.ask("dc1", "PUT", "agent/force-leave/other.dc2?wan").status, 500)
         self.assertEqual(connected(spare), set())
         self.do("dc1", "PUT", "agent/force-leave/dc2-server1.dc2?wan")
+        self.wait_until(lambda: len(connected(spare)) == 2, 15)
         self.assertWritesReach(spare)
 
     def test_refusedCopyReportsNoRoots(self):

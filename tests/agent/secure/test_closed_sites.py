@@ -1,12 +1,23 @@
 """What operators do in a secured cluster with sites that only dial out."""
 
+from random import Random
+
+from twisted.internet.ssl import CertificateOptions, PrivateCertificate
+
 from tests import slow
 from tests.agent.certificates.lockout import LOCK_OUT, use_cluster_time
 from tests.agent.secure.leak_commands import LeakCommandTestCase
 from tests.agent.secure.operated import secured
 from tests.closed_sites import ClosedSitesTestCase
+from tests.net.protocols import Side
+from txconsul.agent.dial_out import control_core
+from txconsul.agent.dial_out.messages import Hello, MessageReader, Welcome, encode_message
 from txconsul.cli.commands.operator import rotate_gossip_key
 from txconsul.configuration.own_files import DIAL_OUT_FILE
+from txconsul.connect.ca.agents_authority import new_private_key, public_key_of, sign_agent
+from txconsul.records.secure.cluster import SERVER
+from txconsul.rpc.dialer import Dialer, Peer
+from txconsul.rpc.server_port_protocols import FirstByte
 
 ALL = ("dc1", "dc2", "dc3")
 REHEARSAL = ("intention", "create", "-deny", "-dry-run", "web", "db")
@@ -101,6 +112,39 @@ class ConnectedSiteTests(OperatedSitesTestCase):
         printed = self.printed(*REHEARSAL, status=3)
         for name in ALL:
             self.assertIn(f"db in {name} are not known: the record does not reach back", printed)
+
+
+@slow
+class LeakedRootTests(LeakCommandTestCase):
+    """A stranger has signed a certificate with the root key of the closed site dc2, and has a control connection."""
+
+    def setUp(self):
+        self.begin(datacenters=ALL[:2], dial_out=["dc2"])
+        self.patch(control_core, "MISSED_HEARTBEATS_MAX", 1000)  # the stranger sends none
+        cluster, office, entropy = self.cluster, self.leader(), Random(1).randbytes
+        key, now = new_private_key(entropy), office.date
+        certificate = sign_agent(self.state("dc2").cluster, SERVER, "stranger", public_key_of(key), (), now, entropy)
+        pair = PrivateCertificate.loadPEM(certificate + key)
+        tls = CertificateOptions(pair.privateKey.original, pair.original)
+        self.stranger, peer = Side(), Peer(office.name, f"{office.address}:8300", "dc1")
+        cluster.result(Dialer(cluster.client, lambda datacenter: tls).dial(peer, FirstByte.CONTROL, self.stranger))
+        self.stranger.transport.write(encode_message(Hello("dc2", "stranger")))
+        cluster.advance(10)
+        self.assertEqual((next(MessageReader().read(self.stranger.data)), self.stranger.reason), (Welcome(), None))
+
+    def assertOnlyStrangerIsCutOff(self):
+        self.wait(lambda: self.stranger.reason is not None)
+        self.assertEqual(self.ask(self.leader(), "PUT", "/v1/kv/a?dc=dc2").status, 200)
+
+    def test_droppedRoot(self):
+        """The connection ends when the site drops that root."""
+        self.put("operator/authority/rotate?distrust", agent=self.leader("dc2"))
+        self.assertOnlyStrangerIsCutOff()
+
+    def test_replaceSecrets(self):
+        """C{replace-secrets} at the office ends the connection."""
+        self.replace_secrets()
+        self.assertOnlyStrangerIsCutOff()
 
 
 @slow
