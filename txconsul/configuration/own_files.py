@@ -17,6 +17,8 @@ DIAL_OUT_FILE = "secure/dial-out.json"
 FOUND_SERVERS_FILE = "secure/found-servers"
 #: What was in effect at earlier starts. It has no extension, so that no release reads it as configuration.
 PROTECTION_FILE = "protection"
+#: The numbers of the local ports. Only an agent that has opened one has it.
+LOCAL_PORTS_FILE = "local-ports"
 #: An empty file that keeps a server under C{twist} on loopback.
 LOOPBACK_MARK = "loopback-only"
 
@@ -30,6 +32,7 @@ DATA_FILES = frozenset(
         "acl-tokens.json",
         "auto-config.json",
         "format",
+        LOCAL_PORTS_FILE,
         "lock",
         LOOPBACK_MARK,
         MANAGEMENT_TOKEN_FILE,

@@ -98,6 +98,18 @@ class RelayedCallTests(ClosedSitesTestCase):
         self.cluster.advance(30)
         self.assertEqual(self.call(endpoint).heard, b"HELLO")
 
+    def test_restartKeepsPorts(self):
+        """A client agent and a server that were killed listen at their local ports again, before any caller asks."""
+        for agent in (self.office, self.cluster["server1"]):
+            reading = self.client(agent).request("GET", "/v1/health/connect/till?dc=dc2&reachable")
+            service = self.cluster.result(reading).json()[0]["Service"]
+            self.cluster.advance(1)
+            agent.kill()
+            agent.start()
+            self.cluster.advance(3)
+            description = f"tcp:{service['Address']}:{service['Port']}"
+            self.cluster.result(agent.host_network.connect(description, Factory.forProtocol(Greeter)))
+
     def test_doctor(self):
         """The office's doctor names an instance that cannot be relayed, and why."""
         service = {"Service": "scale", "Kind": "connect-proxy", "SocketPath": "/run/scale.sock"}

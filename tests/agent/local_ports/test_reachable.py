@@ -9,13 +9,15 @@ from twisted.internet.protocol import Factory
 from tests.agent.configuring import ConfigurationTestCase
 from tests.net.protocols import Side, Sides
 from txconsul.agent.dial_out import local_ports
-from txconsul.agent.dial_out.local_ports import UNUSED_SECONDS, LocalPorts
-from txconsul.agent.dial_out.reachable import INSTANCES_PER_TURN, REPEAT_SECONDS, ReachableInstances
+from txconsul.agent.dial_out.local_ports import INSTANCES_PER_TURN, UNUSED_SECONDS, LocalPorts
+from txconsul.agent.dial_out.reachable import REPEAT_SECONDS, ReachableInstances
 from txconsul.agent.dial_out.relay_counts import RelayCounts
+from txconsul.agent.dial_out.stored_ports import REVIEW_SECONDS
 from txconsul.agent.dial_out.targets import LinkTarget, NoWay
 from txconsul.agent.listeners.limited_network import LOCAL_PORTS, LimitedNetwork
 from txconsul.agent.local.local_state import LocalState
 from txconsul.basics.event_source import EventSource
+from txconsul.configuration.own_files import LOCAL_PORTS_FILE
 from txconsul.door.read_responses import ReadResponse
 from txconsul.metrics.entrances import Entrance
 from txconsul.metrics.metrics import Metrics
@@ -23,6 +25,8 @@ from txconsul.records.catalog.nodes import CheckServiceNode, Node
 from txconsul.records.catalog.requests import ServiceSpecificRequest
 from txconsul.records.catalog.services import NodeService, ServiceAddress
 from txconsul.records.health import HealthCheck
+from txconsul.storage.disk_thread import Inline
+from txconsul.storage.named_files import FilesInMemory
 from txconsul.testing import MemoryCluster
 
 PRIVATE = "192.168.1.10"
@@ -56,9 +60,16 @@ class ReachableTestCase(ConfigurationTestCase):
         cluster.wire.host("server", "10.0.0.2").listen("tcp:8300", self.far)
         self.local, self.entrance = LocalState(0.0, False, Random(1)), Entrance("local-ports", cluster.clock.seconds)
         self.metrics = Metrics()
-        counts = RelayCounts(self.network, self.metrics)
-        self.ports = LocalPorts(configuration, self.network, self.local, self.connect, self.entrance, counts)
-        self.reachable = ReachableInstances("dc1", self.relayed, self.ports, cluster.clock)
+        self.configuration, self.files = configuration, {}
+        self.start_ports()
+
+    def start_ports(self):
+        clock, counts = self.cluster.clock, RelayCounts(self.network, self.metrics)
+        files = FilesInMemory(self.files)
+        self.ports = LocalPorts(
+            self.configuration, self.network, self.local, self.connect, self.entrance, counts, files, Inline()
+        )
+        self.reachable = ReachableInstances("dc1", self.relayed, self.ports, clock)
         self.ports.startService()
         self.reachable.startService()
 
@@ -224,3 +235,49 @@ class ContainerTests(ReachableTestCase):
         for name, address, count in (("stranger", "10.0.1.2", 0), ("container", "10.0.1.1", 1)):
             self.call(service.port, service.address, self.cluster.wire.host(name, address))
             self.assertEqual(len(self.targets), count)
+
+
+class PortRestartTests(ReachableTestCase):
+    def restart(self, meanwhile=lambda: None):
+        self.cluster.result(self.ports.stopService())
+        meanwhile()
+        self.start_ports()
+        self.successResultOf(Deferred.fromCoroutine(self.ports.load()))
+        self.ports.reopen()
+        self.cluster.advance(1)
+
+    def test_sameInstance(self):
+        """A port leads to its instance again before any caller has asked."""
+        ports = self.read(many("a", 20))
+        self.restart()
+        self.call(ports["a19"])
+        self.assertEqual((self.targets, self.read(many("a", 20))), ([LinkTarget("dc2", "shop", "a19")], ports))
+
+    def test_taken(self):
+        """Only an instance whose number another program has taken gets a new one."""
+        old = self.read(many("a", 2))
+        self.restart(lambda: self.host.listen(f"tcp:{old['a0']}:interface=10.0.0.1", Factory()))
+        new = self.read(many("a", 2))
+        self.assertEqual((new["a0"] == old["a0"], new["a1"]), (False, old["a1"]))
+
+    def test_unused(self):
+        """A port that no caller has asked for in a long time is not opened again."""
+        self.read(many("a", 2))
+        self.cluster.advance(UNUSED_SECONDS / 2)
+        self.read([instance("a1")])
+        self.cluster.advance(UNUSED_SECONDS / 2 + REVIEW_SECONDS + 1)
+        self.restart()
+        self.assertEqual([LinkTarget("dc2", "shop", id) in self.ports for id in ("a0", "a1")], [False, True])
+
+    def test_damaged(self):
+        """A damaged file is replaced."""
+        self.files[LOCAL_PORTS_FILE] = b"[[damaged"
+        self.restart()
+        ports = self.read([instance("a")])
+        self.restart()
+        self.assertEqual(self.read([instance("a")]), ports)
+
+    def test_noPorts(self):
+        """An agent without local ports writes nothing, and sets no files aside."""
+        self.restart()
+        self.assertEqual((self.files, LOCAL_PORTS in self.network._limits), ({}, False))

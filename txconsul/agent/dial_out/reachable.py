@@ -18,7 +18,7 @@ from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import deferLater
 
-from txconsul.agent.dial_out.local_ports import LocalPorts, NoPort
+from txconsul.agent.dial_out.local_ports import INSTANCES_PER_TURN, LocalPorts, NoPort
 from txconsul.agent.dial_out.relayed_datacenters import RelayedDatacenters
 from txconsul.agent.dial_out.targets import LinkTarget
 from txconsul.basics.steps import Steps
@@ -35,8 +35,6 @@ from txconsul.system.scheduling.flat_lock import FlatLock
 from txconsul.system.scheduling.time_slices import TimeSlicer
 from txconsul.system.throttled_log import ThrottledLog
 
-#: So many instances get their ports in one turn of the reactor, for all queries together.
-INSTANCES_PER_TURN = 16
 #: So many seconds after a change, queries are ended again. That is longer than a caller's pause between two of them.
 REPEAT_SECONDS = 6.0
 #: For so many seconds, the doctor reports instances that were left out. Blocking queries return every ten minutes.

@@ -436,6 +436,7 @@ class Agent(ReportingMultiService):
             # Without retries, a metrics sink that cannot be reached must make the start fail.
             await self._basic.telemetry.connect()
         await self._basic.stored.when_loaded()
+        await self._cluster.local_ports.load()
         await self.pools.when_open()
         if self._certificate is not None:
             await self._certificate.first
@@ -447,6 +448,7 @@ class Agent(ReportingMultiService):
         self._basic.stored.follow_services(self._basic.owners.is_owner)
         self._loaded.callback(None)
         await self.listeners.open()
+        self._cluster.local_ports.reopen()
         if self.secured_parts is not None:
             await self.secured_parts.on_listening()
         self._basic.cache_budget.measure()  # publishes the metrics of the caches, which all exist by now

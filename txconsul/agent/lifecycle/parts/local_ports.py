@@ -17,6 +17,9 @@ def add_local_ports(basic: BasicParts, dial_out: DialOut) -> LocalPorts:
     """Add the local ports to an agent."""
     entrance = basic.metrics.entrances[LOCAL_PORTS]
     counts = RelayCounts(basic.network, basic.metrics)
-    ports = LocalPorts(basic.configuration, basic.network, basic.local, dial_out.connect, entrance, counts)
+    files = basic.stores.named_files if basic.stores.keeps_files else None
+    ports = LocalPorts(
+        basic.configuration, basic.network, basic.local, dial_out.connect, entrance, counts, files, basic.stores.files
+    )
     ports.setServiceParent(basic.parent)
     return ports
