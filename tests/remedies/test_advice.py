@@ -325,6 +325,17 @@ class AdviceTests(CommonAdvice, FaultTestCase):
             self.assertFalse(any(map(_fails_at_joining, self.cluster.clients)))
             self.cluster.advance(30)
 
+    def test_membersWithoutServer(self):
+        """C{members} blames the token's permissions only if a server has checked the token."""
+        self.start(1)
+        self.assertIn("permission node:read", invoke("members", agent=Connected(self.client)).err)
+        self.leader.kill(silent=True)
+        self.client.kill()
+        self.client.start()
+        outcome = invoke("members", f"-token={UNKNOWN}", agent=Connected(self.client))
+        self.assertEqual(outcome.status, 2)
+        self.assertRegex(outcome.err, r"^Error: .*no server could check the token.*\n$")
+
     def test_membersOfWAN(self):
         """
         When C{members -wan} finds no members, it blames a client agent or the disabled WAN port if it can, and mentions

@@ -6,6 +6,7 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.cli.invoking import FakeAgent, Outcome, answer, invoke
+from txconsul.errors import UNKNOWN_ACCESSOR
 
 
 def member(name: str, role: str = "node", status: int = 1, addr: str = "10.0.0.1", **tags: str) -> dict[str, Any]:
@@ -68,6 +69,14 @@ class MembersTests(SynchronousTestCase):
         outcome = self.members(found=None)
         self.assertEqual(outcome.status, 2)
         self.assertIn("needs the permission node:read", outcome.err)
+
+    def test_uncheckedTokenInOtherLists(self) -> None:
+        """The warning of other commands also blames the permissions only if a server has checked the token."""
+        for accessor, cause in (UNKNOWN_ACCESSOR, "no server could check"), ("6d4e8f0a", "may not read"):
+            hidden = answer("{}", X_Consul_Results_Filtered_By_Acls="true", Content_Length="2")
+            refusal = answer(f"Permission denied: token with AccessorID '{accessor}' lacks permission", 403)
+            agent = FakeAgent({"GET /v1/catalog/services": hidden, "GET /v1/agent/self": refusal})
+            self.assertIn(cause, invoke("catalog", "services", agent=agent).err)
 
     def test_asked(self) -> None:
         """C{members} sends C{-wan}, C{-segment} and C{-filter} as query parameters."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
-from txconsul.cli.api_client import ApiError
+from txconsul.cli.api_client import APIClient, ApiError
 from txconsul.cli.arguments import ADDRESSES, Arguments
 from txconsul.cli.command_call import FORMAT_FLAG, Call, Failed, command, failing
 from txconsul.cli.command_table import SHOW_HELP
@@ -73,12 +73,13 @@ def members(call: Call) -> int | None:
       Exit status 2 means that no member matches.
     """
     as_json = call.wants_json()
-    member_list = sorted(_fetch_members(call), key=_sort_key)
+    client = call.client()
+    member_list = sorted(_fetch_members(call, client), key=_sort_key)
     if as_json:
         call.print_json([member.fields for member in member_list], implied=["detailed"])
     if not member_list:
         if call.flags["status"] == _ANY and not call.flags["filter"]:  # the agent itself is always a member
-            call.print_error(_why_no_wan_members(call) if call.flags["wan"] else _NOT_PERMITTED)
+            call.print_error(_why_no_members(call, client))
         return _NONE_FOUND
     if as_json:
         return None
@@ -94,6 +95,13 @@ def members(call: Call) -> int | None:
     return None
 
 
+def _why_no_members(call: Call, client: APIClient) -> str:
+    if cause := client.hidden_by_outage():
+        client.has_hidden_results = False  # the error replaces the warning
+        return f"Error: {cause}."
+    return _why_no_wan_members(call) if call.flags["wan"] else _NOT_PERMITTED
+
+
 def _why_no_wan_members(call: Call) -> str:
     """Ask the agent whether it is in the WAN pool, and return why it lists no member of it."""
     try:
@@ -107,14 +115,14 @@ def _why_no_wan_members(call: Call) -> str:
     return _NOT_PERMITTED
 
 
-def _fetch_members(call: Call) -> list[_Member]:
+def _fetch_members(call: Call, client: APIClient) -> list[_Member]:
     """The members with the status that the flags ask for."""
     status = call.flags["status"]
     pattern = None
     if status != _ANY:
         with failing("Failed to compile status regexp", TxconsulError):
             pattern = Pattern(status, Allowance())
-    client, segment = call.client(), call.flags["segment"]
+    segment = call.flags["segment"]
     params = {"segment": segment, **({"wan": "1"} if call.flags["wan"] else {})}
     if call.flags["filter"]:
         params["filter"] = call.flags["filter"]
