@@ -17,6 +17,7 @@ from txconsul.leader.secure.restored_tokens import (
     PROMOTED,
     REGAINED,
     REPLACE_AGAIN,
+    RETURNED_COPIES,
     REVIVED,
     Circumstances,
     choose_tokens,
@@ -102,6 +103,15 @@ class DeletionTests(ChoiceTestCase):
         for name, index in ("old", 10), ("new", 25):
             self.note(self.save(token(name, "", create_index=index)), is_writer=False)
         self.assertEqual(self.choose(replacement=StoredReplacement(index=20)).notices[1:], [REPLACE_AGAIN.format(1)])
+
+    def test_copiesBeforeReplacement(self):
+        """A secondary advises to replace only its local tokens, and says that replication removes the global ones."""
+        self.note(self.save(token("local", "", create_index=10, local=True)), is_writer=False)
+        for name in "ab":
+            self.save(token(name, "", create_index=10))
+        returned, *others = self.choose(copies_global=True, replacement=StoredReplacement(index=20)).notices
+        self.assertIn("work again: 1.", returned)
+        self.assertEqual(others, [REPLACE_AGAIN.format(1), RETURNED_COPIES.format(2)])
 
     def test_createdAgain(self):
         """A writer that was deleted after the snapshot and exists again is not left out."""

@@ -54,6 +54,10 @@ REPLACE_AGAIN = (
     "Warning: the last replace-secrets came after {:,} of them, which may have leaked."
     " Run 'txconsul acl token replace' again, and later add -delete."
 )
+RETURNED_COPIES = (
+    "Deleted global tokens that work again in this datacenter: {:,}. You need not replace them: replication brings back"
+    " the primary's global tokens as soon as the primary responds. Until then, newer ones are missing here."
+)
 
 #: Tokens by their secrets.
 type _Tokens = dict[str, ACLToken]
@@ -168,10 +172,8 @@ class _Choice:
         of_users = _without(policies, (digits(DNS_POLICY_ID), digits(REPLICATION_POLICY_ID)))
         notices += _names_notice("policies", of_users.values())
         returned = _without(_among(decided.deleted, after), writers_after)
-        if returned := _without(returned, self._running.acl.tokens.rows):
-            notices.append(f"{RETURNED}: {len(returned):,}. {HOW_TO_LIST}")
-        if older := (yield from self._select(returned, self._is_older)):
-            notices.append(REPLACE_AGAIN.format(len(older)))
+        returned = _without(returned, self._running.acl.tokens.rows)
+        notices += yield from self._describe_returned(returned)
         return TokenChanges(
             kept=[*added.values()],
             roles=[*roles.values()],
@@ -227,6 +229,18 @@ class _Choice:
             DROPPED_RIGHTS: _among(lost, after),
         }
         return [notice for text, tokens in named.items() for notice in _notice(text, tokens.values())]
+
+    def _describe_returned(self, returned: _Tokens) -> Steps[list[str]]:
+        """Return the notices of the deleted tokens without C{acl:write}. Replication removes the copies among them."""
+        notices = []
+        copies = yield from self._select(returned, self._is_copy)
+        if staying := _without(returned, copies):
+            notices.append(f"{RETURNED}: {len(staying):,}. {HOW_TO_LIST}")
+        if older := (yield from self._select(staying, self._is_older)):
+            notices.append(REPLACE_AGAIN.format(len(older)))
+        if copies:
+            notices.append(RETURNED_COPIES.format(len(copies)))
+        return notices
 
     # ---- the snapshot's tokens that are no writers now ----
 
