@@ -99,6 +99,14 @@ class KeyboardTests(SharedAgentsTestCase):
         self.assertEqual(self.named("Path").get_property("value"), "PathRegex")
         self.assertEqual(self.named("Path text").get_property("value"), "/admin")
 
+    def test_newRow(self):
+        """A button that adds a row moves the focus to the row's first field."""
+        self.open("dc1/intentions/create")
+        self.click("By request")
+        for button, field in ("Add a permission", "Decision"), ("Add a header", "Header name"):
+            self.click(button)
+            self.until(lambda page, field=field: page.switch_to.active_element == self.named(field), "the focus")
+
     def test_vanishingButton(self):
         """When a button removes itself, the focus stays in its part of the page."""
         self.open("dc1/intentions/create")

@@ -1,5 +1,5 @@
 // Small parts that pages are made of.
-import { createContext, html, useContext, useEffect, useRef, useState } from "./vendor/preact-htm.js";
+import { createContext, html, useContext, useEffect, useLayoutEffect, useRef, useState } from "./vendor/preact-htm.js";
 import { openLogin, storedToken } from "./data/token.js";
 import { Signal, useSignal } from "./signal.js";
 
@@ -121,4 +121,20 @@ export function Tabs({ tabs, at }) {
   return html`<nav class="tabs" aria-label="Parts of this page" ref=${all}>${tabs.map(
     ([name, to, text]) => html`<a href=${to} aria-current=${name === at ? "page" : null}>${text}</a>`,
   )}</nav>`;
+}
+
+// For a button that appends a row to a form. rows: their CSS selector. add: appends one.
+// The result is [a ref for an element around the rows, a click handler that also moves the focus to the new row].
+export function useAddRow(rows, add) {
+  const around = useRef(null);
+  const isAdded = useRef(false);
+  useLayoutEffect(() => {
+    if (isAdded.current) [...around.current.querySelectorAll(rows)].at(-1)?.querySelector("input, select").focus();
+    isAdded.current = false;
+  });
+  const onClick = () => {
+    isAdded.current = true;
+    add();
+  };
+  return [around, onClick];
 }

@@ -2,6 +2,7 @@
 import { html } from "../../vendor/preact-htm.js";
 import { url } from "../../data/api.js";
 import { useLive } from "../../data/live.js";
+import { useAddRow } from "../../parts.js";
 import { address } from "../../router.js";
 import { Select } from "../../select.js";
 import { NamesInput } from "./editor.js";
@@ -46,13 +47,13 @@ export function Links({ editor: { dc, fields, set }, field }) {
 // A list with a row of inputs for each entry. noun: one entry. blank: a new one. inputs: (entry, change) => markup.
 function Entries({ editor: { fields, set }, field, label, noun, blank, inputs }) {
   const entries = fields[field] || [];
+  const [around, add] = useAddRow(".inputs", () => set({ [field]: [...entries, blank] }));
   const row = (entry, i) => html`<div class="inputs" role="group" aria-label=${`${noun} ${i + 1}`}>
     ${inputs(entry, (more) => set({ [field]: entries.with(i, { ...entry, ...more }) }))}
     <button type="button" class="quiet" aria-label=${`Remove ${noun} ${i + 1}`}
       onClick=${() => set({ [field]: entries.toSpliced(i, 1) })}>×</button></div>`;
-  return html`<div class="field entries"><div class="entries-head">${label}
-    <button type="button" class="small" aria-label=${`Add a ${noun}`}
-      onClick=${() => set({ [field]: [...entries, blank] })}>Add</button>
+  return html`<div class="field entries" ref=${around}><div class="entries-head">${label}
+    <button type="button" class="small" aria-label=${`Add a ${noun}`} onClick=${add}>Add</button>
     </div>${entries.map(row)}</div>`;
 }
 

@@ -1,5 +1,6 @@
 // The permissions of an intention that looks at HTTP requests. The first that fits a request decides.
 import { html, useState } from "../../vendor/preact-htm.js";
+import { useAddRow } from "../../parts.js";
 import { Select } from "../../select.js";
 import { COMPARISONS, Conditions, PATHS, comparisonOf } from "./conditions.js";
 
@@ -57,10 +58,12 @@ function Permission({ permission, number, onChange, onRemove, onMoveUp }) {
       ...permission,
       HTTP: { ...without(http, fieldsOf(PATHS)), ...(next && { [next]: http[kind] || "/" }) },
     });
-  const addHeader = () => set({ Header: [...headers, { Name: "", Exact: "" }] });
+  const [around, addHeader] = useAddRow(".permission-fields", () =>
+    set({ Header: [...headers, { Name: "", Exact: "" }] }),
+  );
   const path = html`<input aria-label="Path text" required value=${http[kind]}
     onInput=${valueOf((text) => set({ [kind]: text }))} />`;
-  return html`<div class="permission" role="group" aria-label=${`Permission ${number}`}>
+  return html`<div class="permission" role="group" aria-label=${`Permission ${number}`} ref=${around}>
     <div class="permission-head"><span class="soft">${number}</span>
       <select aria-label="Decision" value=${permission.Action}
         onChange=${valueOf((Action) => onChange({ ...permission, Action }))}>
@@ -88,8 +91,10 @@ const withoutMatch = (permissions) =>
     : "If none fits, the default policy decides, even if another intention denies the caller.";
 
 export function Permissions({ permissions, onChange }) {
-  const add = () => onChange([...permissions, { Action: "allow", HTTP: { PathPrefix: "/" } }]);
-  return html`<fieldset><legend>Permissions</legend>
+  const [around, add] = useAddRow(".permission", () =>
+    onChange([...permissions, { Action: "allow", HTTP: { PathPrefix: "/" } }]),
+  );
+  return html`<fieldset ref=${around}><legend>Permissions</legend>
     <p class="soft">The first one that fits a request decides. ${withoutMatch(permissions)}</p>
     ${permissions.map(
       (permission, i) => html`<${Permission} permission=${permission} number=${i + 1}
