@@ -5,8 +5,10 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests import slow
 from tests.agent.cluster.secured import ROOT, acl, ask
 from tests.features.doctor.timeline.timelines import TimelineTestCase, seconds, titles
+from txconsul.features.doctor.rules.flapping import check_flapping
 from txconsul.language.duration import SECOND
 from txconsul.records.health import HealthCheck
+from txconsul.records.operator.doctor import AgentReport, Examination, FlappingCheck
 from txconsul.state.catalog import check_history
 from txconsul.state.catalog.check_history import CheckHistory
 
@@ -86,3 +88,13 @@ class HistoryTests(SynchronousTestCase):
             history.add(("n", name), HealthCheck(status="critical", output="x" * 4000), 1)
         self.assertEqual([name for _, name in history.changes], ["d", "a", "e"])
         self.assertEqual((len(history.changes["n", "e"][0][2]), history.flapping(2)), (100, []))
+
+
+class FlappingAdviceTests(SynchronousTestCase):
+    def test_settings(self):
+        """The doctor advises settings only for a check that has them, which C{serfHealth} does not."""
+        for check_id, has_settings in ("serfHealth", False), ("disk", True):
+            report = AgentReport(flapping=(FlappingCheck(node="n1", check_id=check_id),), flapping_count=1)
+            (finding,) = check_flapping(Examination(reports=(report,)))
+            self.assertEqual("failures_before_critical" in finding.action, has_settings)
+            self.assertEqual("agent is down" in finding.action, not has_settings)
