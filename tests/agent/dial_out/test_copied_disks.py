@@ -4,6 +4,7 @@ from copy import deepcopy
 
 from tests import slow
 from tests.agent.dial_out.links import LinkTestCase, connected, links_of
+from txconsul.agent.dial_out import control
 from txconsul.testing import MemoryAgent
 
 
@@ -54,6 +55,13 @@ class CopiedDiskTests(LinkTestCase):
         self.assertEqual(links_of(self.office)[self.shop.name].copy_host, spare.address)
         self.assertEqual(links_of(self.shop)["server1"].own_copy_host, spare.address)
         self.assertTrue(links_of(spare)["server1"].is_copy)
+
+    def test_sameAddress(self):
+        """The office and the shop learn that a copy dials from the shop's own address."""
+        self.patch(control, "host_of", lambda peer: self.shop.address)
+        self.copy().start()
+        self.wait_until(lambda: links_of(self.office)[self.shop.name].is_host_shared, 10)
+        self.wait_until(lambda: links_of(self.shop)["server1"].is_host_shared, 10)
 
     def test_whileConnected(self):
         """A copy is refused and reported while the server is connected, and also while that restarts."""

@@ -34,6 +34,12 @@ class ControlConnectionRuleTests(SynchronousTestCase):
         titles = self.titles(link(is_connected=True), link("shop2"))
         self.assertEqual(titles, ["No control connection between office and shop2.dc2"])
 
+    def test_copyBehindNAT(self):
+        """The finding about a copy says when its address is also that of the real server."""
+        links = (link(is_connected=True, copy_host="10.1.0.1", is_host_shared=True),)
+        (finding,) = check_dial_out(examination_of(office=DialOutReport(closed=("dc2",), links=links)), "dc1")
+        self.assertIn("dials from 10.1.0.1. Both dial from there", finding.cause)
+
     def test_oneServerDown(self):
         """A failed server of a connected site is left to the doctor of that site."""
         self.assertEqual(self.titles(link(is_connected=True), link("shop2", is_alive=False)), [])
@@ -90,6 +96,7 @@ class ClosedSiteDoctorTests(ClosedSitesTestCase):
             finding = response.json()["Findings"][0]
             self.assertEqual(finding["Title"], "Two machines run as server dc2-server1 of dc2")
             self.assertIn("dc1 refuses this one" if agent is spare else "dials from 10.9.0.1", finding["Cause"])
+            self.assertNotIn("NAT", finding["Cause"])
         spare.kill()
         cluster.advance(70)
         self.assertEqual([self.problems("dc1"), self.problems("dc2")], [[], []])

@@ -92,7 +92,12 @@ class AcceptedControl(Control):
         self._begin_use()
 
     def _heartbeat(self) -> ControlHeartbeat:
-        return ControlHeartbeat(copy_host=self.copy_host())
+        return ControlHeartbeat(copy_host=self.copy_host(), is_host_shared=self.is_host_shared)
+
+    @property
+    def is_host_shared(self) -> bool:
+        """Whether a copy of the other server dials from the same address as this connection."""
+        return self.copy_host() == self.host
 
     def _on_ended(self, ended: ControlEnded) -> None:
         self.on_ended(ended)
@@ -194,6 +199,7 @@ class ControlAcceptor:
                 seconds=self._clock.seconds() - server.since,
                 error=server.error,
                 copy_host=self._copy_host(server),
+                is_host_shared=server.control.is_host_shared if server.control else False,
             )
         return links
 

@@ -81,7 +81,7 @@ class DialedControl(Control):
 
     @ivar relayed: from the last L{Welcome}; None before the first.
     @ivar refusal: the server's response instead of that.
-    @ivar copy_host: from the last L{ControlHeartbeat}.
+    @ivar copy_host: from the last L{ControlHeartbeat}, like C{is_host_shared}.
     @ivar ended: fires with the reason. Its cancellation aborts the connection.
     """
 
@@ -97,6 +97,7 @@ class DialedControl(Control):
         self.relayed: tuple[str, ...] | None = None
         self.refusal: Refusal | None = None
         self.copy_host = ""
+        self.is_host_shared = False
         self.ended: Deferred[str] = Deferred(lambda _: self.abort("it is no longer needed"))
         self._context = context
         self._peer = peer
@@ -134,6 +135,7 @@ class DialedControl(Control):
 
     def _on_heartbeat(self, heartbeat: ControlHeartbeat) -> None:
         self.copy_host = public_text(heartbeat.copy_host) if heartbeat.copy_host else ""
+        self.is_host_shared = heartbeat.is_host_shared
 
     def _heartbeat(self) -> ControlHeartbeat:
         log = self._own_log
@@ -206,6 +208,7 @@ class DialedServer:
             error=self._error,
             is_copy=self.standing is Standing.COPY,
             own_copy_host="" if self.control is None else self.control.copy_host,
+            is_host_shared=False if self.control is None else self.control.is_host_shared,
         )
 
     async def _keep(self) -> None:

@@ -102,11 +102,13 @@ class ControlHeartbeat(ControlMessage, frozen=True, tag="heartbeat"):
     @ivar entry: from a server that has dialed: the newest entry that it has applied.
     @ivar copy_host: to such a server: the address from which a second process dials with its name.
     @ivar disk: as in L{Hello}. It changes once, when a new server learns the ID of its Raft group.
+    @ivar is_host_shared: this connection comes from C{copy_host} too.
     """
 
     entry: LogEntry | None = None
     copy_host: _Name = ""
     disk: _Name = ""
+    is_host_shared: bool = False
 
 
 class OpenRequest(ControlMessage, frozen=True, tag="open"):

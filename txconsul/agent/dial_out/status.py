@@ -16,6 +16,7 @@ class ServerLink(NamedTuple):
     @ivar copy_host: the address from which a second process has recently dialed with that server's name; or empty.
     @ivar is_copy: whether that server refuses this one, because another process has this one's name there.
     @ivar own_copy_host: the address from which a second process dials that server with this one's name; or empty.
+    @ivar is_host_shared: the accepted process dials from the same address as that second one, as behind NAT.
     """
 
     datacenter: str
@@ -27,6 +28,7 @@ class ServerLink(NamedTuple):
     copy_host: str = ""
     is_copy: bool = False
     own_copy_host: str = ""
+    is_host_shared: bool = False
 
 
 class LinkStatus(NamedTuple):

@@ -15,6 +15,7 @@ class ControlLink(Record, frozen=True):
     @ivar copy_host: the address from which a second process has recently dialed with the other server's name.
     @ivar is_copy: the other server refuses the reporting one, because another process has its name there.
     @ivar own_copy_host: the address from which a second process dials the other server with the reporting one's name.
+    @ivar is_host_shared: the accepted process dials from the same address as that second one, as behind NAT.
     """
 
     datacenter: str = ""
@@ -26,6 +27,7 @@ class ControlLink(Record, frozen=True):
     copy_host: str = ""
     is_copy: bool = False
     own_copy_host: str = ""
+    is_host_shared: bool = False
 
 
 class DialOutReport(Record, frozen=True):

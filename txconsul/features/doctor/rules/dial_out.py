@@ -64,6 +64,8 @@ def _check_copies(links: Sequence[_ReportedLink], datacenter: str) -> Iterator[F
         refusing = others[0] if site == datacenter else datacenter
         is_refused = any(link.is_copy for link in same)
         refused = "this one" if is_refused else f"the one that dials from {join_names(hosts)}"
+        if not is_refused and any(link.is_host_shared for link in same):
+            refused += ". Both dial from there, as behind NAT. At the refused one, the doctor says 'refuses this one'"
         yield Finding(
             problem="copied-server",
             title=f"Two machines run as server {node} of {site}",

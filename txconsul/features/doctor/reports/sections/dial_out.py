@@ -60,6 +60,7 @@ class DialOutSection(ReportSection):
             copy_host=link.copy_host,
             is_copy=link.is_copy,
             own_copy_host=link.own_copy_host,
+            is_host_shared=link.is_host_shared,
         )
 
 
