@@ -10,7 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.net.fake_pollers import Poller, Reactor
 from tests.net.protocols import Side, Sides
 from tests.net.tls.chains import SERVER, identity
-from tests.net.tls.test_transport import Client
+from tests.net.tls.memory_client import Client
 from txconsul.basics.steps import SLICE_SECONDS
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.dialing import factory_for

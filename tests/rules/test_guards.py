@@ -60,6 +60,7 @@ OPTIONAL = {
     "Load.ask_servers": "it only measures, and the bounds apply without it",
     "Load.cpu_seconds": "it only measures, for the doctor",
     "OwnPort.auto_config": "without it, the request is refused",
+    "Pools.release_wan_name": "the default releases no name",
     "Read.absent": "it declares which results are empty",
     "ReadCalls.counts": "without it, the results for all destinations are kept",
     "Routing.is_indirect": "it only saves pings",

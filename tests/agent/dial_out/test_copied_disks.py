@@ -121,7 +121,7 @@ class CopiedDiskTests(LinkTestCase):
         self.assertWritesReach(spare)
 
     def test_replacementAfterOfficeRestart(self):
-        """That command also works if the office has restarted since the refusal, and so has no such member."""
+        """C{force-leave} admits a refused disk also after a restart of the office, which then has no such member."""
         second = self.cluster.add(datacenter="dc1")
         self.cluster.start()
         self.wait_until(lambda: connected(second))

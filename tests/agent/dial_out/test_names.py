@@ -81,7 +81,7 @@ class ServerNamesTests(SynchronousTestCase):
         self.assertIs(self.judge("second", standing=Standing.COPY), NameVerdict.COPY)
 
     def test_releasedAtAnotherServer(self):
-        """It does get in there once another server has accepted it, until the former holder returns."""
+        """A refused copy gets in once another server has accepted it, until the former holder returns."""
         self.names = ServerNames()
         accepted = self.names.judge(Hello("dc2", "shop", "second", "disk", Standing.COPY, is_connected=True))
         returned = self.judge("first", standing=Standing.ACCEPTED)

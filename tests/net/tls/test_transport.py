@@ -2,7 +2,6 @@
 
 import contextlib
 import socket
-import ssl
 from random import Random
 from typing import Any
 
@@ -13,6 +12,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.net.fake_pollers import Poller, Producer, Recorder
 from tests.net.tls.chains import INTERMEDIATE, SERVER, identity, with_wrong_signature
+from tests.net.tls.memory_client import Client
 from txconsul.basics.steps import SLICE_SECONDS
 from txconsul.net.stream import Stream
 from txconsul.net.tls import transport
@@ -21,33 +21,6 @@ from txconsul.net.tls.contexts import server_options
 from txconsul.net.tls.handshakes import HandshakeQueue
 from txconsul.net.tls.records import PublicRecords
 from txconsul.net.tls.transport import TLSTransport
-
-
-class Client:
-    """Keeps its records in memory, so that a test can split or damage them."""
-
-    def __init__(self) -> None:
-        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-        self.incoming, self.outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
-        self.tls = context.wrap_bio(self.incoming, self.outgoing)
-
-    def step(self) -> bytes:
-        with contextlib.suppress(ssl.SSLWantReadError):
-            self.tls.do_handshake()
-        return self.outgoing.read()
-
-    def encrypt(self, data: bytes) -> bytes:
-        self.tls.write(data)
-        return self.outgoing.read()
-
-    def records(self) -> list[bytes]:
-        """The plaintext of each received record; an empty one for close_notify."""
-        records: list[bytes] = []
-        with contextlib.suppress(ssl.SSLWantReadError):
-            while b"" not in records:
-                records.append(self.tls.read(1 << 16))
-        return records
 
 
 class TransportTests(SynchronousTestCase):
