@@ -40,8 +40,8 @@ RETURN_SECONDS = 2.5
 SETTLING_SECONDS = 15.0
 #: Seconds for which a server that has restarted may know no way to this datacenter.
 REJOINING_SECONDS = 30.0
-#: An older result says nothing about how long that has lasted.
-_SERIES_SECONDS = 330.0
+#: An older result says nothing about how long that has lasted, since the server may have restarted in between.
+_SERIES_SECONDS = 35.0
 #: Seconds for a server to respond itself. Only a server that is much faster than L{RETURN_SECONDS} shows a fault.
 _PING_SECONDS = 1.0
 _SHARED_SECONDS = 1.5
