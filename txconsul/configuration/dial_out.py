@@ -55,7 +55,11 @@ def apply_remembered_dial_out(sources: MergedSources, host: HostInfo) -> None:
 
 
 def validate_dial_out(configuration: AgentConfiguration, values: MergedValues) -> None:
-    """@raise ConfigurationError: the agent has C{dial_out}, and could not reach other datacenters with it."""
+    """
+    Check the settings that C{dial_out} needs.
+
+    @raise ConfigurationError: the agent has C{dial_out}, and could not reach other datacenters with it.
+    """
     if not configuration.dial_out:
         return
 

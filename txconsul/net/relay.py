@@ -109,7 +109,11 @@ class Relay:
     """
 
     def __init__(self, bulk_poller: BulkPoller, on_end: Callable[[Relay], object]) -> None:
-        """@param on_end: called once, when each end has lost its connection or will get none."""
+        """
+        Create both ends, without connections.
+
+        @param on_end: called once, when each end has lost its connection or will get none.
+        """
         self.near = RelayEnd(self, bulk_poller)
         self.far = RelayEnd(self, bulk_poller)
         self.on_connected: Callable[[Relay], object] = lambda relay: None

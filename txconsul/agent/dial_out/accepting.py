@@ -63,7 +63,11 @@ class AcceptedControl(Control):
         tickets: ExpectedTickets,
         decide: Callable[[AcceptedControl, Hello, bool | None], object],
     ) -> None:
-        """@param decide: gets the hello, and again with the answer to a question; see L{ServerNames.judge}."""
+        """
+        Prepare to wait for the hello.
+
+        @param decide: gets the hello, and again with the answer to a question; see L{ServerNames.judge}.
+        """
         super().__init__(owner, clock)
         self.on_heartbeat: Callable[[ControlHeartbeat], object] = lambda heartbeat: None
         self.on_ended: Callable[[ControlEnded], object] = lambda ended: None

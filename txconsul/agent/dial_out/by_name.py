@@ -24,7 +24,11 @@ class NetworkByName(proxyForInterface(INetwork)):  # type: ignore[misc]
         connect: Callable[[LinkTarget, IProtocol], Coroutine[Any, Any, None]],
         server_at: Callable[[str], LinkTarget],
     ) -> None:
-        """@param server_at: returns the server that is meant by a C{host:port}."""
+        """
+        Wrap a network, and reach its servers by name.
+
+        @param server_at: returns the server that is meant by a C{host:port}.
+        """
         self.original = original
         self._connect = connect
         self._server_at = server_at

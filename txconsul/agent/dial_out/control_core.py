@@ -97,7 +97,11 @@ class ControlCore:
     """
 
     def __init__(self, now: float, heartbeat_seconds: float, hello: Hello | None = None) -> None:
-        """@param hello: sent at once by the side that has dialed; None for the other side."""
+        """
+        Begin a connection that is not yet accepted.
+
+        @param hello: sent at once by the side that has dialed; None for the other side.
+        """
         self.heartbeat_seconds = heartbeat_seconds
         self._state = _State.AWAITS_HELLO if hello is None else _State.AWAITS_WELCOME
         self._reader = MessageReader()

@@ -91,7 +91,11 @@ class DialedControl(Control):
     def __init__(
         self, context: DialingContext, peer: Peer, standing: Standing, on_welcome: Callable[[], object]
     ) -> None:
-        """@param standing: see L{Hello}."""
+        """
+        Prepare to say hello to a server.
+
+        @param standing: see L{Hello}.
+        """
         super().__init__(context.owner, context.clock)
         self.other = LinkTarget(peer.datacenter, peer.name)
         self.relayed: tuple[str, ...] | None = None

@@ -16,7 +16,11 @@ class OwnLog:
     """Reads the log of this server."""
 
     def __init__(self, consensus: Consensus, log: ILogStore, checksum: Callable[[ILogStore, int, int], str]) -> None:
-        """@param checksum: returns that of the entry with an index and a term; empty if the log has none."""
+        """
+        Keep what is needed to read this server's Raft log.
+
+        @param checksum: returns that of the entry with an index and a term; empty if the log has none.
+        """
         self._consensus = consensus
         self._log = log
         self._checksum = checksum

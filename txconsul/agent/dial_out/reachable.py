@@ -49,7 +49,11 @@ class ReachableInstances(Service):
     jobs = NoJob("an entrance reports the instances that it leaves out")
 
     def __init__(self, datacenter: str, relayed: RelayedDatacenters, ports: LocalPorts, clock: IReactorTime) -> None:
-        """@param datacenter: the agent's."""
+        """
+        Begin to follow the relayed datacenters and the local ports.
+
+        @param datacenter: the agent's.
+        """
         self._datacenter = datacenter
         self._relayed = relayed
         self._ports = ports

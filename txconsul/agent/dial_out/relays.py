@@ -46,6 +46,8 @@ class Relays(Service):
         is_closed: Callable[[str], bool],
     ) -> None:
         """
+        Begin without relays.
+
         @param connect: connects a protocol to a target in another datacenter.
         @param is_closed: returns whether a datacenter only dials out.
         """

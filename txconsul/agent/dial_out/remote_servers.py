@@ -33,7 +33,11 @@ class RemoteServers:
     """
 
     def __init__(self, datacenter: str, has_setting: bool) -> None:
-        """@param has_setting: whether this server has C{dial_out}."""
+        """
+        Begin without known servers.
+
+        @param has_setting: whether this server has C{dial_out}.
+        """
         self.servers: dict[LinkTarget, RemoteServer] = {}
         self.closed: set[str] = set()
         self._datacenter = datacenter

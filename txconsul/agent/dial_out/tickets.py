@@ -43,7 +43,11 @@ class OutgoingTicket(_Ticketed):
     """Sends a ticket, and then hands the connection over."""
 
     def __init__(self, ticket: str, protocol: IProtocol, connections: Connections) -> None:
-        """@param connections: has this one while it is open."""
+        """
+        Prepare to send a ticket.
+
+        @param connections: has this one while it is open.
+        """
         self._pending = [(ticket, protocol, connections)]  # emptied, since the protocol may refer to its transport
 
     def connectionMade(self) -> None:

@@ -41,7 +41,11 @@ class Ways:
         random: Random,
         entropy: Callable[[int], bytes],
     ) -> None:
-        """@param entropy: returns bytes that cannot be guessed."""
+        """
+        Begin without control connections.
+
+        @param entropy: returns bytes that cannot be guessed.
+        """
         self.serve_here: Callable[[LinkTarget, LinkTarget], Awaitable[Served]] | None = None
         self.deliver: Callable[[Packet, str], object] = lambda packet, host: None
         self._me = me

@@ -86,7 +86,11 @@ class SystemTrustRoot(OpenSSLDefaultPaths):
     """The system's authorities in the form for L{CertificateOptions<twisted.internet.ssl.CertificateOptions>}."""
 
     def __init__(self, is_shared: bool = True) -> None:
-        """@param is_shared: False for a context whose store will be changed. It reads the authorities itself."""
+        """
+        Choose how a context gets the system's authorities.
+
+        @param is_shared: False for a context whose store will be changed. It reads the authorities itself.
+        """
         self._add_to = SYSTEM_AUTHORITIES.add_to if is_shared else _load
 
     def _addCACertsToContext(self, context: SSL.Context) -> None:

@@ -115,7 +115,11 @@ def _unreachable(cut: Sequence[_ReportedLink]) -> list[str]:
 def _no_connection(
     links: Sequence[_ReportedLink], others: Sequence[str], unreachable: Sequence[str], primary: str
 ) -> Finding:
-    """@param others: the names of the datacenters or servers at the other ends."""
+    """
+    Return the finding for missing control connections.
+
+    @param others: the names of the datacenters or servers at the other ends.
+    """
     nodes = sorted({report.node for report, _ in links})
     datacenters = sorted({link.datacenter for _, link in links})
     report, link = max(links, key=lambda one: (bool(one.link.error), one.link.age))
